@@ -1,4 +1,4 @@
-//! `alert`: the problems of the cluster, and the webhooks that are told of them.
+//! `alert …`: the cluster's problems, and the webhooks that report them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,10 +62,7 @@ fn is_wanted(filters: &Filters, key: &str, value: &str) -> bool {
     wanted.is_empty() || wanted.iter().any(|one| one == value)
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs an `alert` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut alerts = client.alerts();
     let named = |name: &String| pb::WebhookRequest { name: name.clone() };

@@ -1,4 +1,4 @@
-//! `backup …`: targets, snapshots, and the operations that make and restore them.
+//! `backup …`: backup targets, snapshots and operations.
 
 pub(crate) mod operation;
 pub(crate) mod show;
@@ -66,10 +66,7 @@ impl RepositoryArgs {
     }
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `backup` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Target(command) => Box::pin(target::run(client, command)).await,

@@ -43,10 +43,7 @@ pub(crate) struct CaArgs {
     wait: WaitArgs,
 }
 
-/// Shows the root, after its rotation if that is asked for.
-///
-/// # Errors
-/// If the cluster refuses, or the time to wait is over.
+/// Rotates the root CA if requested, and prints its certificate.
 pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     if !args.rotate && !args.abort {
         return root::show(client).await;
@@ -68,7 +65,7 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     }
 }
 
-/// Returns the root that is on its way out, if one is.
+/// Starts or aborts a rotation. Returns the root that is being replaced, if any.
 async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
     let cluster = the_cluster(client).await?;
     let (roots, mut spec) = (
@@ -85,7 +82,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
         .force_rotate
         .wrapping_add(new.signing_ca_cert.is_empty().into());
     new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
-    // Those of the old root stay, for the way back; those of the new one are the ones given.
+    // Keep the old root's external CAs for a rollback. The flags replace those of the new root.
     let is_replaced = |authority: &api::ExternalCa| {
         !abort && pki::successor::is_same(&authority.ca_cert, &new.signing_ca_cert)
     };
@@ -109,7 +106,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
         .and_then(outgoing))
 }
 
-/// The trusted root, while a rotation can still go back to it.
+/// Returns the old root while the rotation can still be aborted.
 fn outgoing(roots: api::RootCa) -> Option<Vec<u8>> {
     (roots.root_rotation?.ca_cert != roots.ca_cert).then_some(roots.ca_cert)
 }

@@ -1,4 +1,4 @@
-//! The commands and what every one of them takes.
+//! Parses the command line, and dispatches to the subcommands.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::{
     service, ssh, stack, task, version,
 };
 
-/// Where swarmd serves its control socket unless told otherwise.
+/// The default path of the control socket.
 pub(crate) const SOCKET_DEFAULT: &str = "/run/swarmd/control.sock";
 
 const EXIT_CODES: &str = "\
@@ -29,7 +29,7 @@ Exit codes:
 /// Deploy and manage services on a swarmd cluster
 #[derive(Debug, Parser)]
 #[command(name = "swarmctl", version, after_help = EXIT_CODES, max_term_width = 100)]
-// Of a flag with one value the last counts, as with docker.
+// As in Docker, the last value of a repeated single-value flag wins.
 #[command(args_override_self = true)]
 pub(crate) struct Cli {
     /// Control socket of the local manager
@@ -162,7 +162,7 @@ pub(crate) enum Command {
 /// Lets flags have values that begin with a dash, such as `--tail -1`.
 fn with_dashed_values(command: clap::Command) -> clap::Command {
     let dashed = |arg: Arg| {
-        // One that may stand alone must not swallow the next flag.
+        // A flag with an optional value must not consume the next flag.
         let needs_value = arg.get_num_args().is_none_or(|n| n.min_values() > 0);
         if needs_value && !arg.is_positional() && arg.get_action().takes_values() {
             arg.allow_hyphen_values(true)
@@ -187,7 +187,7 @@ fn with_valued_switches(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_valued_switches)
 }
 
-/// The other machine, if any. Who names a socket means this one, whatever the environment says.
+/// Returns the remote manager, if any. `--socket` overrides `SWARMCTL_HOST`.
 fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::Remote>, String> {
     let variable = std::env::var("SWARMCTL_HOST").unwrap_or_default();
     match given {
@@ -211,7 +211,7 @@ impl Cli {
     /// Reads a command line that begins with the name of the program.
     ///
     /// # Errors
-    /// If it makes no sense, or asks for help or the version.
+    /// Fails if the command line is invalid, or requests help or the version.
     pub(crate) fn read<T: AsRef<OsStr>>(line: &[T]) -> Result<Self, clap::Error> {
         let read = |command: clap::Command| {
             let matches = command.try_get_matches_from(line)?;
@@ -222,7 +222,8 @@ impl Cli {
         };
         let command = with_dashed_values(Self::documented());
         match read(command.clone()) {
-            // Help and completions show switches without the values that few people give them.
+            // Accept `--flag=true` only on a second attempt, to keep it out of help and
+            // completions.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
                 read(with_valued_switches(command))
             }
@@ -255,10 +256,7 @@ impl Cli {
         }
     }
 
-    /// Does what the command line says.
-    ///
-    /// # Errors
-    /// If it cannot be done.
+    /// Runs the command.
     pub(crate) async fn run(self) -> Result<()> {
         if let Command::Service(command) = &self.command {
             command.check()?;
@@ -293,7 +291,7 @@ impl Cli {
 impl Command {
     /// Runs a command that needs a connection to a manager and nothing else.
     async fn run_with(self, client: Client) -> Result<()> {
-        // The commands differ much in size; a box each keeps the caller's frame small.
+        // Box each future, because their sizes vary widely and the largest would size this one.
         match self {
             Self::Service(command) => Box::pin(service::run(&client, command)).await,
             Self::Node(command) => Box::pin(node::run(&client, command)).await,

@@ -43,10 +43,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `cluster` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Inspect(args) => {

@@ -57,10 +57,7 @@ pub(crate) fn print(all: &Command, shell: Shell) -> Result<()> {
     })
 }
 
-/// Prints the names that may follow these words, one a line.
-///
-/// # Errors
-/// If the cluster cannot be asked.
+/// Prints the object names that can complete these words, one per line.
 pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> Result<()> {
     fn of(objects: &[impl Named]) -> BTreeSet<String> {
         objects.iter().map(|one| one.name().to_owned()).collect()
@@ -82,7 +79,7 @@ pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> R
         "stack" => crate::stack::sizes(client).await?.into_keys().collect(),
         _ => BTreeSet::new(),
     };
-    // Shells put them on the command line as they are, and nodes choose their own.
+    // Shells insert completions unquoted, and host names come from untrusted nodes.
     let is_plain = |name: &&String| {
         name.chars()
             .all(|c| c.is_alphanumeric() || "-_.".contains(c))
@@ -93,7 +90,7 @@ pub(crate) async fn names(client: &Client, root: Command, words: &[String]) -> R
         .try_for_each(|name| out::print(name))
 }
 
-/// The flag whose value comes next, or else the group of the command that takes a name.
+/// Returns the object type that comes next, based on the last flag or else the subcommand.
 fn kind_after(root: &Command, words: &[String]) -> Option<String> {
     let (command, path) = help::named(root, words);
     let last = words.last()?;

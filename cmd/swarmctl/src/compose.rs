@@ -1,4 +1,4 @@
-//! `compose …`: runs a compose file with the meaning and the habits of `docker compose`.
+//! `compose …`: runs a compose file with the semantics and flags of `docker compose`.
 
 mod build;
 mod config;
@@ -80,10 +80,7 @@ fn project_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Runs a command. `connect` is called only by those that need a cluster.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `compose` subcommand. Only those that need a cluster call `connect`.
 pub(crate) async fn run(
     connect: impl AsyncFn() -> Result<Client>,
     args: ComposeArgs,
@@ -116,7 +113,7 @@ pub(crate) async fn run(
     }
 }
 
-/// What the cluster has of a project.
+/// The deployed services of a project.
 struct Deployed {
     name: String,
     /// Absent if the project was named without files.

@@ -1,4 +1,4 @@
-//! `events`.
+//! `events`: lists and follows the cluster's events.
 
 use std::time::Duration;
 

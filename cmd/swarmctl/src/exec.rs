@@ -1,4 +1,4 @@
-//! `exec TASK COMMAND`: runs a command in a task, wherever that is.
+//! `exec TASK COMMAND`: runs a command in a task on any node.
 
 mod streams;
 mod terminal;
@@ -20,7 +20,7 @@ use crate::error::{CliError, Result};
 use crate::list;
 use crate::resolve::{self, Found, Named};
 
-/// Messages that wait for the network.
+/// The capacity of the queue of outgoing messages.
 const QUEUE: usize = 32;
 
 /// Flags of `exec`.
@@ -45,15 +45,15 @@ pub(crate) struct ExecArgs {
     env: Vec<String>,
     /// Task ID, SERVICE.SLOT or a service (any of its tasks), followed by the command and its
     /// arguments
-    // One argument: two would let flags stand between them.
+    // A single argument, because clap would parse flags between two.
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "TASK")]
     target_and_command: Vec<String>,
 }
 
-/// Runs the command and passes on what it says until it ends.
+/// Runs the command and forwards its streams until it exits.
 ///
 /// # Errors
-/// If it cannot be run, or with its exit code if that is not 0.
+/// Fails if the command cannot be started or exits with a nonzero code.
 pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     if args.tty && args.interactive && !std::io::stdin().is_terminal() {
         let text = "--tty: standard input is not a terminal; omit the flag";
@@ -87,7 +87,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     let ended = loop {
         let message = tokio::select! {
             message = said.message() => message,
-            // Whoever is told to end does not wait for who reads.
+            // Exit immediately, without flushing output to a slow reader.
             signal = signals.recv() => {
                 return Err(CliError::Ended(128 + signal.unwrap_or_default()));
             }
@@ -121,7 +121,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     ended
 }
 
-/// A task, or one of a service that runs.
+/// Resolves a task, or picks a running task of a service.
 async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     let service = match resolve::service_or_task(client, wanted).await? {
         Found::Task(task) => return Ok(*task),
@@ -140,7 +140,7 @@ async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     })
 }
 
-/// A variable without a value has the one that it has here.
+/// Completes a variable without a value from the local environment.
 fn variable(text: &str) -> Option<String> {
     match text.contains('=') {
         true => Some(text.to_owned()),

@@ -1,8 +1,8 @@
-//! The command line as help, manual pages and completions show it.
+//! Adds examples to the help texts and the manual pages.
 
 use clap::{Arg, Command};
 
-/// Each is shown by the command that it begins with.
+/// One example per line. Each appears in the help of its subcommand.
 const EXAMPLES: &str = "\
 service create --name web --replicas 3 --publish 8080:80 nginx
 service create --name backup --mode replicated-job --schedule '0 3 * * *' alpine date
@@ -62,7 +62,7 @@ fn completed(mut command: Command, parents: &str) -> Command {
         let before = command.get_after_help().map(|text| format!("{text}\n\n"));
         command = command.after_help(format!("{}Examples:{examples}", before.unwrap_or_default()));
     }
-    // An argument would stand under the heading of the flags that are declared before it.
+    // Otherwise a positional argument inherits the heading of the flags declared before it.
     let unheaded = |arg: Arg| match arg.is_positional() {
         true => arg.help_heading(None),
         false => arg,
@@ -72,7 +72,7 @@ fn completed(mut command: Command, parents: &str) -> Command {
         .mut_subcommands(|inner| completed(inner, &path))
 }
 
-/// The innermost command that words name, and the names that lead to it.
+/// Returns the innermost subcommand that `words` name, and its path.
 pub(crate) fn named<'a>(mut command: &'a Command, words: &[String]) -> (&'a Command, String) {
     let mut path = Vec::new();
     for word in words {

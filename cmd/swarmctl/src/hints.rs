@@ -1,5 +1,5 @@
-//! What people meant who typed what Docker has elsewhere. The parser's own tips go by spelling, and
-//! answer `--publish` with `--publish-rm`.
+//! Suggests the equivalents of Docker's commands and flags. clap's own suggestions use spelling
+//! alone, and would offer `--publish-rm` for `--publish`.
 
 use std::ffi::OsStr;
 
@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use crate::error::CliError;
 use crate::help;
 
-/// Commands that are elsewhere, by the words typed; the first that matches counts.
+/// Docker's commands and their equivalents. The first match wins.
 const COMMANDS: [(&[&str], &str); 14] = [
     (&["swarm init", "init"], "swarmd init"),
     (&["swarm join", "join"], "swarmd join"),
@@ -52,7 +52,7 @@ const FLAGS: [(&[&str], &str); 11] = [
     (&["-i", "--interactive"], "stdin-open"),
 ];
 
-/// Paths in the refusals of managers, and the flags that set them.
+/// Field paths in validation errors, and the flags that set them.
 const PATHS: [(&str, &str); 9] = [
     ("annotations.name:", "--name"),
     ("mode.replicated.replicas:", "--replicas"),
@@ -65,7 +65,7 @@ const PATHS: [(&str, &str); 9] = [
     ("options.schedule.cron", "--schedule"),
 ];
 
-/// Replaces the parser's tip where it is known what was meant.
+/// Replaces clap's suggestion if a better one is known.
 pub(crate) fn improve(
     error: clap::Error,
     root: &Command,
@@ -137,7 +137,7 @@ fn flag(command: &Command, unknown: &str) -> Option<String> {
     Some(format!("unexpected argument '{unknown}': use --{meant}"))
 }
 
-/// Adds to a refusal of a service which flags it is about.
+/// Adds the relevant flags to a service's validation error.
 pub(crate) fn with_flags(mut error: CliError) -> CliError {
     if let CliError::Call {
         why,

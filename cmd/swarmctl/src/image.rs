@@ -45,10 +45,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs an `image` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Push(args) => Box::pin(push::run(client, &args)).await,

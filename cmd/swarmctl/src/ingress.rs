@@ -134,10 +134,7 @@ async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
     call("list the routes", Box::pin(all)).await
 }
 
-/// Runs one of the commands for the ingress.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs an `ingress` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Enable(args) => Box::pin(enable(client, *args)).await,
@@ -238,10 +235,7 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     Ok(())
 }
 
-/// Runs one of the commands for routes.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `route` subcommand.
 pub(crate) async fn run_route(client: &Client, RouteCommand::Ls(list): RouteCommand) -> Result<()> {
     let row = |route: &RouteStatus| {
         let until = Timestamp(route.not_after_ns).to_string();

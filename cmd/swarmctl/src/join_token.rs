@@ -23,10 +23,7 @@ pub(crate) struct JoinTokenArgs {
     role: String,
 }
 
-/// Shows the command for a machine that joins.
-///
-/// # Errors
-/// If the cluster cannot be asked or refuses the rotation.
+/// Prints the join command, after rotating the token if requested.
 pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     let manager = args.role == "manager";
     let cluster = match args.rotate {

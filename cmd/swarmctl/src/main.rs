@@ -1,4 +1,4 @@
-//! The command line of a cluster: talks to a manager over its control socket.
+//! `swarmctl`, the command-line client. It reaches a manager over its control socket, SSH or HTTPS.
 
 mod alert;
 mod backup;
@@ -40,9 +40,9 @@ async fn main() -> ExitCode {
     let cli = cli::Cli::read(&line).unwrap_or_else(|error| error.exit());
     match cli.run().await {
         Ok(()) => ExitCode::from(error::EXIT_DONE),
-        // Whoever closed the output early has seen enough.
+        // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.is_closed_output() => ExitCode::from(error::EXIT_DONE),
-        // It has said itself what went wrong.
+        // The error has already been printed.
         Err(error::CliError::Ended(code)) => ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)),
         Err(error) => {
             out::note_with_hints(&format!("swarmctl: {error}"));

@@ -1,4 +1,4 @@
-//! `network …`: networks that reach across nodes.
+//! `network …`: overlay networks.
 
 use clap::{Args, Subcommand};
 use manager_client::network::{make, remove};
@@ -99,10 +99,7 @@ pub(crate) struct LsArgs {
     list: ListArgs,
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `network` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(client, args).await,
@@ -128,7 +125,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
-/// A network, in which templates find the fields of `docker network inspect` too.
+/// Renders a network. Templates can also use the fields of `docker network inspect`.
 fn shown(network: &api::Network) -> Value {
     let mut shown = show::network(network);
     let spec = network.spec.clone().unwrap_or_default();
@@ -162,10 +159,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
     out::print(&make(client, spec(args)?).await?)
 }
 
-/// The spec that the flags ask for.
-///
-/// # Errors
-/// If a value makes no sense.
+/// Builds the spec from the flags.
 fn spec(args: CreateArgs) -> Result<api::NetworkSpec> {
     let read = |flag: &'static str, given: &[String]| {
         keyed::labels(given).map_err(|why| CliError::flag(flag, &given.join(" "), why))
@@ -222,7 +216,7 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
         if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             continue;
         }
-        // The leader alone knows whether it is in use at the moment of its removal.
+        // Attempt the removal, because only the leader can check atomically that it is unused.
         match remove(client, &network.id).await {
             Ok(()) => out::print(network.name())?,
             Err(CliError::Call {

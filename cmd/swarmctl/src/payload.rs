@@ -1,4 +1,4 @@
-//! `secret …` and `config …`: named pieces of data that tasks get as files.
+//! `secret …` and `config …`.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use crate::parse::keyed;
 use crate::{input, show};
 pub(crate) use manager_client::payload::{Entry, Kind, New};
 
-/// More than the cluster takes of either kind.
+/// The client's size limit, which is above the cluster's limits for secrets and configs.
 const DATA_BYTES_MAX: usize = 2 << 20;
 
 /// Commands about either kind.
@@ -68,10 +68,7 @@ pub(crate) struct LsArgs {
     list: ListArgs,
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `secret` or `config` subcommand.
 pub(crate) async fn run(client: &Client, kind: Kind, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create(client, kind, &args).await,

@@ -1,4 +1,4 @@
-//! `stack …`: what a compose file declares, under one name.
+//! `stack …`: deploys, lists and removes stacks.
 
 mod deploy;
 
@@ -66,7 +66,7 @@ pub(crate) struct LsArgs {
     list: ListArgs,
 }
 
-/// A name as a stack may have it. None at all would mean every stack.
+/// Parses a stack name. An empty one is rejected, because it would match every stack.
 fn name(text: &str) -> Result<String, &'static str> {
     let is_usual = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_usual) {
@@ -75,10 +75,7 @@ fn name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `stack` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(client, &args).await,
@@ -105,7 +102,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     }
 }
 
-/// Names of the services of a stack that there is.
+/// Returns the names of a stack's services. Fails if the stack does not exist.
 async fn known(client: &Client, stack: &str) -> Result<Vec<String>> {
     let services = services(client, Some(stack)).await?;
     if services.is_empty() {
@@ -117,10 +114,7 @@ async fn known(client: &Client, stack: &str) -> Result<Vec<String>> {
     Ok(services.iter().map(|s| s.name().to_owned()).collect())
 }
 
-/// How many services each stack has.
-///
-/// # Errors
-/// If the cluster cannot be asked.
+/// Returns the number of services in each stack.
 pub(crate) async fn sizes(client: &Client) -> Result<BTreeMap<String, usize>> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for service in services(client, None).await? {

@@ -1,4 +1,4 @@
-//! `top`.
+//! `top`: a live table of the resource usage of nodes and tasks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -112,10 +112,7 @@ fn endpoint(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `user` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut users = client.users();
     match command {

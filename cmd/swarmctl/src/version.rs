@@ -17,10 +17,7 @@ pub(crate) struct VersionArgs {
     format: Option<String>,
 }
 
-/// Shows both versions; a manager that cannot be reached is said to be so and is no failure.
-///
-/// # Errors
-/// If the format is no template.
+/// Prints the client and server versions. An unreachable manager is reported, but is not an error.
 pub(crate) async fn run(client: Result<Client>, args: &VersionArgs) -> Result<()> {
     let server = server(client).await;
     let version = match &server {

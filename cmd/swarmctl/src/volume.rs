@@ -1,4 +1,4 @@
-//! `volume …`: named volumes and the nodes that hold their data.
+//! `volume …` and `backup …`: named volumes, their backups, and moves between nodes.
 
 pub(crate) mod relocate;
 pub(crate) mod rm;
@@ -63,10 +63,7 @@ pub(crate) struct PinArgs {
     node: String,
 }
 
-/// Runs one of the commands.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `volume` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Ls { list } => show::ls(client, &list).await,

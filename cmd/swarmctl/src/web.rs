@@ -1,4 +1,4 @@
-//! `console`.
+//! `console`: serves or publishes the web console.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
 
-/// The console must also open without a leader, which alone says who the user is.
+/// The timeout for identifying the user. That needs a leader, but the console must open without
+/// one.
 const LOOKUP_MAX: Duration = Duration::from_secs(1);
 
 /// Flags of `console`.
@@ -66,7 +67,7 @@ async fn serve(client: &Client, port: u16) -> Result<()> {
     call("open the console", client.overview().get(request)).await?;
     let mut users = client.users();
     let user = call("look up the user", users.who_am_i(WhoAmIRequest {}));
-    // Without an answer it offers everything, and the manager refuses what it must.
+    // For an unknown user, the console offers all actions. The manager still enforces permissions.
     let user = tokio::time::timeout(LOOKUP_MAX, user).await.ok();
     let user = user.and_then(Result::ok).unwrap_or_default();
     let console = Local::bind(Visitor::new(client.clone(), user), port).await;

@@ -43,7 +43,7 @@ pub(crate) fn table(
     out::list(&listing, args)
 }
 
-/// All messages of a stream, as the answer of one call.
+/// Collects a server stream into a single response.
 pub(crate) async fn collect<T>(
     opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
 ) -> Result<Response<Vec<T>>, Status> {
@@ -54,7 +54,7 @@ pub(crate) async fn collect<T>(
     Ok(Response::new(all))
 }
 
-/// A moment in UTC, to the second.
+/// Formats a timestamp in UTC, to the second.
 pub(crate) fn time(nanos: u64) -> String {
     format!("{:.19}Z", Timestamp(nanos).to_string())
 }
@@ -101,14 +101,14 @@ pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
     table(columns, all.iter().rev().map(row), args)
 }
 
-/// One operation, or for an empty ID all backups and restores.
+/// Returns one operation, or all operations if `id` is empty.
 pub(super) async fn list_operations(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
     let (mut backups, id) = (client.backups(), id.to_owned());
     let opened = backups.list_operations(ListOperationsRequest { id });
     call("list operations", collect(opened)).await
 }
 
-/// How far a move is while its tasks run.
+/// Describes the progress of a move's live copy.
 pub(super) fn progress(operation: &OperationStatus) -> Option<String> {
     let outcome = operation.outcome.as_ref()?;
     let [copied, total] = [outcome.copied_bytes, outcome.total_bytes].map(human::bytes);

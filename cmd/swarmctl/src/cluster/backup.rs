@@ -1,4 +1,4 @@
-//! `cluster backup`.
+//! `cluster backup`: backs up the cluster state.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -25,10 +25,7 @@ pub(crate) struct BackupArgs {
     target: Option<String>,
 }
 
-/// Takes a backup. A file is replaced only by a whole one.
-///
-/// # Errors
-/// If the cluster gives none, or it cannot be written.
+/// Backs up the cluster state. An existing file is replaced only by a complete backup.
 pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     if let Some(target) = args.target {
         return Box::pin(crate::backup::operation::backup_cluster(client, target)).await;
@@ -42,7 +39,7 @@ pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     }
     let bytes = fetch(client).await?;
     crate::image::warn_of_backup(client).await;
-    // Not `Output`: a reader that went away has no backup, and that is a failure.
+    // Avoid `CliError::Output`, which would treat a closed pipe as a success.
     let failed = |error| CliError::Failed(format!("cannot write {}: {error}", path.display()));
     if to_stdout {
         let mut stdout = io::stdout();
@@ -81,9 +78,9 @@ async fn fetch(client: &Client) -> Result<Vec<u8>> {
     }
 }
 
-/// Writes a file that only its owner can read, durably and all at once.
+/// Writes a file atomically and durably, readable only by its owner.
 fn save(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // Through a link, not over it.
+    // Follow a symbolic link instead of replacing it.
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     if path.exists() && !path.is_file() {
         return Err(io::Error::other(

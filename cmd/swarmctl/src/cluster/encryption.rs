@@ -20,17 +20,17 @@ const POLL_PERIOD: Duration = Duration::from_millis(500);
 /// Lists and the status of the cluster must not wait for a leader.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Nodes that a message names.
+/// The maximum number of nodes that a message lists.
 const NAMED_MAX: usize = 10;
 
-/// The status, if the cluster tells it at once. Managers before 0.3.0 do not.
+/// Returns the encryption status, or `None` if the leader is slow or older than 0.3.0.
 pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
     let mut networks = client.networks();
     let asked = Box::pin(networks.get_encryption(GetEncryptionRequest {}));
     Some(timeout(ASK_TIME_MAX, asked).await.ok()?.ok()?.into_inner())
 }
 
-/// What a node encrypts with, for `node ls`.
+/// Returns a node's WireGuard implementation, for `node ls`.
 pub(crate) fn of_node(status: &EncryptionStatus, node: &NodeEncryption) -> &'static str {
     match &node.tunnel {
         _ if !status.is_in_use => "",
@@ -77,7 +77,7 @@ fn names(mut all: Vec<&str>) -> String {
     format!("{}{more}", out::escape::line(&all.join(", ")))
 }
 
-/// Waits until no node is waited for, or none makes progress. Returns the last status.
+/// Waits until all nodes are done or progress stalls. Returns the last status.
 async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus> {
     let (mut fewest, mut deadline) = (usize::MAX, Instant::now());
     loop {

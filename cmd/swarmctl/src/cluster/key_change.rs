@@ -1,5 +1,5 @@
-//! A new unlock key is generated here and shown before the cluster hears of it. Whatever becomes of
-//! the call or of the managers, the operator then has the key that opens them.
+//! Changes the unlock key safely. The key is generated and printed before it is sent, so the
+//! operator has it even if the call or the managers fail.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -18,12 +18,12 @@ use crate::out;
 const READ_IT_NOW: &str = "the unlock key may have changed; run `swarmctl cluster unlock-key` \
                            before any manager restarts, and keep every key until then";
 
-/// What a command asks for.
+/// The reason for a key change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// A key, unless there is one.
+    /// Enable autolock, which needs a key unless the cluster has one.
     Autolock,
-    /// Another key.
+    /// Replace the existing key.
     Rotation,
 }
 
@@ -38,7 +38,7 @@ impl KeyChange {
     /// Generates and shows the key, if one is needed and the leader would use it.
     ///
     /// # Errors
-    /// If the cluster cannot be asked, there is no key to rotate, or the key cannot be shown.
+    /// Fails if the request fails, there is no key to rotate, or the key cannot be printed.
     pub(super) async fn begin(
         client: &Client,
         wanted: Wanted,
@@ -58,7 +58,7 @@ impl KeyChange {
         match (wanted, call("read the unlock key", ask).await) {
             (Wanted::Rotation, Ok((false, _))) => Err(CliError::Failed(AUTOLOCK_OFF.into())),
             (Wanted::Autolock, Ok((true, _))) | (_, Ok((_, false))) => Ok(Self::default()),
-            // A leader of 0.1.0 says better why it cannot lock when it is asked to.
+            // A 0.1.0 leader gives a clearer error for the update itself.
             (_, Err(error)) if error.is_unimplemented() => Ok(Self::default()),
             (_, Err(error)) => Err(error),
             (_, Ok(_)) => {
@@ -69,7 +69,7 @@ impl KeyChange {
         }
     }
 
-    /// The request, with the key that was shown.
+    /// Builds a request that carries the printed key.
     pub(super) fn attach<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(key) = &self.shown {
@@ -82,10 +82,10 @@ impl KeyChange {
         request
     }
 
-    /// Takes the outcome of the update, and shows the cluster's key unless that has been shown.
+    /// Handles the update's result, and prints the cluster's key unless it was already printed.
     ///
     /// # Errors
-    /// That of the update, with what it means for the key.
+    /// Returns the update's error, and explains whether the key may have changed.
     pub(super) async fn finish<T>(
         &self,
         client: &Client,
@@ -124,14 +124,15 @@ impl KeyChange {
     }
 }
 
-/// Prints a key. A reader that has gone is a failure here, unlike with other output.
+/// Prints a key. Unlike for other output, a closed pipe is an error.
 fn deliver(text: &str) -> Result<()> {
     out::print(text).map_err(|error| {
         CliError::Failed(format!(
             "cannot show the new unlock key, so nothing was changed: {error}"
         ))
     })?;
-    // A file must outlast the power cut that locks the managers. Terminals and pipes refuse this.
+    // Sync, so that a file survives the power failure that locks the managers. This fails
+    // harmlessly for terminals and pipes.
     if let Ok(output) = std::io::stdout().as_fd().try_clone_to_owned() {
         let _not_a_file = File::from(output).sync_all();
     }

@@ -16,10 +16,10 @@ use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
 use crate::out;
 
-/// Twenty times a key; stops an endless input.
+/// The input limit, about twenty times the length of a key.
 const INPUT_BYTES_MAX: u64 = 1024;
 
-/// How long an unlocked manager may take to read its log, and how often it is asked.
+/// How long an unlocked manager may take to load its log.
 const START_MAX: Duration = Duration::from_secs(60);
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
@@ -37,10 +37,10 @@ pub(crate) struct UnlockKeyArgs {
     quiet: bool,
 }
 
-/// Gives the manager its key, and waits until it answers.
+/// Unlocks the manager, and waits until it responds.
 ///
 /// # Errors
-/// If it is not locked, or the key is not its own.
+/// Fails if the manager is not locked or the key is wrong.
 pub(super) async fn unlock(client: &Client) -> Result<()> {
     let failed = |why: &dyn std::fmt::Display| CliError::Failed(format!("cannot unlock: {why}"));
     match status::ask(client).await {
@@ -53,7 +53,7 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     let unlock_key = key.expose().to_vec().into();
     call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
     let started = async {
-        // Its socket is gone for a moment. A demoted one comes back as a worker.
+        // The socket closes briefly. A manager that was demoted restarts as a worker.
         while status::ask(client)
             .await
             .is_err_and(|e| !e.is(Refusal::NoManager))
@@ -68,7 +68,7 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     })
 }
 
-/// From the terminal without an echo, or the first line of standard input.
+/// Reads the key from the terminal without echo, or from standard input.
 fn read_key() -> io::Result<String> {
     let terminal = Term::stderr();
     if io::stdin().is_terminal() && terminal.is_term() {
@@ -80,10 +80,7 @@ fn read_key() -> io::Result<String> {
     line.unwrap_or_else(|| Err(io::Error::other("no key was given on standard input")))
 }
 
-/// Shows the key, or a new one.
-///
-/// # Errors
-/// If the cluster has none or cannot be asked.
+/// Prints or rotates the unlock key.
 pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<()> {
     let shown = |key: &str| {
         if args.quiet {
@@ -111,7 +108,7 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
     }
 }
 
-/// The key of the cluster, as operators keep it.
+/// Returns the cluster's unlock key in text form.
 pub(super) async fn the_key(client: &Client) -> Result<String> {
     let request = api::GetUnlockKeyRequest {};
     let answer = call("read the unlock key", client.ca().get_unlock_key(request)).await?;
@@ -119,7 +116,7 @@ pub(super) async fn the_key(client: &Client) -> Result<String> {
     key.ok_or_else(|| CliError::Failed(AUTOLOCK_OFF.into()))
 }
 
-/// The key of the manager that is asked: there may be no leader because the others are locked.
+/// Returns the connected manager's key. There may be no leader because the others are locked.
 async fn own_key(client: &Client) -> Option<String> {
     let answer = call(
         "read the unlock key",
@@ -131,7 +128,7 @@ async fn own_key(client: &Client) -> Option<String> {
     Some(key.expose_text())
 }
 
-/// The key, and what it is for.
+/// Formats the key with instructions for the operator.
 pub(super) fn advice(key: &str) -> String {
     format!(
         "A manager that restarts is locked until `swarmctl cluster unlock` is given this \

@@ -1,4 +1,4 @@
-//! `cluster rebalance`: moves tasks to nodes that joined or got room later.
+//! `cluster rebalance`: moves tasks to nodes that have joined or gained capacity.
 
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use crate::{out, resolve, show};
 
 const ATTEMPT: &str = "rebalance the cluster";
 
-/// How often a manager is asked how far it is.
 const ASK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Managers may change their leader; after this long without any contact the wait fails.
@@ -43,10 +42,7 @@ pub(crate) struct RebalanceArgs {
     wait: WaitArgs,
 }
 
-/// Plans or makes the moves, and waits until they are made.
-///
-/// # Errors
-/// If the cluster refuses, time is over, or the user interrupts.
+/// Previews or starts a rebalance, and waits for it to finish.
 pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
     let service_id = match &args.service {
         Some(name) => resolve::service(client, name).await?.id,
@@ -77,7 +73,7 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
     }
 }
 
-/// Waits until the request is fulfilled, and says how far it is.
+/// Shows progress until the rebalance ends.
 async fn follow(
     client: &Client,
     request: RebalanceRequest,
@@ -127,7 +123,7 @@ async fn follow(
     }
 }
 
-/// Whether all was moved that was asked for; a bound on the moves explains that some are left.
+/// Fails if moves remain, unless a limit on their number explains that.
 fn end(now: &RebalanceResponse, bounded: bool) -> Result<()> {
     if now.moves.is_empty() || now.more || bounded {
         return Ok(());

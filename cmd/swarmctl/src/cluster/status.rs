@@ -22,10 +22,7 @@ pub(crate) struct StatusArgs {
     format: Option<String>,
 }
 
-/// Shows the status as the manager of this machine sees it.
-///
-/// # Errors
-/// If that manager does not answer or the format makes no sense.
+/// Prints the cluster status as the connected manager sees it.
 pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     let status = ask(client).await?;
     out::answer(&status, args.format.as_deref(), text, value)?;
@@ -103,14 +100,14 @@ fn text(s: &StatusResponse) -> String {
     text
 }
 
-/// How many more managers may fail before writes stop; a follower of 0.1.0 cannot tell.
+/// Returns how many more managers can fail without quorum loss. A 0.1.0 follower cannot tell.
 pub(crate) fn can_lose(s: &StatusResponse) -> Option<usize> {
     let is_silent = |m: &Member| m.version.is_empty();
     if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
         return None;
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
-    // A follower hears of the others only by asking them for their versions.
+    // A follower knows that a peer is reachable only if the peer reported its version.
     let is_there = |m: &&Member| match m.reachability() {
         Reachability::Unspecified => !is_silent(m),
         known => known == Reachability::Reachable,
@@ -155,7 +152,7 @@ fn problems(s: &StatusResponse) -> impl Iterator<Item = String> {
 
 /// Warns of the problems of managers, beside the output of another command.
 pub(crate) async fn warn(client: &Client) {
-    // A manager that hangs must not double the time until the command says so.
+    // A hung manager must not make the command wait for two full timeouts.
     let status = tokio::time::timeout(WARN_TIME_MAX, ask(client)).await;
     for problem in status.iter().flatten().flat_map(problems) {
         out::note(&format!("warning: manager {problem}"));
@@ -167,7 +164,7 @@ fn health(m: &Member) -> String {
     match m.disk.as_ref().map(DiskStatus::state) {
         _ if !kinds.is_empty() => kinds.join(","),
         Some(State::Ok) => "ok".into(),
-        // Managers of level 1 tell of their disk alone.
+        // Managers at feature level 1 report only their disk status.
         Some(State::Full) => "disk-full".into(),
         _ => "-".into(),
     }
@@ -196,7 +193,7 @@ fn row(m: &Member) -> Vec<String> {
         match m.reachability() {
             Reachability::Reachable => "yes".into(),
             Reachability::Unreachable => "no".into(),
-            // Only the leader hears of everybody.
+            // Only the leader is in contact with all members.
             Reachability::Unspecified => "-".into(),
         },
         log,
@@ -354,7 +351,7 @@ mod tests {
             version: if letter == 'a' { "1" } else { "" }.into(),
             ..Member::default()
         };
-        // Voter, learner, unreachable; on a follower: answers, is silent.
+        // v: voter, l: learner, x: unreachable. Seen from a follower, a: responds, s: does not.
         let cases = [
             ("v", 0),
             ("vvl", 0),

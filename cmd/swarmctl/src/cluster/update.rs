@@ -157,7 +157,7 @@ async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
     Ok(call("set --remove-down-nodes-after", set).await?.changed)
 }
 
-/// Refuses a level that the cluster cannot come to with the programs that it has.
+/// Rejects a feature level that is below the current one, or that no manager supports.
 async fn check_level(client: &Client, level: u32) -> Result<()> {
     let status = super::status::ask(client).await?;
     let known = status.members.iter().map(|m| m.feature_level_max).max();
@@ -232,7 +232,7 @@ fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
     Ok(spec)
 }
 
-/// Labels of the user, and the options that labels carry.
+/// Applies the label flags, and the options that are stored in labels.
 fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     args.label_rm

@@ -46,7 +46,7 @@ pub(crate) fn unset(project: &Project, remark: &str) {
     }
 }
 
-/// Converts a project, and says what will not be as the files declare it.
+/// Converts a project to a stack, and warns about ignored or changed settings.
 ///
 /// # Errors
 /// If a key is invalid or not supported.

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::{out, volume};
 
-/// The existing volumes of the services `owners`, which have their names in the files. A volume
-/// that another service than those `removed` mounts is kept, with a warning.
+/// Returns the existing volumes of `owners`, which are service names as the files write them.
+/// Skips, with a warning, any volume that a service outside `removed` mounts.
 pub(super) async fn doomed(
     client: &Client,
     deployed: &Deployed,

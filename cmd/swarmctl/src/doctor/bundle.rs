@@ -1,7 +1,7 @@
 //! The archive for a bug report.
 //!
-//! It is built from what is known to hold no secret: no spec, no task's output and no file of the
-//! state directory is read, except the daemon's log. That is filtered.
+//! It includes only sources that hold no secrets: no specs, no task output and no files from the
+//! state directory. The exception is the daemon's log, which is redacted.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -54,7 +54,7 @@ fn failed(path: &Path, why: impl std::fmt::Display) -> CliError {
     ))
 }
 
-/// A private file beside the bundle, so that a wrong path fails before the examination.
+/// Creates a private temporary file next to the bundle, so that an invalid path fails early.
 ///
 /// # Errors
 /// If the file exists, or its directory cannot be written to.
@@ -134,7 +134,7 @@ fn detached_log(evidence: &Evidence) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    // A line that is cut may have lost the mark of its secret.
+    // Skip a truncated first line, which may have lost the prefix that marks a secret.
     let whole = text.split_inclusive('\n').skip(usize::from(start > 0));
     Ok(whole.collect())
 }

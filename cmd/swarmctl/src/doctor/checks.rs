@@ -1,4 +1,4 @@
-//! From measurements to findings. Pure: asks nothing.
+//! Evaluates measurements and produces findings. No I/O.
 
 mod cluster;
 mod machine;
@@ -41,7 +41,7 @@ fn name_of<'a>(evidence: &'a Evidence, id: &'a str) -> &'a str {
     name.unwrap_or(id)
 }
 
-/// Names in a sentence, the first few of them.
+/// Joins the first few names for a message.
 fn listed(names: &[&str]) -> String {
     const NAMED_MAX: usize = 5;
     match names.split_at_checked(NAMED_MAX) {

@@ -27,10 +27,10 @@ const PEERS_MAX: usize = 64;
 /// How managers and nodes of 0.2.0 reject an examination.
 const UNKNOWN_REQUEST: &str = "the first message names no command";
 
-/// All that the checks are based on.
+/// The input of all checks. Its `Debug` output is part of the bundle.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    /// Why the daemon did not answer. There is nothing else then.
+    /// The error if the daemon is unreachable. All other fields are then empty.
     pub(super) daemon_error: Option<String>,
     pub(super) survey: SurveyResponse,
     /// Only from a manager.

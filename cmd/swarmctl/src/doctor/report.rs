@@ -69,7 +69,7 @@ pub(super) struct Finding {
 
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The checks that had something to judge. The others are skipped, not passed.
+    /// The checks that had input. The others are shown as skipped, not as passed.
     pub(super) ran: BTreeSet<Check>,
     pub(super) findings: Vec<Finding>,
     /// Names of the nodes that were examined.
@@ -163,7 +163,7 @@ pub(super) fn text(report: &Report) -> String {
         counted(report.count(Severity::Warning), "warning"),
     ));
     lines.extend(report.notes.iter().cloned());
-    // Nodes choose much of this text.
+    // Escape the text, because much of it comes from nodes.
     let lines = lines.iter().map(|line| format!("{}\n", escape::line(line)));
     lines.collect()
 }

@@ -1,5 +1,5 @@
-//! Standard input and output of whoever runs a command elsewhere. Both may stand still for long, so
-//! each has its own thread: the connection must not stand still with them.
+//! Forwards the standard streams of `exec`. Input and output each have a thread, so that blocking
+//! on them does not stall the connection.
 
 use std::io::{self, Read, Write, stderr, stdin, stdout};
 use std::thread::JoinHandle;
@@ -9,20 +9,20 @@ use tokio::sync::mpsc;
 use wire::swarm::v1::ExecInput;
 use wire::swarm::v1::exec_input::Input;
 
-/// Most that is read from standard input at once.
+/// The size of an input chunk.
 const READ_BYTES_MAX: usize = 16 * 1024;
 
-/// Pieces of input that may be on their way; `exec.proto` says so.
+/// The number of unacknowledged input chunks that `exec.proto` allows.
 const ON_THEIR_WAY_MAX: usize = 16;
 
-/// Pieces of output that wait to be written. Then the command waits.
+/// The number of output chunks to queue before applying backpressure.
 const UNWRITTEN_MAX: usize = 16;
 
-/// Passes standard input on to its end, as fast as the command takes it.
+/// Forwards standard input to the remote command, with flow control.
 pub(super) struct Feed(mpsc::Sender<()>);
 
 impl Feed {
-    /// Begins with it. Reading cannot be given up: nobody waits for the thread.
+    /// Starts the reader thread. It is never joined, because a blocking read cannot be cancelled.
     pub(super) fn begin(told: mpsc::Sender<ExecInput>) -> Self {
         let (taken, mut places) = mpsc::channel(ON_THEIR_WAY_MAX);
         let feed = Self(taken);
@@ -44,13 +44,13 @@ impl Feed {
         feed
     }
 
-    /// The command took a piece.
+    /// Records that the remote command has consumed a chunk.
     pub(super) fn taken(&self) {
         let _never_full = self.0.try_send(());
     }
 }
 
-/// Where a piece of output goes.
+/// The destination of an output chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum To {
     /// Standard output.
@@ -59,14 +59,14 @@ pub(super) enum To {
     Stderr,
 }
 
-/// Writes what the command wrote.
+/// Writes the remote command's output.
 pub(super) struct Writer {
     pieces: mpsc::Sender<(To, Bytes)>,
     thread: JoinHandle<io::Result<()>>,
 }
 
 impl Writer {
-    /// Begins with it.
+    /// Starts the writer thread.
     pub(super) fn begin() -> Self {
         let (pieces, mut queue) = mpsc::channel(UNWRITTEN_MAX);
         let thread = std::thread::spawn(move || {
@@ -85,15 +85,12 @@ impl Writer {
         Self { pieces, thread }
     }
 
-    /// Has a piece written; returns whether anything is written any more.
+    /// Queues a chunk. Returns `false` if the writer has failed.
     pub(super) async fn write(&self, to: To, data: Bytes) -> bool {
         self.pieces.send((to, data)).await.is_ok()
     }
 
-    /// Waits until all is written.
-    ///
-    /// # Errors
-    /// If something could not be.
+    /// Waits for the queued output, and returns the first write error.
     pub(super) fn finish(self) -> io::Result<()> {
         drop(self.pieces);
         let lost = |_| Err(io::Error::other("the thread that writes failed by a bug"));

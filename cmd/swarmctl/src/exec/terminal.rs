@@ -1,4 +1,4 @@
-//! The terminal of whoever runs a command elsewhere: its keys go there as they are.
+//! The local terminal during `exec`: raw mode, signals and resizing.
 
 use std::io::stdin;
 
@@ -12,14 +12,11 @@ use wire::swarm::v1::{ExecInput, TerminalSize};
 
 use crate::error::Result;
 
-/// The terminal passes every key on. It is as before when this is dropped.
+/// Keeps the terminal in raw mode, and restores its settings when dropped.
 pub(super) struct Raw(Termios);
 
 impl Raw {
-    /// Begins with it.
-    ///
-    /// # Errors
-    /// If standard input is no terminal.
+    /// Enables raw mode. Fails if standard input is not a terminal.
     pub(super) fn begin() -> Result<Self> {
         let before = tcgetattr(stdin()).map_err(std::io::Error::from)?;
         let mut raw = before.clone();
@@ -31,16 +28,13 @@ impl Raw {
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // A terminal that is gone has no settings.
+        // This fails only if the terminal was closed.
         let _gone = tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
     }
 }
 
-/// The numbers of signals that end this process, as they come: the terminal has to be as before
-/// then.
-///
-/// # Errors
-/// If the system refuses.
+/// Catches termination signals and returns their numbers, so that the terminal can be restored
+/// before exit.
 pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
     let (came, signals) = mpsc::channel(1);
     let kinds = [
@@ -58,7 +52,7 @@ pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
     Ok(signals)
 }
 
-/// How much the terminal shows.
+/// Returns the terminal's size.
 pub(super) fn size() -> TerminalSize {
     let (rows, columns) = Term::stdout().size();
     TerminalSize {
@@ -67,7 +61,7 @@ pub(super) fn size() -> TerminalSize {
     }
 }
 
-/// Tells of every other size that the terminal gets.
+/// Sends the terminal's size whenever it changes.
 pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else {

@@ -26,7 +26,7 @@ pub(crate) struct LsArgs {
 
 const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
 
-/// Marks this node; scripts that ask for a field get it without the mark.
+/// The default table. It adds the `*` for this node, so that the `ID` field stays unmarked.
 const TABLE: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t{{.Status}}\t\
                      {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}";
 
@@ -36,9 +36,6 @@ const TABLE_WITH_ENCRYPTION: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Ho
                                      {{.EngineVersion}}\t{{.Encryption}}";
 
 /// Lists the nodes.
-///
-/// # Errors
-/// If a filter or the format makes no sense, or the cluster cannot be asked.
 pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let given = Filters::parse(&args.list.filter, &FILTERS)?;
     let filters = api::list_nodes_request::Filters {
@@ -163,7 +160,7 @@ fn row(node: &Node, own: &str) -> Row {
     row
 }
 
-/// In docker's words.
+/// Returns the certificate's state in Docker's terms.
 fn tls_status(state: Option<api::issuance_status::State>) -> &'static str {
     use api::issuance_status::State;
     match state {

@@ -67,10 +67,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `node` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Ls(args) => {
@@ -137,7 +134,7 @@ async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     };
     let attempt = format!("remove node {name}");
     match call(&attempt, client.control().remove_node(request)).await {
-        // The manager's sentence is Docker's, and names no command.
+        // The manager returns Docker's message, which has no hint.
         Err(error) if error.to_string().contains("must be demoted") => Err(CliError::Failed(
             format!("{error}; make it a worker first with `swarmctl node demote {name}`"),
         )),

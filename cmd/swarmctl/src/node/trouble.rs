@@ -1,4 +1,4 @@
-//! What nodes report as wrong with their networks and disks.
+//! Warnings about the network and disk problems that nodes report.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use crate::client::Client;
 use crate::out;
 use crate::resolve::Named;
 
-/// Nodes that get a line of their own.
+/// The maximum number of nodes to warn about individually.
 const LINES_MAX: usize = 10;
 
 /// The list needs a leader, and the status of a cluster must not wait for one.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// What a node reports; nothing while it is down, since that is out of date.
+/// Returns a node's network problem. Ignores the stale report of a node that is down.
 pub(crate) fn of(node: &Node) -> Option<&str> {
     let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
     let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
     Some(labels.get(TROUBLE_LABEL).filter(|_| is_up)?)
 }
 
-/// Warns of the troubles of these nodes.
+/// Warns about the network problems of these nodes.
 pub(crate) fn warn(nodes: &[Node]) {
     let mut troubled = nodes
         .iter()
@@ -51,7 +51,7 @@ pub(crate) fn warn_of_disks(names: &[String]) {
     }
 }
 
-/// Warns of the troubles of all nodes, if the cluster tells at once.
+/// Warns about the network problems of all nodes, unless the leader is slow to respond.
 pub(crate) async fn warn_of_all(client: &Client) {
     let filters = api::list_nodes_request::Filters {
         labels: [(TROUBLE_LABEL.to_owned(), String::new())].into(),

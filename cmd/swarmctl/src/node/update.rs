@@ -1,4 +1,4 @@
-//! `node update`, `promote` and `demote`.
+//! `node update`, `drain`, `promote`, `demote` and `rotate-certificate`.
 
 use std::time::Duration;
 
@@ -17,10 +17,9 @@ use crate::resolve::{self, Named};
 use crate::wait::{WaitArgs, removed};
 use crate::{out, show};
 
-/// How often a node is asked whether its role is in force.
+/// The polling interval while waiting for a node.
 const POLL: Duration = Duration::from_millis(200);
-/// How long to wait for that unless told otherwise: a new certificate and a joined or left group
-/// of managers take a second or two.
+/// The default timeout. Issuing a certificate and joining or leaving raft take a second or two.
 const ROLE_TIMEOUT: &str = "30s";
 
 /// Flags of `node promote`, `node demote` and `node rotate-certificate`.
@@ -78,16 +77,13 @@ pub(crate) struct DrainArgs {
     nodes: Vec<String>,
 }
 
-/// Gives nodes a role; waits until their certificates say so.
-///
-/// # Errors
-/// If the cluster refuses, or a role is not in force in time.
+/// Promotes or demotes nodes, and waits until the new role is in effect.
 pub(super) async fn role(client: &Client, args: &RoleArgs, role: NodeRole) -> Result<()> {
     let one = async |name: &str| afresh(async || role_one(client, name, args, role).await).await;
     each(&args.nodes, one).await
 }
 
-/// Does something with every node, and fails if it failed with one.
+/// Runs `act` for every node, and combines the errors.
 async fn each(nodes: &[String], act: impl AsyncFn(&str) -> Result<()>) -> Result<()> {
     let work = async {
         let mut errors = Vec::new();
@@ -134,7 +130,7 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
                  background (`swarmctl node inspect {name}` shows it)"
             )))
         }
-        // The manager that was asked has gone, and says so: that is what was wanted.
+        // The connected manager has demoted itself, so this error means success.
         Err(error) if is_own && role == NodeRole::Worker && error.is(Refusal::NoManager) => {
             out::print(&became)?;
             out::note(
@@ -147,14 +143,14 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
     }
 }
 
-/// The node whose manager is asked, if it says which that is.
+/// Returns the connected manager's node ID, or an empty string on an error.
 async fn own_id(client: &Client) -> String {
     let request = wire::swarm::v1::StatusRequest {};
     let status = call("ask for the status", client.cluster().status(request)).await;
     status.map(|s| s.node_id).unwrap_or_default()
 }
 
-/// Waits until a node is as wanted; returns whether it is.
+/// Waits until a node satisfies `is_wanted`. Returns `false` on a timeout.
 async fn wait_for_node(
     client: &Client,
     id: &str,
@@ -166,7 +162,7 @@ async fn wait_for_node(
         let request = api::GetNodeRequest {
             node_id: id.to_owned(),
         };
-        // Leadership may move: for a moment nobody answers.
+        // Requests fail briefly during a leader change.
         match call("look at the node", client.control().get_node(request)).await {
             Ok(answer) => match &answer.node {
                 Some(node) if is_wanted(node).await => return Ok(true),
@@ -180,10 +176,7 @@ async fn wait_for_node(
     Ok(false)
 }
 
-/// Asks nodes for new certificates; waits until they have them.
-///
-/// # Errors
-/// If the cluster refuses, or a node has none in time.
+/// Rotates the certificates of nodes, and waits for the new ones.
 pub(super) async fn rotate(client: &Client, args: &RoleArgs) -> Result<()> {
     let one = async |name: &str| rotate_one(client, name, args).await;
     each(&args.nodes, one).await
@@ -212,7 +205,7 @@ async fn rotate_one(client: &Client, name: &str, args: &RoleArgs) -> Result<()> 
     )))
 }
 
-/// A manager counts once the others count it in.
+/// Returns whether both the node's role and its raft membership match `role`.
 fn in_force(node: &Node, role: NodeRole) -> bool {
     node.role() == role && node.manager_status.is_some() == (role == NodeRole::Manager)
 }
@@ -254,7 +247,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
 /// If the cluster refuses, or tasks do not stop in time.
 pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     let mut ids = Vec::new();
-    // A name that is mistyped drains none.
+    // Resolve all names first, so that a typo drains no node.
     for name in &args.nodes {
         ids.push(resolve::node(client, name).await?.id);
     }

@@ -1,4 +1,4 @@
-//! Sending a changed spec; `service scale` and `service rollback`.
+//! Sends service updates, and waits for them to converge.
 
 use clap::Args;
 pub(crate) use manager_client::check::check;
@@ -21,12 +21,12 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    /// Gives a service another spec.
+    /// Creates an update to a new spec.
     pub(crate) fn spec(service: &api::Service, spec: api::ServiceSpec) -> Self {
         Self::new(service, spec, Rollback::None)
     }
 
-    /// Takes a service back; the cluster wants a valid spec all the same.
+    /// Creates a rollback. The API requires a valid spec even though it does not use it.
     pub(crate) fn rollback(service: &api::Service) -> Self {
         Self::new(
             service,
@@ -50,7 +50,7 @@ impl Update {
 }
 
 impl Update {
-    /// The request that asks what the change would do.
+    /// Converts the update into a dry run request.
     pub(crate) fn plan(self) -> PlanServiceRequest {
         let rollback = self.request.rollback() == Rollback::Previous;
         PlanServiceRequest {
@@ -75,13 +75,10 @@ pub(crate) async fn send(client: &Client, update: Update) -> Result<Target> {
     Ok(Target::of(&updated.map_err(hints::with_flags)?))
 }
 
-/// Tells who watches what is doubtful about services that were just changed, and waits for them.
-///
-/// # Errors
-/// If one does not converge.
+/// Prints the warnings for services that were just changed, and waits for them to converge.
 pub(crate) async fn follow(client: &Client, targets: Vec<Target>, args: &WaitArgs) -> Result<()> {
     for target in targets.iter().filter(|_| !args.detach && !args.quiet) {
-        // The change is made: that nobody has warnings to give is no failure.
+        // The change has succeeded, so ignore a failure to fetch the warnings.
         for warning in warnings(client, &target.id).await.unwrap_or_default() {
             out::note(&format!("warning: {warning}"));
         }
@@ -108,10 +105,7 @@ pub(crate) struct RollbackArgs {
     service: String,
 }
 
-/// Takes a service back, prints its name and waits.
-///
-/// # Errors
-/// If there is no spec to go back to, or the service does not converge.
+/// Rolls a service back, prints its name and waits for it to converge.
 pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<()> {
     let service = resolve::service(client, &args.service).await?;
     let target = send(client, Update::rollback(&service)).await?;

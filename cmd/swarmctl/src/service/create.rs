@@ -49,15 +49,12 @@ pub(crate) struct CreateArgs {
     pub plan: PlanArgs,
     /// Image, followed by the command and its arguments (default: the image's command). Put all
     /// options before the image
-    // One argument: two would let flags stand between them.
+    // A single argument, because clap would parse flags between two.
     #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
     pub image_and_command: Vec<String>,
 }
 
-/// Creates the service, prints its id and waits.
-///
-/// # Errors
-/// If a value makes no sense, the cluster refuses, or the service does not converge.
+/// Creates the service, prints its ID and waits for it to converge.
 pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     args.read_env_files()?;
     let made_up = || docker_json::names::made_up(args.image(), out::human::now());
@@ -87,7 +84,7 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     super::change::follow(client, vec![Target::of(&service)], &args.wait).await
 }
 
-/// A flag right after the image that few programs have, and this command does.
+/// Returns the flag after the image if it was probably meant for `service create`.
 fn misplaced_flag(command: &[String]) -> Option<&str> {
     let flag = command.first()?.split('=').next()?;
     let ours = [
@@ -102,10 +99,7 @@ fn misplaced_flag(command: &[String]) -> Option<&str> {
 }
 
 impl CreateArgs {
-    /// The spec that the flags ask for.
-    ///
-    /// # Errors
-    /// If a value makes no sense, or the registry credentials cannot be read.
+    /// Builds the spec from the flags, with the pinned image and any registry credentials.
     pub(crate) fn to_spec(
         &self,
         name: &str,
@@ -120,10 +114,7 @@ impl CreateArgs {
         Ok(spec)
     }
 
-    /// Reads the files with variables now, so that one that cannot be read stops nothing halfway.
-    ///
-    /// # Errors
-    /// If one cannot be read.
+    /// Reads the `--env-file` files first, so that an unreadable one fails before any change.
     pub(crate) fn read_env_files(&mut self) -> Result<()> {
         let variables = env_files(&std::mem::take(&mut self.env_file))?;
         self.lists.0.prepend(List::Env, variables);
@@ -135,15 +126,12 @@ impl CreateArgs {
         self.image_and_command.first().map_or("", String::as_str)
     }
 
-    /// The command and its arguments; empty if the image says it.
+    /// Returns the command and its arguments. An empty list selects the image's default.
     pub(crate) fn command(&self) -> &[String] {
         self.image_and_command.get(1..).unwrap_or_default()
     }
 
-    /// Refuses what makes no sense before the cluster is asked for anything.
-    ///
-    /// # Errors
-    /// If a value cannot be read, naming its flag.
+    /// Validates the flags without contacting a manager.
     pub(crate) fn check(&self) -> Result<()> {
         self.plan.check()?;
         plan::check_version(None, "", &self.plan)?;
@@ -180,10 +168,7 @@ fn env_files(paths: &[PathBuf]) -> Result<Vec<String>> {
     Ok(variables)
 }
 
-/// Looks up what the flags refer to by name.
-///
-/// # Errors
-/// If something does not exist.
+/// Resolves the secrets, configs and networks that the flags name.
 pub(crate) async fn ids(client: &Client, edits: &Edits, credential: Option<&str>) -> Result<Ids> {
     let mut ids = Ids::default();
     for name in edit::wanted(edits, List::Secret)? {

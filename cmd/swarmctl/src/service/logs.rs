@@ -20,16 +20,16 @@ use crate::out::{self, escape, human};
 use crate::parse::scalar;
 use crate::resolve::{self, Found};
 
-/// Whoever follows tries this long to go on after a stream broke: far longer than a vote takes.
+/// How long `--follow` retries a broken stream. This is far longer than an election takes.
 const RESUME_MAX: Duration = Duration::from_secs(60);
 
-/// Pause before a stream that broke is taken up again.
+/// The delay before resuming a broken stream.
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
-/// After this long without output, whoever follows looks whether more can come.
+/// After this time without output, `--follow` checks whether the tasks have ended.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// Output that is held to be sorted by time; more is sorted in parts of this size.
+/// The size of the buffer for sorting lines by time. Longer output is sorted in batches.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// Flags that `service logs` and `compose logs` share.
@@ -77,7 +77,7 @@ pub(crate) struct LogsArgs {
     target: String,
 }
 
-/// Which lines from the end.
+/// The value of `--tail`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Tail {
     All,
@@ -85,7 +85,7 @@ enum Tail {
 }
 
 impl Tail {
-    /// The wire counts from the end with negative numbers, where -1 is none.
+    /// Returns the API's encoding: 0 for all lines, and `-1 - n` for the last `n`.
     fn number(self) -> i64 {
         match self {
             Self::All => 0,
@@ -120,7 +120,7 @@ impl Since {
 }
 
 pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
-    // As docker has it: from the beginning, not from now on.
+    // As in Docker, 0 is the epoch and not a duration.
     if text == "0" {
         return Ok(Since::Moment(Timestamp::ZERO));
     }
@@ -143,10 +143,7 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
 
 const ATTEMPT: &str = "read the logs";
 
-/// Shows output until there is no more.
-///
-/// # Errors
-/// If there is no such service or task, or the manager cannot be asked.
+/// Prints the logs of a service or task.
 pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
     let selector = selector(client, &args.target).await?;
     show(client, selector, args).await
@@ -163,7 +160,7 @@ pub(crate) struct ProjectLogsArgs {
 }
 
 impl ProjectLogsArgs {
-    /// Follows all output from a moment on.
+    /// Returns the flags for following all output since `since`.
     pub(crate) fn following(since: Timestamp) -> Self {
         Self {
             common: CommonArgs {
@@ -176,10 +173,7 @@ impl ProjectLogsArgs {
         }
     }
 
-    /// Shows the output of the services with these ids.
-    ///
-    /// # Errors
-    /// If the manager cannot be asked.
+    /// Prints the logs of the services with these IDs.
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
         let args = LogsArgs {
             common: self.common,
@@ -233,11 +227,11 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
     }
 }
 
-/// Why a stream of lines ended before its end.
+/// The reason why a log stream ended early.
 enum End {
-    /// The manager said so.
+    /// The manager or the transport returned an error.
     Status(Status),
-    /// Something here.
+    /// A local error occurred.
     Failed(CliError),
 }
 
@@ -247,7 +241,7 @@ impl From<CliError> for End {
     }
 }
 
-/// A reader of logs, over as many streams as it takes.
+/// The state of one log request, which can span several streams.
 struct Reading<'a> {
     client: Client,
     selector: api::LogSelector,
@@ -261,7 +255,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Reads to the end; one who follows takes a stream that broke up again where it broke.
+    /// Reads to the end. With `--follow`, resumes a broken stream where it ended.
     async fn until_over(&mut self) -> Result<(), End> {
         let mut troubled: Option<Instant> = None;
         loop {
@@ -270,7 +264,7 @@ impl Reading<'_> {
             let is_last = self.args.common.follow && !followed;
             let ended = self.one_stream().await;
             if followed && !self.follows {
-                // One last stream, which ends by itself, brings what was still on its way.
+                // A final stream without `follow` fetches the lines still in transit.
                 self.seen.interrupted();
                 continue;
             }
@@ -279,7 +273,7 @@ impl Reading<'_> {
             }
             let why = match ended {
                 Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
-                // What was followed has been removed, so the last stream finds nothing.
+                // The service or task was removed, so the final stream cannot find it.
                 Err(End::Status(status)) if is_last && status.code() == Code::NotFound => {
                     return Ok(());
                 }
@@ -347,7 +341,7 @@ impl Reading<'_> {
     }
 }
 
-/// Whether the stream broke for a reason that passes: the leader is gone, or the connection.
+/// Returns whether the stream failed because the leader or the connection was lost.
 fn may_go_on(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
 }
@@ -376,7 +370,7 @@ async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
 struct Printer<'a> {
     names: Names,
     args: &'a LogsArgs,
-    /// Lines that wait to be sorted: nodes send those of one task after the other.
+    /// Lines to sort by time, because nodes send the logs of one task after another.
     held: Vec<Line>,
     held_bytes: usize,
     /// A terminal is shown text and colours only; a file or pipe gets the bytes as they are.

@@ -20,7 +20,7 @@ use crate::resolve::Named;
 use crate::show::rows::short;
 use crate::spec::{mode, options};
 
-/// Marks paused updates; scripts that ask for a field get it without the mark.
+/// The default table. It marks paused updates, so that the `Replicas` field stays unmarked.
 const TABLE: &str = "{{.ID}}\t{{.Name}}\t{{.Mode}}\t\
     {{.Replicas}}{{if eq .Paused true}} (update paused){{end}}\t{{.Image}}\t{{.Ports}}";
 
@@ -32,9 +32,6 @@ pub(crate) struct LsArgs {
 }
 
 /// Lists the services.
-///
-/// # Errors
-/// If a filter or the format makes no sense, or the cluster cannot be asked.
 pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.list.filter, &["id", "name", "label", "mode"])?;
     let wanted = api::list_services_request::Filters {
@@ -78,12 +75,12 @@ fn mode_name(service: &Service) -> &'static str {
     mode::name(service.spec.as_ref().and_then(|s| s.mode.as_ref()))
 }
 
-/// What the list shows of a service. All are held for sorting, and whole ones are large.
+/// The listed fields of a service. All rows are buffered for sorting, and whole services are large.
 struct Listed {
     id: String,
     name: String,
     mode: Option<Mode>,
-    /// Most tasks on one node; 0 for any number.
+    /// The maximum number of tasks per node, or 0 for no limit.
     most: u64,
     next_run: Option<Timestamp>,
     image: String,

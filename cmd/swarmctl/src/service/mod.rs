@@ -59,10 +59,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Refuses what makes no sense before a manager is contacted.
-    ///
-    /// # Errors
-    /// If a value cannot be read, naming its flag.
+    /// Validates the flags without contacting a manager.
     pub(crate) fn check(&self) -> Result<()> {
         match self {
             Self::Create(args) => args.check(),
@@ -73,10 +70,7 @@ impl Command {
     }
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `service` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create::run(client, *args).await,

@@ -13,10 +13,10 @@ use crate::out::object::printed;
 use crate::out::table::align;
 use crate::{out, show};
 
-/// Changed fields that are printed; a new service shows none.
+/// The maximum number of changed fields to print.
 const FIELDS_MAX: usize = 200;
 
-/// Flags of every command that can be rehearsed.
+/// Flags of every command that supports a dry run.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Dry run")]
 pub(crate) struct PlanArgs {
@@ -32,10 +32,7 @@ pub(crate) struct PlanArgs {
 }
 
 impl PlanArgs {
-    /// Refuses what makes no sense where a change is made unless it is rehearsed.
-    ///
-    /// # Errors
-    /// If there is a format and nothing to show.
+    /// Rejects `--format` without `--dry-run`.
     pub(crate) fn check(&self) -> Result<()> {
         match &self.format {
             Some(format) if !self.dry_run => {
@@ -47,10 +44,7 @@ impl PlanArgs {
     }
 }
 
-/// Asks the leader what a change would do, and prints it.
-///
-/// # Errors
-/// If the change would be refused, or the format makes no sense.
+/// Requests a dry run from the leader, and prints the result.
 pub(super) async fn show(
     client: &Client,
     attempt: &str,
@@ -61,10 +55,7 @@ pub(super) async fn show(
     out::answer(&plan, format, text, value)
 }
 
-/// Refuses a change of a service that is not at the version that was rehearsed.
-///
-/// # Errors
-/// If it is at another one.
+/// Fails if the service's version differs from `--check-version`.
 pub(super) fn check_version(
     service: Option<&api::Service>,
     name: &str,
@@ -240,7 +231,7 @@ fn flatten(path: &str, value: &Value, out: &mut BTreeMap<String, Value>) {
     };
     match value {
         Value::Object(fields) if fields.is_empty() && !path.is_empty() => {
-            // An empty object says something only where it is one of several forms.
+            // Keep empty objects, which can select a variant such as `Mode.Global`.
             out.insert(path.to_owned(), json!({}));
         }
         Value::Object(fields) => {

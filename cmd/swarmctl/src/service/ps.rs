@@ -18,10 +18,7 @@ pub(crate) struct PsArgs {
     pub services: Vec<String>,
 }
 
-/// Lists the tasks of the services that exist, then fails if one does not.
-///
-/// # Errors
-/// If a service does not exist, or a filter or the format makes no sense.
+/// Lists the tasks of the services that exist, then fails if any service does not.
 pub(crate) async fn run(client: &Client, args: &PsArgs) -> Result<()> {
     let mut query = Query::new(client, &args.query).await?;
     let mut missing = Vec::new();

@@ -98,10 +98,7 @@ pub(crate) async fn show(client: &Client, args: &AutoscaleArgs) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a number of replicas that the cluster would not take over.
-///
-/// # Errors
-/// If the spec is autoscaled.
+/// Fails if the service is autoscaled, because the cluster would ignore a manual replica count.
 pub(crate) fn check_manual(name: &str, spec: &ServiceSpec) -> Result<()> {
     match options::read(spec).0.autoscale {
         None => Ok(()),

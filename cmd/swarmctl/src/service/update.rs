@@ -20,7 +20,7 @@ use crate::spec::{edit, options};
 use crate::wait::WaitArgs;
 use crate::{out, resolve};
 
-/// What may stand beside `--rollback`, which takes the whole spec from before the last update.
+/// The arguments that `--rollback` allows. It restores the whole previous spec.
 const BESIDE_ROLLBACK: [&str; 8] = [
     "rollback",
     "service",
@@ -69,10 +69,7 @@ pub(crate) struct UpdateArgs {
     service: String,
 }
 
-/// Changes the service, prints its name and waits.
-///
-/// # Errors
-/// If a value makes no sense, the cluster refuses, or the service does not converge.
+/// Updates the service, prints its name and waits for it to converge.
 pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let image = match &args.image {
         Some(image) => {
@@ -96,7 +93,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
     }
     let send = async || change::send(client, changed().await?).await;
-    // If the change in between was a rollback too, another one would take it back.
+    // Never retry a rollback: if the conflicting change was also one, a retry would undo it.
     let target = match args.rollback {
         true => send().await?,
         false => afresh(send).await?,
@@ -105,7 +102,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     change::follow(client, vec![target], &args.wait).await
 }
 
-/// The change, made from the service as it is now.
+/// Builds the update from the service's current spec.
 async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> Result<Update> {
     let service = resolve::service(client, &args.service).await?;
     plan::check_version(Some(&service), &args.service, &args.plan)?;
@@ -141,17 +138,14 @@ pub(crate) fn image_of(spec: Option<&ServiceSpec>) -> &str {
 }
 
 impl UpdateArgs {
-    /// The same change, only rehearsed.
+    /// Returns the same flags with `--dry-run` set.
     #[must_use]
     pub(crate) fn rehearsed(mut self) -> Self {
         self.plan.dry_run = true;
         self
     }
 
-    /// Refuses what makes no sense before the cluster is asked for anything.
-    ///
-    /// # Errors
-    /// If a value cannot be read, naming its flag.
+    /// Validates the flags without contacting a manager.
     pub(crate) fn check(&self) -> Result<()> {
         let container = wire::api::ContainerSpec::default();
         let task = wire::api::TaskSpec {

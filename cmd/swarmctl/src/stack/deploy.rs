@@ -46,7 +46,7 @@ pub(crate) struct DeployArgs {
 }
 
 impl DeployArgs {
-    /// Whether nothing is to be changed. No cluster is needed then.
+    /// Returns whether this is a dry run, which works without a cluster.
     pub(crate) fn is_rehearsal(&self) -> bool {
         self.dry_run
     }
@@ -55,7 +55,7 @@ impl DeployArgs {
     /// create it.
     ///
     /// # Errors
-    /// If a file makes no sense, or a part would be refused.
+    /// Fails if a file is invalid, or the cluster would reject an object.
     pub(crate) async fn rehearse(&self, client: Result<Client>) -> Result<()> {
         let stack = read(self)?;
         let switches = [
@@ -98,13 +98,13 @@ impl DeployArgs {
 /// Checks the whole stack, creates and changes what differs, then waits for all services together.
 ///
 /// # Errors
-/// If a file makes no sense, the cluster refuses a part, or a service does not converge.
+/// Fails if a file is invalid, an object is rejected, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let plan = Plan::prepare(client, read(args)?, args.options()).await?;
     plan.apply(client, &args.wait).await
 }
 
-/// Reads the files. What cannot be is refused before anything is made.
+/// Reads and validates the files before anything is created.
 fn read(args: &DeployArgs) -> Result<Stack> {
     let host = Host::current();
     let options = compose::Options {

@@ -34,9 +34,6 @@ pub(crate) struct ExplainArgs {
 }
 
 /// Explains a task.
-///
-/// # Errors
-/// If there is no such task or the format makes no sense.
 pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let task = match resolve::service_or_task(client, &args.task).await? {
         Found::Task(task) => *task,
@@ -64,7 +61,7 @@ fn paused_update(service: &Service) -> Option<String> {
     is_paused.then(|| format!("warning: service {}: {}", service.name(), status.message))
 }
 
-/// A task that waits; else one that runs; else the last one that ended.
+/// Picks the task to explain: a waiting one, else a running one, else the last that ended.
 async fn most_telling(client: &Client, service: &Service) -> Result<Task> {
     let rank = |task: &Task| {
         let state = task.status.as_ref()?.state();
@@ -217,7 +214,7 @@ fn stage(stage: Stage) -> &'static str {
     }
 }
 
-/// A word for scripts; none where the manager names no reason.
+/// Returns the machine-readable reason, if the manager gave one.
 fn reason(reason: TaskReason) -> Option<String> {
     let name = reason.as_str_name().trim_start_matches("TASK_REASON_");
     (reason != TaskReason::Unspecified).then(|| show::dashed(name))

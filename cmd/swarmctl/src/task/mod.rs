@@ -37,10 +37,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Runs one of them.
-///
-/// # Errors
-/// If it cannot be done.
+/// Runs a `task` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Ls(args) => {

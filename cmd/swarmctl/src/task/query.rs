@@ -35,11 +35,11 @@ pub(crate) struct QueryArgs {
     pub no_resolve: bool,
 }
 
-/// Which tasks are wanted.
+/// The parsed filters of a task list.
 pub(crate) struct Query {
-    /// What the manager filters by.
+    /// The filters that the manager applies.
     pub filters: api::list_tasks_request::Filters,
-    /// Beginnings of names as tables show them, which the manager does not know.
+    /// Prefixes of display names. The client applies them, because the manager lacks these names.
     names: Vec<String>,
     outdated_only: bool,
 }
@@ -48,7 +48,7 @@ impl Query {
     /// Reads the filters of a command line.
     ///
     /// # Errors
-    /// If a filter makes no sense or names something that does not exist.
+    /// Fails if a filter is invalid or names an object that does not exist.
     pub(crate) async fn new(client: &Client, args: &QueryArgs) -> Result<Self> {
         let given = Filters::parse(&args.list.filter, &FILTERS)?;
         let mut filters = api::list_tasks_request::Filters {
@@ -77,10 +77,7 @@ impl Query {
         })
     }
 
-    /// Prints the tasks.
-    ///
-    /// # Errors
-    /// If the cluster cannot be asked or the format makes no sense.
+    /// Prints the matching tasks.
     pub(crate) async fn print(&self, client: &Client, args: &QueryArgs) -> Result<()> {
         let spool = Spool::start();
         let listed = self.list(client, args, &spool).await;
@@ -106,7 +103,7 @@ impl Query {
         };
         let mut pages = TaskPages::open(client, request).await?;
         while let Some(page) = pages.next().await? {
-            // Managers of 0.1.0 send tasks by id: the last may belong on the first line.
+            // A 0.1.0 manager sorts by ID, so nothing can be printed before its last page.
             if page.order() == rows.order() {
                 spool.write(rows.whole_slots().await?)?;
             }

@@ -1,4 +1,4 @@
-//! Turns tasks into text as they come, with the names of their services and nodes.
+//! Renders a stream of tasks as rows, with the names of their services and nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,22 +17,21 @@ use crate::show::rows::{self, Listed, Served, View};
 /// A list of tasks that is being written.
 pub(super) struct Rows<'a> {
     client: &'a Client,
-    /// Beginnings of the names that are wanted; all are if there is none.
+    /// The name prefixes to match. An empty list matches all tasks.
     names: &'a [String],
     by_ids: bool,
     view: View,
     down_nodes: BTreeSet<String>,
-    /// Services and nodes that tasks name, and that the cluster does not have any more.
+    /// The IDs of services and nodes that no longer exist.
     gone: BTreeSet<String>,
-    /// For each job, the first task of its newest run: it tells when that began.
+    /// The first task of each job's latest run, which gives the run's start time.
     firsts: BTreeMap<String, Task>,
     held: Vec<Listed>,
     printer: Printer,
 }
 
 impl<'a> Rows<'a> {
-    /// # Errors
-    /// If the format makes no sense.
+    /// Fails if the format is invalid.
     pub(super) fn new(client: &'a Client, args: &QueryArgs, names: &'a [String]) -> Result<Self> {
         Ok(Self {
             client,
@@ -41,7 +40,7 @@ impl<'a> Rows<'a> {
             view: View {
                 services: BTreeMap::new(),
                 nodes: BTreeMap::new(),
-                // Bare ids are for other commands, which may want them whole.
+                // `--quiet` output is input for other commands, which may need full IDs.
                 no_trunc: args.list.no_trunc || args.list.quiet,
                 now: human::now(),
             },
@@ -53,7 +52,7 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// The order in which tasks have to come if any is to be written before the last.
+    /// Returns the sort order that allows printing rows before the list is complete.
     pub(super) fn order(&self) -> TaskOrder {
         match self.by_ids {
             true => TaskOrder::ServiceId,
@@ -61,7 +60,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Takes more tasks.
+    /// Buffers more tasks.
     pub(super) fn extend(&mut self, tasks: impl Iterator<Item = Task>) {
         let rank = |task: &Task| {
             let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
@@ -76,10 +75,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// The text of all tasks but those that the next may go with. They came in [`Self::order`].
-    ///
-    /// # Errors
-    /// If the cluster cannot be asked or the format does not fit.
+    /// Renders the buffered tasks, except those of the last slot, which may be incomplete. The
+    /// tasks must be sorted by [`Self::order`].
     pub(super) async fn whole_slots(&mut self) -> Result<String> {
         let Some(last) = self.held.last() else {
             return Ok(String::new());
@@ -90,10 +87,7 @@ impl<'a> Rows<'a> {
         Ok(self.printer.take())
     }
 
-    /// The text of the rest.
-    ///
-    /// # Errors
-    /// As [`Self::whole_slots`].
+    /// Renders the remaining tasks.
     pub(super) async fn finish(mut self) -> Result<String> {
         let rest = std::mem::take(&mut self.held);
         self.show(rest).await?;
@@ -140,7 +134,7 @@ impl<'a> Rows<'a> {
             ..<_>::default()
         };
         let take = |service: api::Service| {
-            // Of the others, the first task of a run may be still to come.
+            // Do not cache other services, because the first task of their run may arrive later.
             if unknown.contains(&service.id) {
                 let served = Served::of(&service, self.firsts.remove(&service.id).as_slice());
                 self.view.services.insert(service.id, served);
@@ -151,7 +145,7 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
-    /// The same for nodes.
+    /// Reads the nodes of these tasks that are not known yet.
     async fn learn_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.node_id);
         let unknown = unknown(ids, &self.view.nodes, &self.gone);

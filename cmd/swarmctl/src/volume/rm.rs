@@ -1,5 +1,5 @@
-//! `volume rm`: deletes the data on the nodes, then ends the claims. In this order, a failure never
-//! leaves data that no claim protects.
+//! `volume rm`: deletes the data on the nodes, then releases the claims. In this order, a failure
+//! never leaves data that no claim protects.
 
 use std::time::Duration;
 

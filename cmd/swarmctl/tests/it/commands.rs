@@ -1,4 +1,4 @@
-//! What a user sees of whole commands: output, sentences, exit codes.
+//! Tests the output, messages and exit codes of whole commands.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -133,7 +133,7 @@ async fn create_waits_until_the_service_is_stable() {
     );
 }
 
-/// Looks up what the registry has under the tag `1`; there is nothing else.
+/// Adds a registry that has only the tag `1`.
 fn with_registry(script: Script) -> Script {
     script.unary(RESOLVE, |request: ResolveImageRequest| {
         let name = request.image.strip_suffix(":1");
@@ -145,7 +145,7 @@ fn with_registry(script: Script) -> Script {
     })
 }
 
-/// The image that the service is sent with, and whether anything is known of its platforms.
+/// Describes a spec's image and its number of platforms.
 fn sent(spec: &ServiceSpec) -> String {
     let task = spec.task.clone().unwrap_or_default();
     let Some(Runtime::Container(container)) = &task.runtime else {
@@ -614,8 +614,7 @@ pub(crate) fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
     })
 }
 
-/// Answers with pages of tasks in these slots, each newer than those before. Then the list ends, or
-/// breaks off.
+/// Responds with pages of tasks in these slots, oldest first. With `breaks`, the stream then fails.
 fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Script {
     with_web(Script::default()).stream(TASKS, move |_: StreamTasksRequest, _| {
         let mut seconds = 0;

@@ -18,10 +18,10 @@ use tonic_prost::ProstCodec;
 type Handler =
     Arc<dyn Fn(http::Request<Body>) -> BoxFuture<http::Response<Body>, Infallible> + Send + Sync>;
 
-/// What a server-streaming method sends.
+/// The response stream of a method.
 pub(crate) type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A command that takes longer hangs.
+/// The time after which a command is considered hung.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Methods by path.
@@ -83,12 +83,12 @@ impl Script {
     }
 }
 
-/// Messages, and then nothing for ever.
+/// Returns a stream that sends these messages and stays open.
 pub(crate) fn open<T: Send + 'static>(messages: Vec<T>) -> Sent<T> {
     Box::pin(stream::iter(messages.into_iter().map(Ok)).chain(stream::pending()))
 }
 
-/// Messages, and then the end with a status.
+/// Returns a stream that sends these messages and then fails with `status`.
 pub(crate) fn ended<T: Send + 'static>(messages: Vec<T>, status: Status) -> Sent<T> {
     let end = stream::once(async move { Err(status) });
     Box::pin(stream::iter(messages.into_iter().map(Ok)).chain(end))

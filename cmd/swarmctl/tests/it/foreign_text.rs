@@ -1,4 +1,4 @@
-//! What nodes say of themselves and their tasks neither steers the terminal nor forges lines.
+//! Text from nodes and tasks can neither control the terminal nor forge lines of output.
 
 use tonic::Status;
 use wire::api::*;

@@ -1,4 +1,4 @@
-//! Stacks are checked also where no manager does it.
+//! Tests the client-side validation of stacks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Changes that are tried before they are made.
+//! Validates changes on the managers without applying them.
 
 use wire::swarm::v1::proposed_change::Change;
 use wire::swarm::v1::{CheckChangesResponse, ProposedChange};
@@ -6,10 +6,10 @@ use wire::swarm::v1::{CheckChangesResponse, ProposedChange};
 use crate::client::{Client, call};
 use crate::error::Result;
 
-/// Asks the managers which of these changes they would refuse, and what they find doubtful.
+/// Returns the errors and warnings that these changes would cause.
 ///
 /// # Errors
-/// If they cannot be asked.
+/// Fails if the request fails.
 pub async fn check(client: &Client, changes: Vec<Change>) -> Result<CheckChangesResponse> {
     let proposed: Vec<_> = changes
         .into_iter()

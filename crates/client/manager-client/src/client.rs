@@ -1,4 +1,4 @@
-//! The connection to a manager over its control socket, with a deadline on every call.
+//! The gRPC client for a manager, with a timeout on every call.
 
 use std::future::Future;
 use std::io;
@@ -37,16 +37,16 @@ use crate::https::{self, Bearer};
 use crate::link::{Link, Services};
 use crate::ssh::Remote;
 
-/// Longest wait for the answer to a call. Managers answer within 5 s when nobody leads.
+/// The timeout of a call. Even without a leader, managers respond within 5 s.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a change is tried that others get in the way of.
+/// The maximum number of attempts of an update that conflicts with other updates.
 const CHANGE_ATTEMPTS_MAX: usize = 5;
 
-/// Largest message accepted: a list of every service of a big cluster fits.
+/// The message size limit. It allows for a list of all services of a large cluster.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Never looked up: the connectors know where to go.
+/// A placeholder URL. It is never resolved, because the connectors have their own addresses.
 const AUTHORITY: &str = "http://swarmd";
 
 /// A connection whose calls carry the user's token, if there is one.
@@ -64,9 +64,9 @@ impl Client {
     /// Connects to the manager that serves the socket.
     ///
     /// # Errors
-    /// If nothing answers there, saying why and what to do.
+    /// Fails if the socket does not accept the connection.
     pub async fn connect(socket: &Path) -> Result<Self> {
-        // tonic hides the reason of a failed connection; this finds it out.
+        // Connect once directly, because tonic hides the cause of a connection failure.
         drop(open(socket).await?);
         let path = socket.to_owned();
         let connector = tower::service_fn(move |_| {
@@ -81,7 +81,7 @@ impl Client {
         })
     }
 
-    /// A client of the manager in this process, which has decided who calls.
+    /// Creates a client for the manager in this process. `services` carries the caller's identity.
     pub fn direct(services: Services) -> Self {
         Self {
             channel: Channel::new(Link::Direct(services), Bearer::default()),
@@ -89,10 +89,10 @@ impl Client {
         }
     }
 
-    /// Connects to the manager on another machine.
+    /// Connects to a remote manager, over SSH or HTTPS.
     ///
     /// # Errors
-    /// If the login fails, or nothing answers there.
+    /// Fails if the login fails or the manager is unreachable.
     pub async fn connect_over_ssh(remote: Remote) -> Result<Self> {
         let url = remote.url.clone();
         if let Some(address) = https::address(&url) {
@@ -138,14 +138,15 @@ impl Client {
         })
     }
 
-    /// The same manager over a new connection.
+    /// Opens a new connection to the same manager.
     ///
     /// # Errors
-    /// If nothing answers.
+    /// Fails if the manager is unreachable.
     pub async fn again(&self) -> Result<Self> {
         match &self.socket {
             Some(socket) => Self::connect(socket).await,
-            // A login may ask for a password; the channel logs in again only when it has broken.
+            // Reuse the channel, because a login may prompt for a password. It reconnects if it
+            // breaks.
             None => Ok(self.clone()),
         }
     }
@@ -160,7 +161,7 @@ impl Client {
         ClusterClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// What happened in the cluster.
+    /// Cluster events.
     pub fn events(&self) -> EventsClient<Channel> {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -175,7 +176,7 @@ impl Client {
         UsageClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Users, and what stacks are granted.
+    /// Users and the grants of stacks.
     pub fn users(&self) -> UsersClient<Channel> {
         UsersClient::new(self.channel.clone())
     }
@@ -215,7 +216,7 @@ impl Client {
         DoctorClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// What registries say, as the manager's machine hears it.
+    /// Registry lookups, performed by the manager.
     pub fn images(&self) -> ImagesClient<Channel> {
         ImagesClient::new(self.channel.clone())
     }
@@ -230,12 +231,12 @@ impl Client {
         CaClient::new(self.channel.clone())
     }
 
-    /// What takes the unlock key.
+    /// Unlocking a locked manager.
     pub fn lock(&self) -> LockClient<Channel> {
         LockClient::new(self.channel.clone())
     }
 
-    /// The ways back into the cluster.
+    /// Readmitting nodes after certificate expiry or a restore.
     pub fn authority(&self) -> AuthorityClient<Channel> {
         AuthorityClient::new(self.channel.clone())
     }
@@ -251,10 +252,11 @@ impl Client {
     }
 }
 
-/// The answer to a call, waited for no longer than [`CALL_TIMEOUT`].
+/// Awaits a response for at most [`CALL_TIMEOUT`]. `attempt` describes the call in errors, as in
+/// "list the nodes".
 ///
 /// # Errors
-/// If the cluster refuses or does not answer; `attempt` is a verb with its object.
+/// Fails if the call is rejected or times out.
 pub fn call<'a, T: 'a>(
     attempt: &'a str,
     answer: impl Future<Output = Result<Response<T>, Status>> + 'a,
@@ -280,11 +282,11 @@ pub fn call<'a, T: 'a>(
     }
 }
 
-/// Reads, changes and writes an object, and does so again when somebody else was faster: operators,
-/// scripts and the cluster itself change the same ones.
+/// Runs a read-modify-write operation, and retries it after a version conflict. Operators, scripts
+/// and the cluster itself update the same objects.
 ///
 /// # Errors
-/// If it fails for another reason, or others are faster each time.
+/// Fails on any other error, or if every attempt conflicts.
 pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 1..CHANGE_ATTEMPTS_MAX {
         match change().await {
@@ -297,7 +299,7 @@ pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
 
 const BROKE: &str = "the connection to swarmd broke";
 
-/// The end of a stream, in plain words if the connection broke.
+/// Replaces a stream's transport error with a message that users understand.
 pub fn lost(status: Status) -> Status {
     match is_broken(&status) {
         true => Status::unavailable(BROKE),

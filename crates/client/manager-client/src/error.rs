@@ -1,4 +1,4 @@
-//! What can go wrong, in the words that people see, and the exit code for each.
+//! Command errors and their exit codes.
 
 use docker_cli::out::FormatError;
 use docker_cli::parse::filter::FilterError;
@@ -6,51 +6,51 @@ use docker_cli::spec::error::SpecError;
 use tonic::{Code, Status};
 use wire::Refusal;
 
-/// The command did what was asked.
+/// The command succeeded.
 pub const EXIT_DONE: u8 = 0;
 /// The command failed.
 pub const EXIT_FAILED: u8 = 1;
-/// The command line makes no sense.
+/// The command line is invalid.
 pub const EXIT_USAGE: u8 = 2;
-/// What was asked goes on, but was not done when the command stopped waiting.
+/// The command stopped waiting, and the operation continues in the background.
 pub const EXIT_NOT_CONVERGED: u8 = 3;
 
-/// Why a command did not do what was asked.
+/// The error of a command.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The command line makes no sense.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// The value of a flag cannot be read, or is about something else.
+    /// A flag's value is invalid or does not apply to the spec.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// A format of the output cannot be used.
+    /// The output format is invalid.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// A filter cannot be used.
+    /// A filter is invalid.
     #[error(transparent)]
     Filter(#[from] FilterError),
     /// The command failed.
     #[error("{0}")]
     Failed(String),
-    /// Nothing has that name or id.
+    /// No object has this name or ID.
     #[error("no such {kind}: {wanted}")]
     NoSuch {
-        /// What users call the kind.
+        /// The object type, such as `service`.
         kind: &'static str,
-        /// As the user named it.
+        /// The name or ID that the user gave.
         wanted: String,
     },
-    /// The cluster refused a call or did not answer it.
+    /// A call was rejected or timed out.
     #[error("cannot {attempt}: {why}")]
     Call {
-        /// What was attempted, as a verb with its object.
+        /// The attempted action, such as "list the nodes".
         attempt: String,
-        /// What the cluster said.
+        /// The manager's error message.
         why: String,
         /// gRPC's code.
         code: Code,
-        /// What the code leaves open.
+        /// The specific cause, where the code is not enough.
         refusal: Option<Refusal>,
     },
     /// The command stopped waiting.
@@ -68,12 +68,12 @@ pub enum CliError {
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
 impl CliError {
-    /// A flag's value that cannot be read.
+    /// Creates the error for an invalid flag value.
     pub fn flag(flag: &str, value: &str, why: impl ToString) -> Self {
         Self::Spec(SpecError::flag(flag, value, why))
     }
 
-    /// A call that was refused or not answered.
+    /// Creates the error for a failed call.
     pub fn call(attempt: &str, status: &Status) -> Self {
         Self::Call {
             attempt: attempt.to_owned(),
@@ -94,7 +94,7 @@ impl CliError {
         self
     }
 
-    /// The code that the process ends with.
+    /// Returns the exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::Format(_) | Self::Filter(_) => EXIT_USAGE,
@@ -105,17 +105,17 @@ impl CliError {
         }
     }
 
-    /// Whether nobody reads the output any more.
+    /// Returns whether the error is a broken pipe on standard output.
     pub fn is_closed_output(&self) -> bool {
         matches!(self, Self::Output(e) if e.kind() == std::io::ErrorKind::BrokenPipe)
     }
 
-    /// Whether the cluster refused the call in this way.
+    /// Returns whether the call was rejected for this cause.
     pub fn is(&self, kind: Refusal) -> bool {
         matches!(self, Self::Call { refusal, .. } if *refusal == Some(kind))
     }
 
-    /// Whether the manager does not know the call: it is of an earlier version.
+    /// Returns whether the manager is too old to implement the call.
     pub fn is_unimplemented(&self) -> bool {
         matches!(
             self,
@@ -149,16 +149,16 @@ impl CliError {
     }
 }
 
-/// How every release ends its answer to an RPC that it does not have.
+/// The suffix of the error message for an unknown RPC, in every release.
 const UNKNOWN_METHOD: &str = "is not offered by this manager";
 
-/// One clause for a refusal: what the cluster said, and what to look at where that helps.
+/// Returns the message of a failed call, with a hint where one helps.
 fn reason(status: &Status) -> String {
     let said = match status.message() {
         "" => status.code().description(),
         said => said,
     };
-    // Some managers tell the way out themselves.
+    // Some managers already include the recovery hint.
     let lacks_way_out =
         Refusal::of(status) == Some(Refusal::NoQuorum) && !said.contains("--force-new-cluster");
     match status.code() {

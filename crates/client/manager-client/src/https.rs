@@ -74,7 +74,7 @@ pub(crate) fn token() -> Result<(Bearer, Sha256)> {
 /// Connects to a manager whose certificate is from the CA with this fingerprint.
 ///
 /// # Errors
-/// If nothing answers, or something else does.
+/// Fails if the connection fails or the certificate is not from that CA.
 pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStream<TcpStream>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider.clone())

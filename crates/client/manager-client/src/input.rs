@@ -1,4 +1,4 @@
-//! Files that users name.
+//! Reads files that are named on the command line.
 
 use std::fs::File;
 use std::io;
@@ -17,10 +17,10 @@ pub fn bytes(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The same as text.
+/// Like [`bytes`], but decodes the content as text.
 ///
 /// # Errors
-/// Also if it is no text.
+/// Also fails if the content is not valid text.
 pub fn text(path: &Path) -> io::Result<String> {
     decode(&bytes(path)?).map_err(io::Error::other)
 }

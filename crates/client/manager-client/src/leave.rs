@@ -29,11 +29,11 @@ pub struct LeaveArgs {
     state_dir: PathBuf,
 }
 
-/// Stops the daemon, ends its tasks and has it forget its cluster.
+/// Stops the daemon and its tasks, and deletes its cluster membership.
 ///
 /// # Errors
-/// If it does not run, or is a manager that is not forced; then nothing was done. If `swarmd`
-/// fails, which says why itself.
+/// Fails without changing anything if the daemon is not running, or is a manager and `--force` is
+/// absent. Also fails if `swarmd` does, which prints its own error.
 pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
     let deadline = Instant::now() + ROLE_CHANGE_MAX;
     let mut has_told = false;
@@ -63,8 +63,8 @@ fn is_running(state_dir: &Path) -> bool {
     daemon_pid(state_dir).is_some_and(|pid| Path::new(&format!("/proc/{pid}")).exists())
 }
 
-/// Checks that the node may leave. Returns an obstacle that ends by itself after a demotion: the
-/// node closes its socket for a moment, and gets a worker's certificate later.
+/// Checks that the node may leave. Returns `Some` for errors that are transient after a demotion,
+/// when the node briefly closes its socket and still has a manager certificate.
 async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
     let stream = match client::open(socket).await {
         Ok(stream) => stream,
@@ -103,7 +103,7 @@ async fn check_is_worker(client: &Client) -> Result<()> {
         Err(error) if error.is(Refusal::NoManager) => return Ok(()),
         answer => answer?,
     };
-    // A demoted node answers for a moment after it has left the members; its certificate decides.
+    // A demoted node still responds briefly after it leaves raft, so its certificate decides.
     if status.members.iter().all(|m| m.node_id != status.node_id) {
         return Ok(());
     }
@@ -130,14 +130,14 @@ fn check_has_no_managers_certificate(state_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Runs the `swarmd` beside this program, or else that of the path.
+/// Runs the `swarmd` in this program's directory, or else the one in `PATH`.
 fn swarmd(words: &[&str], state_dir: &Path) -> Result<()> {
     let beside = std::env::current_exe().map(|own| own.with_file_name("swarmd"));
     let program = beside.ok().filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| "swarmd".into()));
     command.args(words).arg("--state-dir").arg(state_dir);
     if words == ["stop"] {
-        // It says that the tasks run on.
+        // Hide its message that the tasks keep running.
         command.stdout(std::process::Stdio::null());
     }
     match command.status() {

@@ -1,4 +1,4 @@
-//! Keeps from older managers what they would take for something else.
+//! Rejects specs that managers at a lower feature level would misinterpret.
 
 use types::level::{INGRESS, LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, PORT_SCOPES, RUN_OPTIONS};
 use types::service::LOCALHOST_PORT;

@@ -1,13 +1,12 @@
-//! What all commands of `swarmctl` share.
+//! The manager client and the helpers that `swarmctl` commands share.
 //!
-//! - [`client`], [`ssh`]: the way to a manager; [`error`]: what can go wrong, with exit codes.
-//! - [`resolve`]: one object by name or id; [`list`]: many of them.
-//! - [`check`]: trying changes; [`wait`]: following a change until it has happened.
-//! - [`input`], [`out`]: files that users name, standard output and standard error.
-//! - [`payload`]: secrets and configs, as one kind of thing.
-//! - [`service`], [`network`]: creating and removing them; [`pin`]: tags resolved to digests.
-//! - [`leave`]: taking this machine out of its cluster.
-//! - [`registry`]: the user's credentials for images.
+//! - [`client`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
+//! - [`resolve`]: finding an object by name or ID. [`list`]: listing objects.
+//! - [`check`]: dry runs. [`wait`]: waiting for convergence.
+//! - [`input`], [`out`]: input files, standard output and standard error.
+//! - [`service`], [`network`], [`secret_config`]: creating and removing objects.
+//! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.
+//! - [`root_ca`]: CA rotation. [`leave`]: leaving the cluster.
 
 pub mod check;
 pub mod client;

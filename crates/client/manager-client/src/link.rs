@@ -1,4 +1,4 @@
-//! What carries the calls of a client.
+//! The transport of a client: a connection or in-process calls.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -13,7 +13,7 @@ use tower::util::BoxCloneSyncService;
 /// The services of a manager in the same process.
 pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// The way to a manager.
+/// The transport to a manager.
 #[derive(Clone)]
 pub enum Link {
     /// Over a socket, SSH or TLS.

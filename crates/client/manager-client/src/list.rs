@@ -10,14 +10,14 @@ use wire::swarm::v1::{StreamTasksRequest, StreamTasksResponse};
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 
-/// Most ids in a filter.
+/// The maximum number of IDs in a filter.
 const IDS_MAX: usize = 500;
 
-/// Hands over the tasks that pass the filters as they come, so that the caller keeps only what it
-/// needs of them. A `summary` leaves their specs out.
+/// Streams the matching tasks to `take`, so that the caller keeps only what it needs. `summary`
+/// omits their specs.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn each_task(
     client: &Client,
     filters: &Filters,
@@ -36,16 +36,16 @@ pub async fn each_task(
     Ok(())
 }
 
-/// A list of tasks that is being read.
+/// A paginated stream of tasks.
 pub struct TaskPages(Streaming<StreamTasksResponse>);
 
 impl TaskPages {
     const ATTEMPT: &str = "list the tasks";
 
-    /// Asks for the list.
+    /// Opens the stream.
     ///
     /// # Errors
-    /// If the cluster cannot be asked.
+    /// Fails if the request fails.
     pub async fn open(client: &Client, request: StreamTasksRequest) -> Result<Self> {
         let pages = call(Self::ATTEMPT, client.cluster().stream_tasks(request)).await?;
         Ok(Self(pages))
@@ -54,7 +54,7 @@ impl TaskPages {
     /// The next page; `None` at the end.
     ///
     /// # Errors
-    /// If the list breaks off.
+    /// Fails if the stream is interrupted.
     pub async fn next(&mut self) -> Result<Option<StreamTasksResponse>> {
         let broke = |status| CliError::call(Self::ATTEMPT, &lost(status));
         self.0.message().await.map_err(broke)
@@ -64,15 +64,15 @@ impl TaskPages {
 /// All tasks that pass the filters; a `summary` leaves their specs out.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn tasks(client: &Client, filters: &Filters, summary: bool) -> Result<Vec<Task>> {
     let mut tasks = Vec::new();
     each_task(client, filters, summary, |task| tasks.push(task)).await?;
     Ok(tasks)
 }
 
-/// A filter for the objects with these ids. For many it is none: managers of earlier versions
-/// compare each id with each object.
+/// Returns an ID filter, or an empty one for many IDs, because older managers compare each ID with
+/// each object.
 pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let ids: BTreeSet<_> = ids.into_iter().filter(|id| !id.is_empty()).collect();
     match ids.len() {
@@ -84,7 +84,7 @@ pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
 /// The nodes with these ids; all of them if none is given.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn nodes(client: &Client, ids: Vec<String>) -> Result<Vec<api::Node>> {
     let filters = api::list_nodes_request::Filters {
         id_prefixes: ids,
@@ -97,10 +97,10 @@ pub async fn nodes(client: &Client, ids: Vec<String>) -> Result<Vec<api::Node>> 
     Ok(listed.nodes)
 }
 
-/// The task of a service with the lowest rank, without its spec. Those without a rank do not count.
+/// Returns a service's lowest-ranked task, without its spec. Skips tasks whose rank is `None`.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn first_task<R: Ord>(
     client: &Client,
     service_id: &str,
@@ -124,7 +124,7 @@ pub async fn first_task<R: Ord>(
 /// The services that pass the filters.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn services(
     client: &Client,
     filters: api::list_services_request::Filters,
@@ -134,11 +134,10 @@ pub async fn services(
     Ok(services)
 }
 
-/// Hands over the services that pass the filters as they come, so that the caller keeps only what
-/// it needs of them.
+/// Streams the matching services to `take`, so that the caller keeps only what it needs.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn each_service(
     client: &Client,
     filters: api::list_services_request::Filters,
@@ -166,7 +165,7 @@ pub async fn each_service(
 /// The networks that pass the filters.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn networks(
     client: &Client,
     filters: api::list_networks_request::Filters,
@@ -182,7 +181,7 @@ pub async fn networks(
 /// The configs that pass the filters, without their data where the managers can leave it out.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn configs(
     client: &Client,
     filters: api::list_configs_request::Filters,

@@ -7,7 +7,7 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::{out, resolve};
 
-/// Creates a network and gives its id.
+/// Creates a network and returns its ID.
 ///
 /// # Errors
 /// If the cluster refuses.
@@ -24,7 +24,7 @@ pub async fn make(client: &Client, spec: api::NetworkSpec) -> Result<String> {
     Ok(created.id)
 }
 
-/// Says so if a subnet leaves nothing of the cluster's pools for later networks.
+/// Warns if a subnet covers all of the cluster's address pools.
 async fn warn_of_taken_pool(client: &Client, subnet: &str) {
     let Ok(subnet) = subnet.parse::<Subnet>() else {
         return;
@@ -49,7 +49,7 @@ async fn warn_of_taken_pool(client: &Client, subnet: &str) {
 /// Removes a network.
 ///
 /// # Errors
-/// If there is none, or something uses it.
+/// Fails if the network does not exist or is in use.
 pub async fn remove(client: &Client, name: &str) -> Result<()> {
     let request = api::RemoveNetworkRequest {
         network_id: resolve::network(client, name).await?.id,

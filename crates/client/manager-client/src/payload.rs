@@ -1,4 +1,4 @@
-//! Secrets and configs, told apart only where the API does.
+//! Operations that secrets and configs have in common.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +16,16 @@ use crate::error::Result;
 use crate::out::human;
 use crate::{list, resolve};
 
-/// Which of the two.
+/// Selects secrets or configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Never shown again.
+    /// A secret, whose value cannot be read back.
     Secret,
-    /// Can be read.
+    /// A config, whose value can be read back.
     Config,
 }
 
-/// One to be created.
+/// The spec of a new secret or config.
 #[derive(Default)]
 pub struct New {
     /// Name.
@@ -34,14 +34,14 @@ pub struct New {
     pub labels: BTreeMap<String, String>,
     /// Value.
     pub data: Vec<u8>,
-    /// Plugin that has the value.
+    /// The plugin that provides the value.
     pub driver: Option<String>,
     /// Template language of the value.
     pub templating: Option<String>,
 }
 
 impl New {
-    /// As a config.
+    /// Converts this to a config spec.
     pub fn config(&self) -> api::ConfigSpec {
         api::ConfigSpec {
             annotations: Some(api::Annotations {
@@ -54,7 +54,7 @@ impl New {
         }
     }
 
-    /// As a secret.
+    /// Converts this to a secret spec.
     pub fn secret(&self) -> api::SecretSpec {
         let config = self.config();
         api::SecretSpec {
@@ -66,7 +66,7 @@ impl New {
     }
 }
 
-/// One that exists.
+/// An existing secret or config.
 pub struct Entry {
     /// Id.
     pub id: String,
@@ -74,7 +74,7 @@ pub struct Entry {
     pub name: String,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Plugin that has the value; empty for none.
+    /// The plugin that provides the value, or an empty string.
     pub driver: String,
     /// When it was created.
     pub created: Timestamp,
@@ -131,7 +131,7 @@ fn driver(name: String) -> api::Driver {
 }
 
 impl Entry {
-    /// The object as JSON. For people the value of a config is its text, not base64.
+    /// Renders the object as JSON. `is_pretty` shows a config's value as text instead of base64.
     pub fn shown(&self, for_people: bool) -> Value {
         let mut spec = self.spec.clone();
         if for_people
@@ -147,10 +147,10 @@ impl Entry {
 }
 
 impl Kind {
-    /// One by name or id.
+    /// Finds an object by name or ID.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one object matches.
     pub async fn find(self, client: &Client, name: &str) -> Result<Entry> {
         match self {
             Self::Secret => resolve::secret(client, name).await.map(Entry::from),
@@ -158,10 +158,10 @@ impl Kind {
         }
     }
 
-    /// All that pass the filters.
+    /// Lists the objects that match the filters.
     ///
     /// # Errors
-    /// If the cluster cannot be asked.
+    /// Fails if the request fails.
     pub async fn list(self, client: &Client, filters: &Filters) -> Result<Vec<Entry>> {
         let ids = filters.get("id").to_vec();
         let names = filters.get("name").to_vec();
@@ -194,7 +194,7 @@ impl Kind {
         }
     }
 
-    /// Creates one and gives its id.
+    /// Creates an object and returns its ID.
     ///
     /// # Errors
     /// If the cluster refuses.
@@ -218,11 +218,12 @@ impl Kind {
         }
     }
 
-    /// Whether one that exists has this value. Managers never show a secret, but they compare the
-    /// value of an update before its version: one of version 0 tells, and changes nothing.
+    /// Returns whether `found` has the value of `new`. Managers never return a secret, but they
+    /// check an update's value before its version. An update with version 0 therefore compares the
+    /// values without changing anything.
     ///
     /// # Errors
-    /// If the cluster cannot be asked.
+    /// Fails if the request fails.
     pub async fn has_value(self, client: &Client, found: &Entry, new: &New) -> Result<bool> {
         match self
             .update(client, &found.id, Some(api::Version { index: 0 }), new)
@@ -234,10 +235,10 @@ impl Kind {
         }
     }
 
-    /// Gives one that exists the labels of `new`.
+    /// Replaces the labels of `found` with those of `new`.
     ///
     /// # Errors
-    /// If its value is another one: that cannot change.
+    /// Fails if the values differ, because they are immutable.
     pub async fn relabel(self, client: &Client, found: &Entry, new: &New) -> Result<()> {
         if found.labels == new.labels {
             return Ok(());
@@ -275,10 +276,10 @@ impl Kind {
         Ok(())
     }
 
-    /// Removes one.
+    /// Removes an object.
     ///
     /// # Errors
-    /// If there is none, or services use it.
+    /// Fails if it does not exist or a service uses it.
     pub async fn remove(self, client: &Client, name: &str) -> Result<()> {
         let id = self.find(client, name).await?.id;
         let attempt = format!("remove {} {name}", self.name());
@@ -298,7 +299,7 @@ impl Kind {
         }
     }
 
-    /// What users call it.
+    /// Returns `secret` or `config`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Secret => "secret",

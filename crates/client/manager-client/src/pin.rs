@@ -1,6 +1,6 @@
-//! Pins the image of a service to what its tag means now, so that every node runs the same and a
-//! tag that moved is a change. What a registry does not tell is no reason to stop, but a tag that
-//! it denies and that no node has is a typo.
+//! Pins a service's image to the current digest of its tag, so that all nodes run the same image
+//! and a moved tag triggers an update. A failed lookup is only a warning, unless the registry
+//! reports an unknown tag that no node has either.
 
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
@@ -12,16 +12,16 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::{out, registry, unknown_tag};
 
-/// An image as a spec is to name it.
+/// An image reference to put into a spec.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pinned {
     image: String,
-    /// What it was built for; `None` leaves what the spec says.
+    /// The image's platforms. `None` keeps those of the spec.
     platforms: Option<Vec<Platform>>,
 }
 
 impl Pinned {
-    /// The image as the user named it.
+    /// Returns the reference unchanged, without a digest.
     pub fn as_named(image: &str) -> Self {
         Self {
             image: image.to_owned(),
@@ -34,10 +34,10 @@ impl Pinned {
         types::image::is_stored(&self.image)
     }
 
-    /// Puts it into a spec.
+    /// Sets the image and its platforms in a spec.
     ///
     /// # Errors
-    /// If tasks are no containers.
+    /// Fails if the spec does not describe a container.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let task = spec.task.get_or_insert_default();
         container_mut(task)?.image.clone_from(&self.image);
@@ -54,13 +54,12 @@ impl Pinned {
     }
 }
 
-/// Asks what the tag of an image means now, unless the flags say not to. `before` is the image that
-/// the service has.
+/// Resolves an image's tag, unless the flags disable that. `before` is the service's current image.
 ///
 /// # Errors
-/// If there is nobody to ask: the machine has no manager. If the tag does not exist.
+/// Fails if this node is not a manager or the tag does not exist.
 pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) -> Result<Pinned> {
-    // Also with --no-resolve-image: by its tag alone, nodes would pull another image or none.
+    // This applies even with --no-resolve-image, because nodes cannot fetch a stored image by tag.
     if let Some(stored) = stored(client, image).await? {
         if stored.image != before {
             out::note(&format!("using image {image} from the cluster's store"));
@@ -72,7 +71,7 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
     if args.no_resolve_image || args.run.never_pulls(&types::Labels::new()) {
         return Ok(as_named);
     }
-    // Nodes that have an image by its digest do not know it by its tag.
+    // Fall back to the current digest, because nodes that pulled by digest do not have the tag.
     let kept = is_pinned(before, image).then(|| Pinned {
         image: before.to_owned(),
         platforms: None,
@@ -101,7 +100,7 @@ pub async fn image(client: &Client, image: &str, before: &str, args: &SpecArgs) 
 /// The image that was pushed to the cluster under a name, if there is one.
 ///
 /// # Errors
-/// If the leader does not tell.
+/// Fails if the request fails.
 pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
     let (name, attempt) = (image.to_owned(), format!("look up image {image}"));
     let found = match call(
@@ -113,7 +112,7 @@ pub async fn stored(client: &Client, image: &str) -> Result<Option<Pinned>> {
         Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => return Ok(None),
         found => found?,
     };
-    // Nodes report which ARM they are, and an image reports that in another field.
+    // Nodes include the ARM variant in their architecture, but images use a separate field.
     let architecture = Some(found.architecture).filter(|name| name != "arm");
     let platform = Platform {
         architecture: architecture.unwrap_or_default(),
@@ -135,7 +134,7 @@ pub async fn is_in_registry(client: &Client, image: &str, with_login: bool) -> b
 }
 
 async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<ResolveImageResponse> {
-    // Nodes get no credentials without the flag: what only these can see, they could not pull.
+    // Without the flag, nodes get no credentials and could not pull a private image.
     let login = match args.with_registry_auth {
         true => registry::auth(image)?,
         false => None,
@@ -151,7 +150,7 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
     }
 }
 
-/// Whether an image has a digest and is otherwise called like this.
+/// Returns whether `before` is `image` with a digest appended.
 pub fn is_pinned(before: &str, image: &str) -> bool {
     let name = before.split_once('@').map(|(name, _)| name);
     name.is_some_and(|name| name == image || name.strip_suffix(":latest") == Some(image))

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::error::{CliError, Result};
 
-/// The header that engines take, for the registry of an image; `None` if there are no credentials.
+/// Returns the `X-Registry-Auth` value for an image's registry, if there are credentials.
 ///
 /// # Errors
 /// If the stored credentials cannot be read.
@@ -32,7 +32,7 @@ pub fn auth(image: &str) -> Result<Option<String>> {
     stored(&config, &registry).map_err(|why| unreadable(&path, &why))
 }
 
-/// CI systems put the content of the file into a variable, which comes first.
+/// Reads `DOCKER_AUTH_CONFIG`, which CI systems set. It takes precedence over the file.
 fn from_variable(registry: &str) -> Result<Option<String>> {
     const NAME: &str = "DOCKER_AUTH_CONFIG";
     let text = std::env::var(NAME).unwrap_or_default();
@@ -78,8 +78,8 @@ fn from_helper(helper: &str, registry: &str) -> Result<Option<String>> {
     helper_answer(&output, registry).map_err(failed)
 }
 
-/// Puts the stored credentials for the image's registry into the spec, or none if there are none:
-/// those of the registry before are for nobody else.
+/// Sets the spec's credentials for its image's registry. Clears them if there are none, so that the
+/// previous registry's credentials do not leak.
 ///
 /// # Errors
 /// If they cannot be read.

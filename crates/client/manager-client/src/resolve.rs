@@ -1,13 +1,13 @@
-//! Objects by id, by name, or by the beginning of an id that only one has.
+//! Finds objects by ID, name or unique ID prefix.
 
 use wire::api::{self, list_tasks_request::Filters as TaskFilters};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
-/// What objects of one kind are found by.
+/// An object that can be found by ID or name.
 pub trait Named {
-    /// What users call the kind.
+    /// The object type's name in messages.
     const KIND: &'static str;
     /// Id.
     fn id(&self) -> &str;
@@ -47,10 +47,10 @@ named!(api::Node, "node", |o| Some(
 ));
 named!(api::Task, "task", |o| Some(&o.annotations.as_ref()?.name));
 
-/// The one object that `wanted` means: an id before a name before the beginning of an id.
+/// Returns the best match for `wanted`: by ID, then by name, then by ID prefix.
 ///
 /// # Errors
-/// If there is none, or several: then they are listed.
+/// Fails unless exactly one object matches. An ambiguity error lists the matches.
 pub fn choose<T: Named>(wanted: &str, found: Vec<T>) -> Result<T> {
     let chosen = docker_json::names::choose(T::KIND, wanted, found, |o| (o.id(), o.name()));
     let chosen = chosen.map_err(|several| CliError::Failed(several.to_string()))?;
@@ -86,46 +86,46 @@ macro_rules! lookup {
 }
 
 lookup!(
-    /// A service.
+    /// Finds a service.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one matches.
     service, api::Service, list_services, ListServicesRequest, list_services_request, services
 );
 lookup!(
-    /// A secret.
+    /// Finds a secret.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one matches.
     secret, api::Secret, list_secrets, ListSecretsRequest, list_secrets_request, secrets
 );
 lookup!(
-    /// A config.
+    /// Finds a config.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one matches.
     config, api::Config, list_configs, ListConfigsRequest, list_configs_request, configs
 );
 lookup!(
-    /// A network.
+    /// Finds a network.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one matches.
     network, api::Network, list_networks, ListNetworksRequest, list_networks_request, networks,
     appdata
 );
 lookup!(
-    /// A node by host name or id.
+    /// Finds a node by host name or ID.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails unless exactly one matches.
     other_node, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
 );
 
-/// A node by host name or id; `self` is the one whose manager answers.
+/// Finds a node by host name or ID. `self` means the connected manager.
 ///
 /// # Errors
-/// If there is none or several.
+/// Fails unless exactly one matches.
 pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
     if wanted != "self" {
         return other_node(client, wanted).await;
@@ -139,11 +139,11 @@ pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
     other_node(client, &status.node_id).await
 }
 
-/// A task by id or beginning of it, or as `SERVICE.SLOT` for the newest task of a slot. The slots
-/// of global services are the ids of nodes.
+/// Finds a task by ID or ID prefix, or the newest task of `SERVICE.SLOT`. The slots of global
+/// services are node IDs.
 ///
 /// # Errors
-/// If there is none or several.
+/// Fails unless exactly one matches.
 pub async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     match wanted.split_once('.') {
         Some((name, slot)) if !slot.contains('.') => newest_of_slot(client, name, slot).await,
@@ -158,7 +158,7 @@ pub async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     }
 }
 
-/// What a name stands for that may be a service's or a task's.
+/// The result of [`service_or_task`].
 pub enum Found {
     /// A service.
     Service(Box<api::Service>),
@@ -166,10 +166,10 @@ pub enum Found {
     Task(Box<api::Task>),
 }
 
-/// A service, or else a task.
+/// Finds a service, or else a task.
 ///
 /// # Errors
-/// If there is neither, or several.
+/// Fails if neither exists or the reference is ambiguous.
 pub async fn service_or_task(client: &Client, wanted: &str) -> Result<Found> {
     match service(client, wanted).await {
         Err(CliError::NoSuch { .. }) => {}
@@ -186,9 +186,9 @@ pub async fn service_or_task(client: &Client, wanted: &str) -> Result<Found> {
 
 async fn newest_of_slot(client: &Client, name: &str, slot: &str) -> Result<api::Task> {
     let service = service(client, name).await?;
-    // Logs show only the beginning of a node's id. A number is whole: slot 1 is not 10.
+    // Logs show only a prefix of a node's ID. A number must match exactly: slot 1 is not slot 10.
     let end = if slot.parse::<u64>().is_ok() { "." } else { "" };
-    // All tasks of a big service do not fit into one answer.
+    // Filter on the manager, because the tasks of a large service exceed one response.
     let filters = TaskFilters {
         name_prefixes: vec![format!("{}.{slot}{end}", service.name())],
         service_ids: vec![service.id],
@@ -211,10 +211,10 @@ async fn tasks(client: &Client, wanted: &str, filters: TaskFilters) -> Result<Ve
     Ok(listed.tasks)
 }
 
-/// The only cluster object.
+/// Returns the cluster object.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if the request fails.
 pub async fn the_cluster(client: &Client) -> Result<api::Cluster> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the settings", client.control().list_clusters(request)).await?;

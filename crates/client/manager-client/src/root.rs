@@ -1,4 +1,4 @@
-//! The cluster's root for commands: flags that name one, and how far its rotation is.
+//! Parses the root CA flags, and reports the progress of a CA rotation.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::error::{CliError, Result};
 use crate::wait::WaitArgs;
 use crate::{input, list, out};
 
-/// Least time between two looks.
+/// The minimum polling interval.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// Nodes that are named in one report.
+/// The maximum number of nodes that a progress report lists.
 const NAMED_MAX: usize = 10;
 
-/// How long a cluster may be without a leader before the waiting is given up.
+/// How long the cluster may be unavailable before the wait fails.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The content of the file that a flag names; nothing without the flag.
+/// Reads the file that a flag names. Returns no bytes if the flag is absent.
 ///
 /// # Errors
 /// If it cannot be read or is empty, which would mean the same as no flag.
@@ -39,10 +39,10 @@ pub fn file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
     }
 }
 
-/// The values of `--external-ca`; empty ones name nobody.
+/// Parses the values of `--external-ca`, skipping empty ones.
 ///
 /// # Errors
-/// If one cannot be read.
+/// Fails if a value is invalid.
 pub fn authorities(specs: &[String]) -> Result<Vec<api::ExternalCa>> {
     let given = specs.iter().filter(|spec| !spec.is_empty());
     given.map(|spec| authority(spec)).collect()
@@ -66,7 +66,7 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
     }
 }
 
-/// The root that nodes are told to trust, and who holds its rotation back, if there is one.
+/// Returns the trusted root certificate, and a progress report if a rotation is in progress.
 async fn look(client: &Client) -> Result<(String, Option<String>)> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the root", client.control().list_clusters(request)).await?;
@@ -89,7 +89,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
         .iter()
         .filter_map(|node| Some((node, goal.lack(node)?)));
     let mut behind: Vec<_> = lacks.collect();
-    // Those that are down stay until somebody acts.
+    // List down nodes first, because they block the rotation until an operator acts.
     behind.sort_by_key(|(node, _)| (node.status.state != NodeState::Down, node.hostname()));
     let what = match goal.phase {
         Phase::Reissue => "have a certificate of the new root",
@@ -123,10 +123,10 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
     text
 }
 
-/// Prints the root, and tells of a rotation that is under way.
+/// Prints the root certificate, and the progress of any rotation.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// Fails if a request fails.
 pub async fn show(client: &Client) -> Result<()> {
     let (root, progress) = look(client).await?;
     if let Some(progress) = progress {
@@ -140,7 +140,7 @@ pub async fn show(client: &Client) -> Result<()> {
 /// Waits for the end of a rotation, and prints the root.
 ///
 /// # Errors
-/// If it ends with the root that was `outgoing`, the time is over, or the cluster cannot be asked.
+/// Fails if the rotation is rolled back to `outgoing`, the timeout expires, or a request fails.
 pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -> Result<()> {
     let (start, mut heard, mut last) = (Instant::now(), Instant::now(), String::new());
     loop {
@@ -166,7 +166,7 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
                 "the rotation continues: {last}"
             )));
         }
-        // A large cluster is asked less often.
+        // Poll a large cluster less often.
         sleep(PERIOD.max(asked.elapsed() * 4).min(PERIOD * 25)).await;
     }
 }

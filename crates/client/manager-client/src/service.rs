@@ -21,7 +21,7 @@ pub async fn create(client: &Client, spec: ServiceSpec) -> Result<Service> {
     Ok(created.service.unwrap_or_default())
 }
 
-/// Updates a service or rolls it back; `attempt` is a verb with its object.
+/// Updates or rolls back a service. `attempt` describes the call in errors.
 ///
 /// # Errors
 /// If the cluster refuses.

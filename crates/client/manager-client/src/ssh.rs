@@ -1,5 +1,5 @@
-//! A manager on another machine: `ssh` runs `swarmctl dial-stdio` there, which joins its standard
-//! streams to the control socket. Who may do what is decided by the login and the socket's mode.
+//! Connects to a remote manager over SSH. `ssh` runs `swarmctl dial-stdio` there, which connects
+//! its standard streams to the control socket. The login and the socket's mode control access.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::error::Result;
 /// The line that says that the socket is open. Login scripts may write before it.
 const GREETING: &str = "swarmctl: connected\n";
 
-/// Most that they may write.
+/// The maximum output of login scripts before the greeting.
 const NOISE_BYTES_MAX: u64 = 64 << 10;
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a port for users: `https://HOST[:PORT]`.
@@ -40,7 +40,7 @@ impl FromStr for Remote {
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        // The path is read by a shell over there.
+        // The remote shell interprets the path.
         let is_plain = |text: &str, more: &str| {
             text.chars()
                 .all(|c| c.is_alphanumeric() || more.contains(c))
@@ -57,7 +57,7 @@ impl FromStr for Remote {
 }
 
 impl Remote {
-    /// The same manager, reached through `sudo` if that is asked for.
+    /// Sets whether to connect through `sudo`.
     #[must_use]
     pub fn with_sudo(self, sudo: bool) -> Self {
         Self { sudo, ..self }
@@ -68,7 +68,8 @@ impl Remote {
         &self.url
     }
 
-    /// Logs in. `ssh` asks and complains on the terminal, and ends when its input is closed.
+    /// Starts `ssh`. It prompts and reports errors on the terminal, and exits when its input
+    /// closes.
     pub(crate) async fn dial(self) -> io::Result<Join<BufReader<ChildStdout>, ChildStdin>> {
         let mut ssh = Command::new("ssh")
             .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url])
@@ -93,16 +94,17 @@ impl Remote {
     }
 }
 
-/// The other end: passes bytes on until either side closes.
+/// Implements `dial-stdio`: forwards bytes until either side closes.
 ///
 /// # Errors
-/// If nothing answers at the socket.
+/// Fails if the socket does not accept the connection.
 pub async fn serve(socket: &Path) -> Result<()> {
     let stream = crate::client::open(socket).await?.into_std()?;
     stream.set_nonblocking(false)?;
     crate::out::print(GREETING)?;
     let mut to_daemon = stream.try_clone()?;
-    // A plain thread: the runtime would not end while a read of standard input waits.
+    // Use an OS thread, because a blocked read of standard input would keep the runtime from
+    // exiting.
     std::thread::spawn(move || {
         let _closed = pass_on(&mut io::stdin(), &mut to_daemon);
         to_daemon.shutdown(std::net::Shutdown::Both)

@@ -1,4 +1,4 @@
-//! Carries out the steps of a plan.
+//! Executes the steps of a plan.
 
 use manager_client::error::{CliError, Result};
 use manager_client::out;
@@ -49,7 +49,7 @@ impl Machine {
         })
     }
 
-    /// The steps that it needs.
+    /// Returns the steps that the machine needs to reach `goal`.
     pub(crate) fn plan<'a>(&self, source: &'a Source, goal: Goal<'_>) -> Result<Vec<Step<'a>>> {
         plan::plan(&self.facts, source, goal).map_err(|refusal| self.refused(&refusal))
     }

@@ -81,7 +81,7 @@ pub(crate) async fn until<T>(what: &str, look: impl AsyncFn() -> Result<Option<T
     }
 }
 
-/// Waits until a node is as wanted.
+/// Waits until a node satisfies `is_wanted`.
 pub(crate) async fn until_node(
     client: &Client,
     id: &str,

@@ -1,4 +1,4 @@
-//! The file in which contexts and the logins of nodes are remembered.
+//! Reads and writes `contexts.json`, which stores contexts and the SSH logins of nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
@@ -13,7 +13,7 @@ use crate::login::Login;
 
 const FILE: &str = "contexts.json";
 
-/// Everything that is remembered.
+/// The contents of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Config {

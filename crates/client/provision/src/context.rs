@@ -16,7 +16,7 @@ use crate::{cluster, failed};
 /// The context of the local control socket.
 const DEFAULT: &str = "default";
 
-/// What the command line and the environment say about the cluster.
+/// The cluster selection from the command line and the environment.
 #[derive(Debug, Default)]
 pub struct Selection {
     /// The local control socket.

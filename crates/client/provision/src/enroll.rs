@@ -19,7 +19,7 @@ use crate::session::Session;
 use crate::source::SourceArgs;
 use crate::{address, cluster, failed};
 
-/// The port of a cluster that does not name one.
+/// The default VXLAN port.
 const VXLAN_PORT: u32 = 4789;
 
 /// Flags of `machine init`.
@@ -91,7 +91,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         machine.preview(&steps);
         return Ok(());
     }
-    // A cluster must not be created if it cannot be remembered.
+    // Check that the context can be saved before creating the cluster.
     Config::update(|_| Ok(()))?;
     if let Some(id) = &machine.facts.cluster {
         machine.say(format_args!("is already in cluster {id}"));
@@ -169,7 +169,7 @@ fn access(machine: &Machine) -> Access {
     }
 }
 
-/// Remembers and labels a node that has joined.
+/// Records the login of a node that has joined, and labels it.
 async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> Result<Node> {
     let record = |manager_of| {
         let access = Access {

@@ -1,4 +1,4 @@
-//! What a machine has and is.
+//! Gathers facts about a machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -46,7 +46,7 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// Reads them from a machine, without changing it.
+    /// Reads the facts from a machine without changing it.
     pub(crate) async fn read(session: &Session) -> Result<Self> {
         let mut words = vec!["facts", files::SWARMD, files::SWARMCTL];
         words.extend(FILES.iter().map(|file| file.path));

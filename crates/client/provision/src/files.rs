@@ -25,7 +25,7 @@ enum Kind {
     Firewall(&'static str),
 }
 
-/// All of them, at the paths that the packages use.
+/// The files to install, at the same paths as in the packages.
 pub(crate) static FILES: [File; 6] = [
     File {
         path: "/usr/lib/systemd/system/swarmd-driver.socket",

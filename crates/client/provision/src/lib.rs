@@ -8,7 +8,7 @@
 //! - `facts`, `source`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
 //! - `enroll`, `upgrade`, `remove`, `list`: the commands. `cluster`: their calls to a manager.
-//! - `config`, [`context`]: what is remembered on the user's machine.
+//! - `config`, [`context`]: the settings that are stored on the user's machine.
 
 mod address;
 mod apply;
@@ -54,7 +54,7 @@ pub enum Command {
 /// Runs one of the commands.
 ///
 /// # Errors
-/// If it cannot be done.
+/// Fails if the command does.
 pub async fn run(selection: &Selection, command: Command) -> Result<()> {
     match command {
         Command::Init(args) => Box::pin(enroll::init(selection, &args)).await,
@@ -66,7 +66,7 @@ pub async fn run(selection: &Selection, command: Command) -> Result<()> {
     }
 }
 
-/// An error with the fix for it.
+/// Creates an error with a hint.
 fn failed(cause: impl std::fmt::Display, hint: impl std::fmt::Display) -> CliError {
     CliError::Failed(format!("{cause}\nhint: {hint}"))
 }

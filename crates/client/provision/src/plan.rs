@@ -23,18 +23,18 @@ const PACKAGES: [(&str, &str); 6] = [
     ("wireguard-go", "wireguard-go"),
 ];
 
-/// What a machine is to become.
+/// The desired state of a machine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Goal<'a> {
     /// The first manager of a cluster.
     Init,
-    /// A node of a cluster that has these nodes, and whose manager has this clock.
+    /// A node of an existing cluster, described by its node IDs and its manager's clock offset.
     Join {
         cluster: &'a str,
         nodes: &'a [String],
         clock_offset: i64,
     },
-    /// The same node, with other programs.
+    /// The same node, with a different version.
     Upgrade { node: &'a str },
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum Step<'a> {
     },
     InstallPackage(&'a Blob),
     InstallFile(&'static File),
-    /// With the program to copy if the distribution's is too old.
+    /// Holds the binary to copy if the distribution's restic is too old.
     InstallRestic(Option<&'a Blob>),
     Init,
     CheckPorts,
@@ -58,7 +58,7 @@ pub(crate) enum Step<'a> {
     Restart,
 }
 
-/// Why a machine is left as it is.
+/// The reason why a machine cannot be provisioned.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub cause: String,
@@ -70,7 +70,7 @@ fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, Refusal>
     Err(Refusal { cause, hint })
 }
 
-/// The steps that take a machine to a goal; none if it is there.
+/// Returns the steps that a machine still needs to reach `goal`.
 pub(crate) fn plan<'a>(
     facts: &Facts,
     source: &'a Source,
@@ -153,7 +153,8 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
 
 fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
-    // Only encryption needs WireGuard, and only moves rsync. The daemon says where one is missing.
+    // Only encryption needs WireGuard, and only volume moves need rsync. The daemon reports if
+    // either is missing.
     let is_optional = |package: &str| package == "rsync" || package.starts_with("wireguard");
     let is_needed = |package: &str| facts.has("apt-get") || !is_optional(package);
     let missing = PACKAGES

@@ -89,7 +89,8 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         facts,
         ip: peer,
     };
-    // A private address that reaches a public one is behind NAT, where WireGuard needs no way in.
+    // A private address that reaches a public one is behind NAT, where WireGuard needs no inbound
+    // port.
     let is_behind_nat = is_private(own) && !is_private(peer);
     let plain = (!seed.is_encrypted).then_some(seed.vxlan_port);
     for port in plain.into_iter().chain(seed.wireguard_port) {

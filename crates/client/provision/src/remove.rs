@@ -57,7 +57,7 @@ pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
     Ok(())
 }
 
-/// The machine of a node; `None` if it is out of reach and that is allowed.
+/// Connects to a node's machine. With `force`, returns `None` if it is unreachable.
 async fn reach(config: &Config, node: &Node, force: bool) -> Result<Option<Machine>> {
     let reached = async {
         let machine = Machine::inspect(&cluster::access(config, node)?.login).await?;

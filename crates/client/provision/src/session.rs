@@ -13,10 +13,10 @@ use crate::login::Login;
 
 const SCRIPT: &str = include_str!("steps.sh");
 
-/// Begins each line with a result.
+/// The prefix of output lines that contain a result.
 const MARK: &str = "swarmd-machine:";
 
-/// Runs its first argument in bash as root. It reads the same in every login shell.
+/// Runs its first argument in bash as root. Every login shell parses it the same way.
 const AS_ROOT: &str =
     r#"if [ "$(id -u)" = 0 ]; then exec bash -c "$1"; else exec sudo -n bash -c "$1"; fi"#;
 
@@ -100,7 +100,7 @@ impl Session {
         }
     }
 
-    /// Runs a step. `attempt` is a verb with its object, for errors.
+    /// Runs a step. `attempt` describes it in errors.
     pub(crate) async fn run(&self, attempt: &str, words: &[&str]) -> Result<Reply> {
         self.send(attempt, words, &[]).await
     }

@@ -7,7 +7,7 @@ use ring::digest::{SHA256, digest};
 
 use crate::failed;
 
-/// The fix for a source that does not fit.
+/// The hint for an unusable source.
 pub(crate) const FROM_HINT: &str = "use --from to name a .deb package, or a directory with swarmd \
                                     and swarmctl that were built for that machine";
 
@@ -76,7 +76,7 @@ impl Blob {
 }
 
 impl SourceArgs {
-    /// Reads what the flags name.
+    /// Loads the programs or the package that `--from` selects.
     pub(crate) fn load(&self) -> Result<Source> {
         match &self.from {
             Some(dir) if dir.is_dir() => {

@@ -1,4 +1,4 @@
-//! What users can change: each action has a form that shows the equivalent command.
+//! The actions that users can perform. Each has a form that shows the equivalent command.
 //!
 //! A form carries the version of its object. The leader refuses it if that has changed.
 
@@ -48,7 +48,7 @@ impl Action {
         })
     }
 
-    /// The button, the command without its object, and what happens.
+    /// Returns the button's label, the equivalent command without its object, and a description.
     fn words(self) -> [&'static str; 3] {
         match self {
             Self::Scale => [
@@ -222,7 +222,7 @@ impl Action {
     }
 }
 
-/// Names the tasks that cannot take their data along.
+/// Returns a warning for each task that has local volume data on the node.
 async fn drain_warnings(client: &Client, node: &str) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     let request = pb::ListLocalVolumesRequest::default();

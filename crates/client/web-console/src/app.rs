@@ -1,4 +1,4 @@
-//! Finds the page for a request, and asks the cluster for what it shows.
+//! Routes each request to its page, and fetches the page's data.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use crate::view::{Cell, Page};
 use crate::visitor::{Account, Visitor};
 use crate::{problems, streams};
 
-/// Most tasks that a page is made from.
+/// The maximum number of tasks to fetch for a page.
 const TASKS_MAX: u32 = 2_000;
 
-/// A page does not wait longer for a part that it can do without.
+/// The timeout for optional parts of a page.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 const READ: &str = "read the cluster state";
@@ -29,7 +29,7 @@ const READ: &str = "read the cluster state";
 const NO_QUORUM: &str = "No quorum. This is what this manager knows, and it may be out of date. \
                          Tasks keep running, but nothing can be changed.";
 
-/// Answers a request with the rights of its visitor.
+/// Handles a request with its visitor's permissions.
 ///
 /// The caller must have checked the login, `Host` and `Origin`. Only `POST` changes anything.
 pub(crate) async fn respond(visitor: &Visitor, request: Request<Incoming>) -> Reply {
@@ -66,7 +66,7 @@ fn admit(account: &Account, path: &str) -> Result<()> {
     }
 }
 
-/// The page about a failure, for somebody who is not logged in.
+/// Returns an error page without navigation, for a visitor who is not logged in.
 pub(crate) fn bare_failure(error: &CliError) -> Reply {
     let (status, page) = failure(error);
     reply::page(
@@ -121,7 +121,7 @@ pub(crate) async fn all<T>(
     }
 }
 
-/// What only the leader knows, if it answers soon.
+/// Fetches optional data from the leader. Returns `None` on an error, a timeout or quorum loss.
 pub(crate) fn optional<T>(
     seen: &Snapshot,
     asked: impl Future<Output = Result<T>>,
@@ -165,7 +165,7 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
     streams::logs(client, selector).await
 }
 
-/// What the called manager knows, with the tasks that the page is about.
+/// Fetches the connected manager's overview, with the tasks that the page shows.
 async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
     let mut request = pb::GetOverviewRequest {
         tasks_max: TASKS_MAX,
@@ -200,7 +200,7 @@ async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
     Ok(seen)
 }
 
-/// Adds the usage and the events of what the page is about.
+/// Adds the resource usage and the events of the page's object.
 async fn complete(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Result<()> {
     let (mut usage, mut filter) = (pb::GetUsageRequest::default(), pb::EventFilter::default());
     let mut tail = 10;

@@ -1,11 +1,12 @@
 //! The web console: server-rendered pages and actions over the control API.
 //!
-//! It has no rights of its own: every request is answered with the client of its visitor. [`Local`]
-//! serves `swarmctl console` and `swarmd dev`: it listens on loopback and admits the one browser
-//! that used its link. [`published`] serves users behind the ingress, on a manager.
+//! The console has no permissions of its own: every request uses its visitor's client.
+//! [`LocalConsole`] serves `swarmctl console` and `swarmd dev`. It listens on loopback and admits
+//! only the browser that used its link. [`published`] serves users behind the ingress, on a
+//! manager.
 //!
-//! `app` asks the cluster, `pages` turns the answers into a `view` without any I/O, and the
-//! templates turn a view into HTML, escaping every value.
+//! `app` fetches the data, `pages` turns it into a `view` without any I/O, and the templates render
+//! the view as HTML, escaping every value.
 
 mod actions;
 mod app;

@@ -33,7 +33,7 @@ struct Shared {
 }
 
 impl Local {
-    /// Listens on a port; 0 is any free one. Whoever logs in is `visitor`.
+    /// Listens on `port`, or on a free port if it is 0. The browser that logs in acts as `visitor`.
     ///
     /// # Errors
     /// If the port is taken.

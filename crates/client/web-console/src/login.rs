@@ -1,5 +1,5 @@
-//! What all logins share, and who may use a local console: one browser, which gets a cookie for a
-//! link that works once.
+//! Shared login checks, and the login of a local console, where one browser exchanges a single-use
+//! link for a cookie.
 //!
 //! Browsers send cookies to every port of a host, and tasks may listen on other ports of this
 //! machine. So a local console has a random host name below `localhost`, which nothing else knows.
@@ -15,7 +15,7 @@ use crate::view::{Form, Page, Part};
 const LINK_VALIDITY: Duration = Duration::from_secs(15 * 60);
 const COOKIE: &str = "swarm-console=";
 
-/// Secrets are compared by their digests, so that timing tells nothing about them.
+/// Compares digests, so that timing reveals nothing about the secret.
 fn is_same(given: &str, secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }
@@ -38,7 +38,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     headers.get(name).map(|value| value.to_str().unwrap_or(""))
 }
 
-/// Whether a request is for a host, and was not made by a page of another origin.
+/// Checks the `Host` and `Origin` headers against the console's own origin.
 pub(crate) fn is_own((scheme, own): (&str, &str), method: &Method, headers: &HeaderMap) -> bool {
     // The port may differ behind a tunnel or a load balancer.
     let host = header(headers, "host").unwrap_or_default();
@@ -56,7 +56,8 @@ pub(crate) fn cookies<'a>(headers: &'a HeaderMap, start: &'a str) -> impl Iterat
     all.filter_map(move |cookie| cookie.trim().strip_prefix(start))
 }
 
-/// The page of a link. Only its button spends it, because chat programs open links to preview them.
+/// Returns the login form. Only its button redeems the link, because chat programs open links to
+/// preview them.
 pub(crate) fn form(text: String, token: String) -> Reply {
     let form = Form {
         text,
@@ -91,7 +92,7 @@ impl Login {
         self.link_ends.is_some_and(|end| now < end) && is_same(token, &self.token)
     }
 
-    /// Spends the link, and returns the value for `Set-Cookie`.
+    /// Redeems the link, and returns the value for `Set-Cookie`.
     pub(crate) fn spend(&mut self, token: &str, now: Instant) -> Option<String> {
         self.is_valid(token, now).then(|| {
             self.link_ends = None;

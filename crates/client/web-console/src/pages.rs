@@ -1,4 +1,4 @@
-//! Turns answers of the control API into pages. Nothing here does I/O or reads a clock.
+//! Turns control API responses into pages. This module does no I/O and reads no clock.
 
 pub(crate) mod cluster;
 pub(crate) mod resources;
@@ -13,7 +13,7 @@ use wire::swarm::v1 as pb;
 use crate::view::{Cell, Part, Table, path, tone};
 use crate::visitor::Account;
 
-/// What most pages are made from.
+/// The cluster data from which pages are rendered.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) now: Timestamp,

@@ -1,4 +1,4 @@
-//! What the overview lists as wrong: the list that alerts and webhooks use too.
+//! The problems on the overview page. Alerts and webhooks use the same list.
 
 use manager_client::client::{Client, call};
 use manager_client::error::Result;
@@ -7,7 +7,7 @@ use wire::swarm::v1 as pb;
 use crate::pages::Snapshot;
 use crate::view::{Cell, Problem, path, tone};
 
-/// The critical ones first.
+/// Lists the problems, critical ones first.
 pub(crate) async fn list(client: &Client, seen: &Snapshot) -> Result<Vec<Problem>> {
     let request = pb::ListProblemsRequest {};
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;

@@ -22,7 +22,7 @@ use crate::server::{ACCEPT_RETRY, converse};
 use crate::view::Page;
 use crate::{Visitor, app};
 
-/// An open page takes two or three.
+/// The connection limit. Each open page uses two or three connections.
 const CONNECTIONS_MAX: usize = 512;
 
 /// Browsers take a cookie with this prefix only over HTTPS, and only from the host itself, so no
@@ -39,14 +39,14 @@ pub trait Manager: Send + Sync + 'static {
     /// The host under which the console is published.
     fn host(&self) -> Option<String>;
 
-    /// The user who has a valid credential, as a visitor from an address.
+    /// Authenticates a credential, and returns its user as a visitor from the address `from`.
     fn visitor(&self, login: Login, from: IpAddr) -> Option<Visitor>;
 
-    /// The manager's own client. It only begins and ends sessions: a user's call would be cut off
-    /// when its credential goes.
+    /// Returns the manager's own client, which only starts and ends sessions. A user's call would
+    /// be cancelled when it revokes its own credential.
     fn own_client(&self) -> Client;
 
-    /// Writes to the audit log that a user has done something to their session.
+    /// Writes a login or logout to the audit log.
     fn audit(&self, user: &str, from: IpAddr, what: &'static str);
 }
 
@@ -116,7 +116,7 @@ async fn log_in(manager: &dyn Manager, from: IpAddr, request: Request<Incoming>)
         _ => Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
     };
     let secret = fields.get("token").to_owned();
-    // Looked up here first, so that strangers cause no work for the leader.
+    // Check locally first, so that unauthenticated requests never reach the leader.
     let Some(Visitor { account, .. }) = manager.visitor(login_of_link(&secret), from) else {
         return Ok(refusal());
     };

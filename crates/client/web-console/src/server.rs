@@ -1,4 +1,4 @@
-//! One connection of a browser or a proxy.
+//! Serves HTTP on one connection.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a page consists of. All texts are plain; only the templates write markup.
+//! The view model of a page. All strings are plain text, and only the templates write markup.
 
 use askama::Template;
 
@@ -70,7 +70,7 @@ impl Page {
         }
     }
 
-    /// A page that only says something.
+    /// Creates a page with only a message.
     pub(crate) fn notice(section: &'static str, title: &str, text: impl Into<String>) -> Self {
         Self {
             is_live: false,
@@ -99,7 +99,7 @@ impl Page {
     }
 }
 
-/// A value with its looks.
+/// A styled value.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cell {
     pub(crate) text: String,
@@ -165,7 +165,7 @@ pub(crate) struct Table {
     pub(crate) title: &'static str,
     pub(crate) columns: Vec<&'static str>,
     pub(crate) rows: Vec<Vec<Cell>>,
-    /// What to say, and which command to propose, if there is no row.
+    /// The message and the suggested command for an empty table.
     pub(crate) empty: (&'static str, &'static str),
     pub(crate) footer: Vec<Cell>,
 }
@@ -212,7 +212,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// The pieces of its hint, each with whether it stands in backquotes.
+    /// Splits the hint into parts, each with whether it is in backticks.
     fn hint_pieces(&self) -> impl Iterator<Item = (&str, bool)> {
         self.hint.split('`').zip([false, true].into_iter().cycle())
     }

@@ -1,20 +1,20 @@
-//! Who looks at the console, and what it offers them. The manager decides what they may do.
+//! The visitor's identity, which decides what the console offers. The manager enforces permissions.
 
 use manager_client::client::Client;
 use policy::CallerKind;
 use types::access::Role;
 use wire::swarm::v1 as pb;
 
-/// Who makes a request.
+/// The authenticated sender of a request.
 #[derive(Clone)]
 pub struct Visitor {
-    /// It calls with their rights.
+    /// A client with the visitor's permissions.
     pub client: Client,
-    /// Their user.
+    /// The visitor's account.
     pub account: Account,
 }
 
-/// A user, or whoever has a control socket.
+/// A user, or a client of the control socket.
 #[derive(Clone, Default)]
 pub struct Account {
     user: pb::UserSummary,
@@ -50,7 +50,7 @@ impl Account {
         }
     }
 
-    /// Such as `deployer of shop`.
+    /// Describes the role, as in `deployer of shop`.
     pub(crate) fn describe(&self) -> String {
         match self.user.stacks.join(", ").as_str() {
             "" => self.role().to_string(),
@@ -63,7 +63,8 @@ impl Account {
         policy::console_row(path).is_some_and(|row| row.allows(CallerKind::User(self.role())))
     }
 
-    /// Whether an object is likely to be theirs. The name is only a guess at its stored owner.
+    /// Guesses from an object's name whether the visitor owns it. The manager checks the stored
+    /// owner.
     pub(crate) fn seems_to_own(&self, name: &str) -> bool {
         let is_in = |stack: &String| name.strip_prefix(stack).is_some_and(|r| r.starts_with('_'));
         self.role() == Role::Admin || self.user.stacks.iter().any(is_in)

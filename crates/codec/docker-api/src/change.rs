@@ -1,4 +1,4 @@
-//! The call of the control API that a request stands for.
+//! Translates create, update and remove requests into control API calls.
 
 mod service;
 
@@ -30,25 +30,25 @@ pub enum Call {
     UpdateCluster(Box<api::UpdateClusterRequest>),
 }
 
-/// A request for a change, and the tables in which its names are looked up.
+/// A mutating request, and the cluster state in which its names are resolved.
 pub struct Input<'a> {
-    /// The tables.
+    /// The cluster state.
     pub state: &'a State,
-    /// The parameters.
+    /// The query parameters.
     pub query: &'a Query,
     /// The body; `null` if there is none.
     pub body: &'a Value,
     /// The header `X-Registry-Auth`; empty if there is none.
     pub registry_auth: &'a str,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
 impl Input<'_> {
-    /// The call that makes the change.
+    /// Returns the control API call for `change`.
     ///
     /// # Errors
-    /// If the request cannot be read, or there is no such object.
+    /// Fails if the request is invalid or the object does not exist.
     pub fn call(&self, change: &Change) -> Result<Call> {
         let state = self.state;
         Ok(match change {

@@ -1,6 +1,7 @@
-//! The cluster view: the containers of tasks and the standalone ones, as far as tables know them.
+//! The containers of tasks and standalone containers, as the cluster state describes them.
 //!
-//! `here` is the node whose engine is asked beside the tables, if one is; its tasks are left to it.
+//! `local_node` is the node whose engine is queried directly, if any. That engine reports its own
+//! containers.
 
 mod list;
 mod show;
@@ -27,20 +28,22 @@ use crate::{ApiError, Result, find};
 /// Length of the ids of an engine's containers and execs.
 const ID_LEN: usize = 64;
 
-/// Shortest beginning of an id that reaches another node: a mistyped `docker kill db` must not.
+/// The shortest ID prefix that resolves to another node, so that a mistyped `docker kill db`
+/// cannot.
 const PREFIX_LEN_MIN: usize = 4;
 
-/// The only release whose agents take no requests for their engines.
+/// The only release whose agents do not accept engine requests.
 const RELEASE_WITHOUT_REQUESTS: &str = "0.1.0";
 
-/// The id of a task's container; empty until its node has told, and when a standalone one is gone.
+/// Returns the ID of a task's container. It is empty until the node reports it, and after a
+/// standalone container is removed.
 pub fn id(task: &Task) -> &str {
     let has_one = !task.is_unmanaged() || (task.is_standalone() && task.is_active());
     let container = task.status.container.as_ref().filter(|_| has_one);
     container.map_or("", |container| &container.container_id)
 }
 
-/// The tasks that a reference may mean: by name, as `SERVICE.SLOT`, or by the container's id.
+/// Returns the tasks that match a name, a `SERVICE.SLOT`, or a prefix of a container ID.
 pub fn candidates<'a>(state: &'a State, wanted: &str) -> Vec<&'a Arc<Task>> {
     let standalone = control::standalone::named(state, wanted);
     let named = standalone.or_else(|| find::task(state, wanted).ok());
@@ -70,16 +73,16 @@ fn of_slot<'a>(state: &'a State, wanted: &str) -> Option<&'a Arc<Task>> {
         })
 }
 
-/// Whether a reference can mean no other container.
+/// Returns whether `wanted` is the container's full ID or name.
 pub fn is_whole(task: &Task, wanted: &str) -> bool {
     id(task) == wanted || task_name(task) == wanted
 }
 
-/// Decides between the candidates and `local`, which is what this node's engine has for `wanted`.
-/// `None` leaves the request to that engine.
+/// Chooses between the candidates and `local`, the local engine's match for `wanted`. Returns
+/// `None` if the local engine should handle the request.
 ///
 /// # Errors
-/// If several containers have an id that begins so.
+/// Fails if the ID prefix is ambiguous.
 pub fn choose<'a>(
     wanted: &str,
     candidates: Vec<&'a Arc<Task>>,
@@ -87,7 +90,7 @@ pub fn choose<'a>(
 ) -> Result<Option<&'a Arc<Task>>> {
     let named = |task: &'a Arc<Task>| match id(task).starts_with(wanted) {
         true => (id(task), task_name(task), Some(task)),
-        // A slot is as good as a name, but a container that is called so goes first.
+        // `SERVICE.SLOT` counts as a name, but a container with that exact name takes precedence.
         false => (id(task), wanted.to_owned(), Some(task)),
     };
     let mut found: Vec<_> = candidates.into_iter().map(named).collect();
@@ -106,8 +109,8 @@ pub fn choose<'a>(
     Ok(chosen.and_then(|(.., task)| task))
 }
 
-/// What the engine is asked for an operation on a task's container. A task runs once, so `restart`
-/// stops it and leaves the rest to its service.
+/// Maps an operation on a task's container to the one to send to the engine. A task runs only once,
+/// so `restart` becomes `stop`, and the service replaces the task.
 ///
 /// # Errors
 /// If the cluster would undo the operation, or not finish it.
@@ -129,10 +132,10 @@ pub fn operation<'a>(task: &Task, method: &Method, asked: &'a str) -> Result<&'a
     ))
 }
 
-/// The name of a node, if its engine can be asked.
+/// Returns the name of a node whose engine accepts requests from managers.
 ///
 /// # Errors
-/// If it cannot.
+/// Fails if the node was removed, is down, is a stock engine, or runs swarmd 0.1.0.
 pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
     let gone = || ApiError::unavailable("the node of this container was removed");
     let node = node.and_then(|id| state.nodes().get(id)).ok_or_else(gone)?;
@@ -155,13 +158,13 @@ fn node<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Node>> {
     state.nodes().get(task.node_id?)
 }
 
-/// The id under which clients know an exec of another node: the engine's, then the container's. So
-/// every manager finds it, and none keeps a record.
+/// Returns the ID that clients see for a remote exec: the engine's exec ID followed by the
+/// container's ID. Any manager can route it without keeping state.
 pub fn exec_id(of_engine: &str, task: &Task) -> String {
     format!("{of_engine}{}", id(task))
 }
 
-/// The engine's id of an exec and that of its container, if [`exec_id`] made this.
+/// Splits an ID from [`exec_id`] into the exec's ID and the container's ID.
 pub fn split_exec_id(id: &str) -> Option<(&str, &str)> {
     id.split_at_checked(ID_LEN)
         .filter(|(_, container)| container.len() == ID_LEN)

@@ -1,4 +1,4 @@
-//! Refusals, with the status codes that dockerd gives them.
+//! API errors, with the status codes that dockerd uses.
 
 use std::fmt::Display;
 
@@ -13,18 +13,18 @@ const STALE: &str = "update out of sequence";
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, ApiError>;
 
-/// Why a request is refused.
+/// An error response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// Status of the answer.
+    /// The HTTP status code.
     pub status: StatusCode,
-    /// One sentence.
+    /// The message for the user.
     pub message: String,
 }
 
 impl ApiError {
-    /// A refusal with any status.
+    /// Creates an error with the given status.
     pub fn new(status: StatusCode, message: impl Display) -> Self {
         Self {
             status,
@@ -32,22 +32,22 @@ impl ApiError {
         }
     }
 
-    /// The request makes no sense.
+    /// Creates a 400 error for an invalid request.
     pub fn invalid(message: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// This node cannot do it as things are.
+    /// Creates a 503 error for a request that this node cannot serve now.
     pub fn unavailable(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
-    /// This version cannot do it.
+    /// Creates a 501 error for a feature that this version lacks.
     pub fn unsupported(message: impl Display) -> Self {
         Self::new(StatusCode::NOT_IMPLEMENTED, message)
     }
 
-    /// An engine's refusal, in the words of its answer.
+    /// Creates an error from an engine's error response.
     pub fn of_engine(status: StatusCode, answer: &serde_json::Value) -> Self {
         Self::new(
             status,
@@ -55,7 +55,7 @@ impl ApiError {
         )
     }
 
-    /// There is no such thing.
+    /// Creates a 404 error for the named object.
     pub fn not_found(what: impl Display) -> Self {
         Self::new(StatusCode::NOT_FOUND, format!("{what} not found"))
     }

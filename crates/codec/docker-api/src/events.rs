@@ -24,13 +24,13 @@ const ENGINE_TYPES: [&str; 6] = [
     "daemon",
 ];
 
-/// The events of a container that the tables know of, in their order.
+/// The container events that can be derived from a task, in order.
 const CONTAINER_LIFE: [&str; 4] = ["create", "start", "die", "destroy"];
 
-/// What an update event reports as `NAME.old` and `NAME.new` if it differs.
+/// The attributes whose changes an update event reports, as `NAME.old` and `NAME.new`.
 type Watched = Vec<(&'static str, String)>;
 
-/// Which events a client wants.
+/// The time range and the filters of an event stream.
 #[derive(Debug, Clone)]
 pub struct Selection {
     since: Option<Timestamp>,
@@ -41,18 +41,18 @@ pub struct Selection {
     tasks: Option<Tasks>,
 }
 
-/// The tasks whose containers the tables tell of.
+/// Selects the tasks from which container events are derived.
 #[derive(Debug, Clone, Copy)]
 struct Tasks {
-    /// Its engine tells of its own.
+    /// The local node, whose engine sends its own events.
     except_on: Option<NodeId>,
 }
 
 impl Selection {
-    /// Reads the parameters. With `hides_secrets` it tells nothing of secrets and configs.
+    /// Parses the query parameters. `hides_secrets` omits the events of secrets and configs.
     ///
     /// # Errors
-    /// If they make no sense.
+    /// Fails if a parameter is invalid.
     pub fn new(query: &Query, hides_secrets: bool) -> Result<Self> {
         let (since, until) = (query.moment("since")?, query.moment("until")?);
         if until.is_some() && since > until {
@@ -67,7 +67,7 @@ impl Selection {
         })
     }
 
-    /// Adds the containers of tasks, but for those of a node whose engine is asked.
+    /// Includes container events derived from tasks, except for the tasks on `except_on`.
     pub fn add_containers(&mut self, except_on: Option<NodeId>) {
         let filters = &self.filters;
         if filters.allows("scope", "local") && filters.allows("type", "container") {
@@ -80,7 +80,7 @@ impl Selection {
         self.since.is_some() || self.until.is_some()
     }
 
-    /// Whether an event of an engine may pass.
+    /// Returns whether the filters can match an engine event.
     pub fn wants_engine(&self) -> bool {
         self.filters.allows("scope", "local")
             && any(self.filters.get("type"), |kind| {
@@ -88,20 +88,20 @@ impl Selection {
             })
     }
 
-    /// Whether an event of the cluster may pass.
+    /// Returns whether the filters can match a cluster event.
     pub fn wants_cluster(&self) -> bool {
         let mut types = CLUSTER_TYPES.iter().chain(&["network"]);
         let has_type = types.any(|kind| self.filters.allows("type", kind));
         self.tasks.is_some() || (self.filters.allows("scope", "swarm") && has_type)
     }
 
-    /// The other nodes whose engines have wanted events of standalone containers.
+    /// Returns the remote nodes to subscribe to for the events of standalone containers.
     pub fn others(&self, state: &State) -> BTreeSet<NodeId> {
         let Some(tasks) = self.tasks else {
             return BTreeSet::new();
         };
         let mut nodes = match self.wants_past() {
-            // Also of containers that are gone.
+            // Past events include those of containers that were removed.
             true => standalone::engines(state).map(|node| node.id).collect(),
             false => standalone::nodes(state),
         };
@@ -109,7 +109,7 @@ impl Selection {
         nodes
     }
 
-    /// From when on their events are wanted, by a request that came at `asked`.
+    /// Returns the time from which remote engines replay events.
     pub fn start(&self, asked: Timestamp) -> Timestamp {
         let usual = if self.until.is_some() {
             Timestamp(1)
@@ -119,7 +119,7 @@ impl Selection {
         self.since.unwrap_or(usual)
     }
 
-    /// What to ask such an engine.
+    /// Returns the path to request from a remote engine.
     pub fn engine_path(&self, since: Timestamp) -> String {
         let moment = |at: Timestamp| format!("{}.{:09}", at.secs(), at.subsec_nanos());
         let query = form_urlencoded::Serializer::new(String::new())
@@ -133,7 +133,7 @@ impl Selection {
         format!("/events?{query}")
     }
 
-    /// The wanted events of a commit, a line each. `state` has the names of nodes.
+    /// Returns the matching events of a commit, one per line. `state` provides the node names.
     pub fn lines(&self, commit: &Commit, state: &State) -> String {
         let at = commit.at;
         if self.since.is_some_and(|since| at < since) || self.until.is_some_and(|until| at > until)
@@ -156,7 +156,7 @@ impl Selection {
         all.map(|event| event.to_string() + "\n").collect()
     }
 
-    /// A task that ends before its node has told of its start has three events at once.
+    /// A task that ends before its start was reported yields three events at once.
     fn of_container(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
         let task = diff.latest();
         let (id, filters) = (containers::id(task), &self.filters);

@@ -1,4 +1,4 @@
-//! The parameter `filters`: values of one key are alternatives, keys narrow each other down.
+//! The `filters` parameter. An object must match every key, and any one of a key's values.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use types::Labels;
 
 use crate::{ApiError, Query, Result};
 
-/// A short pattern can compile to megabytes, and readers without rights may send them.
+/// A short pattern can compile to megabytes, and read-only clients may send patterns.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 const PATTERNS_MAX: usize = 256;
 
@@ -38,7 +38,7 @@ impl Filters {
             .map(Self)
     }
 
-    /// Refuses other keys than the known ones, which are separated by blanks.
+    /// Rejects keys that are not in the space-separated list `known`.
     pub(crate) fn only(self, known: &str) -> Result<Self> {
         match self
             .0
@@ -53,7 +53,7 @@ impl Filters {
         }
     }
 
-    /// The same, for standalone containers only.
+    /// Returns a copy that matches only standalone containers.
     pub(crate) fn of_standalone(&self) -> Self {
         let mut narrowed = self.clone();
         let labels = narrowed.0.entry("label".to_owned()).or_default();
@@ -61,7 +61,7 @@ impl Filters {
         narrowed
     }
 
-    /// As a parameter for an engine, without one key.
+    /// Encodes the filters for an engine, omitting `key`.
     pub(crate) fn text_without(&self, key: &str) -> String {
         let kept = self.0.iter().filter(|(other, _)| *other != key);
         let set = |values: &[String]| values.iter().map(|v| (v, true)).collect::<Value>();
@@ -87,7 +87,7 @@ impl Filters {
         pairs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect()
     }
 
-    /// The values of a key, each as `read` understands it.
+    /// Parses each value of a key with `read`.
     pub(crate) fn parsed<T>(&self, key: &str, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>> {
         let wrong = |value| ApiError::invalid(format!("invalid filter '{key}={value}'"));
         let values = self.get(key).iter();
@@ -118,7 +118,7 @@ impl Filters {
         })
     }
 
-    /// The numbers of words of an enumeration.
+    /// Parses each value of a key as a protobuf enum.
     pub(crate) fn words<E: Into<i32>>(
         &self,
         key: &str,

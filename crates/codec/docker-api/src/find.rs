@@ -1,4 +1,4 @@
-//! The object that a path names: by id, by name, or by the beginning of an id.
+//! Resolves an ID, a name or an ID prefix to an object.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The images of all nodes, as those of one engine.
+//! Merges the images of all nodes, so that the cluster looks like one engine.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use types::Node;
 use types::node::normal_arch;
 
-/// The lists of an image that grow with each node that has it.
+/// The fields of an image that are merged across nodes.
 const NAMES: [&str; 2] = ["RepoTags", "RepoDigests"];
 
-/// What an image says of its containers, in every version of the API.
+/// The fields of an image's `Config` that every API version has.
 const CONFIG_KEYS: [&str; 12] = [
     "Cmd",
     "Entrypoint",
@@ -69,8 +69,8 @@ pub fn satisfy(list: &Value, affinity: &Affinity) -> bool {
     list.as_array().into_iter().flatten().any(is_named) == affinity.wants()
 }
 
-/// Whether a node should get the image that another has under a name, instead of `own`, which is
-/// what it has itself. Both are inspections.
+/// Returns whether `image` should be copied to `node`, which has `own` under the same name. Both
+/// are inspect responses.
 pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
     let arch = normal_arch(image["Architecture"].as_str().unwrap_or_default());
     let described = node.description.as_ref();
@@ -96,8 +96,8 @@ fn is_same(one: &Value, other: &Value) -> bool {
                 .all(|key| agree(&one["Config"][key], &other["Config"][key])))
 }
 
-/// Whether two rows are one image in different stores. A list has no layers, so they are known by
-/// their time, their labels and a common tag. Only containerd's store has the id as a digest.
+/// Returns whether two rows are the same image in different stores. Lists have no layers, so this
+/// compares the creation time, labels and tags. Only containerd's store uses the ID as a digest.
 fn are_twins(one: &Value, other: &Value) -> bool {
     let is_of_containerd = |row: &Value| {
         let id = row["Id"].as_str().unwrap_or_default();
@@ -110,18 +110,18 @@ fn are_twins(one: &Value, other: &Value) -> bool {
         && labels(one) == labels(other)
 }
 
-/// The name under which an engine gives out this image alone: without a tag it would give all.
+/// Adds the implied `latest` tag, because an engine exports all tags of an untagged name.
 pub fn tagged(name: &str, image: &Value) -> String {
     let latest = format!("{name}:latest");
     let is_latest = texts(&image["RepoTags"]).any(|tag| tag == latest);
     if is_latest { latest } else { name.to_owned() }
 }
 
-/// A line of a node's pull as the client gets it; `None` for bars of progress, of which all nodes
-/// together would draw too many.
+/// Labels a line of pull output with its node. Drops progress bars, which would be too many across
+/// all nodes.
 ///
 /// # Errors
-/// The engine's words, if the line says that the pull failed.
+/// Returns the engine's message if the line reports a failure.
 pub fn progress(node: &str, mut line: Value) -> Result<Option<Value>, String> {
     if let Some(why) = failure(&line) {
         return Err(why.to_owned());
@@ -136,13 +136,13 @@ pub fn progress(node: &str, mut line: Value) -> Result<Option<Value>, String> {
     Ok(Some(line))
 }
 
-/// Why a pull or a load failed, if a line of its answer says so.
+/// Returns the error in a line of pull or load output, if any.
 pub fn failure(line: &Value) -> Option<&str> {
     let detailed = line["errorDetail"]["message"].as_str();
     detailed.or(line["error"].as_str())
 }
 
-/// Failures in one sentence, each once, with the nodes that had it.
+/// Summarizes up to three distinct errors, with the nodes on which they occurred.
 pub fn summary(failures: &[(String, String)]) -> String {
     let mut nodes = BTreeMap::<&str, Vec<&str>>::new();
     for (node, why) in failures {

@@ -1,15 +1,16 @@
-//! What the Engine API decides: functions from a request and the tables to an answer or a call.
+//! The logic of the Engine API: pure functions that map a request and the cluster state to a
+//! response or a control API call.
 //!
-//! - [`route`], [`Query`], [`Filters`]: what is asked, and what a read-only socket allows.
-//! - [`objects`], [`networks`], [`system`]: answers from the tables.
-//! - [`containers`], [`images`], [`volumes`]: those of all nodes, for the cluster view.
-//! - [`standalone`]: what a container of `docker run` asks of its node.
-//! - [`change`]: the call of the control API that a request stands for.
-//! - [`membership`]: founding, joining and leaving a cluster.
-//! - [`events`], [`logs`]: what streams carry.
+//! - [`route`], [`Query`], [`Filters`]: request parsing.
+//! - [`objects`], [`networks`], [`system`]: responses from the cluster state.
+//! - [`containers`], [`images`], [`volumes`]: the cluster view, which merges all nodes.
+//! - [`standalone`]: the placement of `docker run` containers.
+//! - [`change`]: create, update and remove requests.
+//! - [`membership`]: creating, joining and leaving a cluster.
+//! - [`events`], [`logs`]: the contents of streams.
 //!
-//! Nothing here reads a clock or waits; `docker-server` does. Whether a spec is sound is for
-//! `control` to say, as for every other client.
+//! `docker-server` does all I/O and reads the clock. `control` validates specs, as it does for
+//! every other client.
 
 pub mod change;
 pub mod containers;

@@ -1,4 +1,4 @@
-//! The output of services and tasks in the engine's frames.
+//! Encodes the logs of services and tasks in Docker's stream format.
 
 use docker_json::lines::{Assembler, Line};
 use store::State;
@@ -20,7 +20,7 @@ enum Channel {
     Error = 3,
 }
 
-/// One reader of logs, over as many subscriptions as it takes.
+/// The state of one log request, which can span several subscriptions.
 pub struct Reader {
     selector: api::LogSelector,
     options: api::LogSubscriptionOptions,
@@ -32,10 +32,10 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A reader of a task's logs, or else of a service's.
+    /// Creates a reader for a task if `kind` is [`Kind::Task`], and otherwise for a service.
     ///
     /// # Errors
-    /// If the parameters make no sense, or there is no such object.
+    /// Fails if a parameter is invalid or the object does not exist.
     pub fn new(
         state: &State,
         kind: Kind,
@@ -65,7 +65,7 @@ impl Reader {
         })
     }
 
-    /// The media type of the answer.
+    /// Returns the media type of the response.
     pub fn content_type(&self, version: Version) -> &'static str {
         match self.tty || version < MULTIPLEXED_SINCE {
             true => "application/vnd.docker.raw-stream",
@@ -73,7 +73,7 @@ impl Reader {
         }
     }
 
-    /// What to subscribe to.
+    /// Returns the request for the next subscription.
     pub fn request(&self) -> api::SubscribeLogsRequest {
         api::SubscribeLogsRequest {
             selector: Some(self.selector.clone()),
@@ -81,7 +81,7 @@ impl Reader {
         }
     }
 
-    /// The subscription broke. Says whether to ask again; the request then goes on where it broke.
+    /// Prepares to continue where a broken subscription ended. Returns whether to resubscribe.
     pub fn resume(&mut self) -> bool {
         self.seen.interrupted();
         self.options.tail = 0;
@@ -89,7 +89,7 @@ impl Reader {
         self.options.follow
     }
 
-    /// What is being followed, if anything.
+    /// Returns the selector if the logs are being followed.
     pub fn followed(&self) -> Option<&api::LogSelector> {
         self.options.follow.then_some(&self.selector)
     }
@@ -100,7 +100,7 @@ impl Reader {
         self.options.follow = false;
     }
 
-    /// The bytes of the lines that these pieces complete.
+    /// Consumes messages, and returns the encoded lines that they complete.
     pub fn take(&mut self, messages: Vec<api::LogMessage>) -> Vec<u8> {
         let mut out = Vec::new();
         for mut message in messages {
@@ -114,7 +114,7 @@ impl Reader {
         out
     }
 
-    /// The last bytes: lines without an end, and why the logs are not whole if they are not.
+    /// Returns the remaining unterminated lines, followed by `error` if there is one.
     pub fn finish(mut self, error: Option<&str>) -> Vec<u8> {
         let mut out = Vec::new();
         for line in std::mem::take(&mut self.assembler).finish() {
@@ -126,7 +126,8 @@ impl Reader {
         out
     }
 
-    /// One frame for each line: the docker command reads the details from the beginning of each.
+    /// Writes one frame per line, because the Docker CLI parses the details at the start of a
+    /// frame.
     fn write(&self, line: &Line, out: &mut Vec<u8>) {
         let time = self.timestamps.then(|| format!("{} ", line.at));
         let details = self.details.then(|| format!("{} ", line.attrs));
@@ -179,7 +180,7 @@ fn options(query: &Query) -> Result<api::LogSubscriptionOptions> {
     })
 }
 
-/// The attributes of a piece and whose it is, sorted and escaped.
+/// Returns a message's attributes and its node, service and task IDs, sorted and escaped.
 fn details(message: &api::LogMessage) -> Vec<api::LogAttr> {
     let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect();
     let own = message.attrs.iter();

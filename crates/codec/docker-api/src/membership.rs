@@ -1,4 +1,4 @@
-//! `docker swarm init`, `join` and `leave`. All that can be refused is, before a node is started.
+//! Parses `docker swarm init`, `join` and `leave`, and validates them before a node is started.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,60 +14,60 @@ use wire::api;
 
 use crate::{ApiError, Result, find};
 
-/// What a daemon is asked to do.
+/// A command that changes the daemon's cluster membership.
 pub enum Command {
-    /// Found a cluster.
+    /// Create a cluster.
     Init {
-        /// How the node runs.
+        /// The node's options.
         node: NodeOptions,
-        /// Go on with the present cluster as its only manager.
+        /// Keep the current cluster, with this node as its only manager.
         force_new_cluster: bool,
         /// Ranges that networks get their subnets from.
         address_pool: Vec<String>,
-        /// Prefix length of those subnets; 0 for the usual one.
+        /// The prefix length of those subnets, or 0 for the default.
         subnet_size: u32,
-        /// UDP port of the traffic between tasks; 0 for the usual one.
+        /// The UDP port for traffic between tasks, or 0 for the default.
         data_path_port: u16,
         /// Whether managers are locked.
         autolock: bool,
         /// Whether its [`settings`] replace the root CA that it is created with.
         sets_root: bool,
     },
-    /// Join one.
+    /// Join a cluster.
     Join {
-        /// How the node runs.
+        /// The node's options.
         node: NodeOptions,
         /// Join token.
         token: String,
-        /// Managers to ask, one after the other.
+        /// The addresses of the managers to try, in order.
         managers: Vec<String>,
     },
-    /// Leave it.
+    /// Leave the cluster.
     Leave {
-        /// Also as a manager.
+        /// Leave even if this node is a manager.
         force: bool,
     },
 }
 
-/// What overrides the flags of the daemon.
+/// Options that override the daemon's flags.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NodeOptions {
-    /// Where its manager listens.
+    /// The address on which the manager listens.
     pub listen_addr: Option<SocketAddr>,
-    /// The same as `INTERFACE:PORT`.
+    /// The listen address, if it was given as `INTERFACE:PORT`.
     pub listen_interface: Option<String>,
-    /// Where others reach it.
+    /// The address that is advertised to other nodes.
     pub advertise_addr: Option<String>,
-    /// Where the traffic of its tasks is sent.
+    /// The address for traffic between tasks.
     pub data_path_addr: Option<String>,
-    /// Whether it takes tasks.
+    /// The node's initial availability.
     pub availability: Option<Availability>,
 }
 
 /// Reads the body of `POST /swarm/init`.
 ///
 /// # Errors
-/// If it makes no sense, or asks for what is not offered.
+/// Fails if the body is invalid or requests an unsupported feature.
 pub fn init(body: &Value) -> Result<Command> {
     let json = Json::new(body);
     let port: u32 = json.get("DataPathPort")?;
@@ -91,7 +91,7 @@ pub fn init(body: &Value) -> Result<Command> {
 /// Reads the body of `POST /swarm/join`.
 ///
 /// # Errors
-/// If it makes no sense, or asks for what is not offered.
+/// Fails if the body is invalid or requests an unsupported feature.
 pub fn join(body: &Value) -> Result<Command> {
     let json = Json::new(body);
     Ok(Command::Join {
@@ -101,14 +101,14 @@ pub fn join(body: &Value) -> Result<Command> {
     })
 }
 
-/// The call that gives a new cluster the settings in the body of its `init`.
+/// Returns the request that applies the settings of an `init` body to the new cluster.
 ///
 /// # Errors
-/// If they cannot be read.
+/// Fails if the settings are invalid.
 pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
     let cluster = control::cluster::shown(find::cluster(state)?);
     let (json, present) = (Json::new(init), cluster.spec.unwrap_or_default());
-    // Clients send `false` when their user has said nothing, and that must unlock no cluster.
+    // Clients send `false` by default, which must not disable autolock.
     let is_locked = present
         .encryption_config
         .is_some_and(|e| e.auto_lock_managers);
@@ -144,8 +144,8 @@ fn external_root(init: &Json<'_>, present: &[u8]) -> Result<Option<Vec<u8>>> {
     Ok(roots.into_iter().next().filter(|_| is_new))
 }
 
-/// Makes that call on a draft, so that no cluster is founded whose settings are then refused.
-/// Returns whether they concern the root, which only a running cluster can check.
+/// Applies [`settings`] in a dry run, so that invalid settings never create a cluster. Returns
+/// whether they change the root CA, which only a running cluster can validate.
 fn rehearse_settings(init: &Value) -> Result<bool> {
     let refused = |error| match error {
         ControlError::Unsupported(why) => ApiError::unsupported(why),
@@ -218,7 +218,7 @@ fn interface(given: &str) -> Option<String> {
 }
 
 fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
-    // Clients send this when their user has said nothing.
+    // Clients send this by default.
     if matches!(given, "" | "0.0.0.0:2377") {
         return Ok(None);
     }

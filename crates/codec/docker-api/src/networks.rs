@@ -21,20 +21,20 @@ pub fn is_cluster_only(query: &Query) -> bool {
     Filters::of(query).is_ok_and(|filters| filters.get("scope") == ["swarm"])
 }
 
-/// The cluster's networks that pass the filters.
+/// Returns the cluster's networks that match the filters.
 ///
 /// # Errors
-/// If a filter makes no sense.
+/// Fails if a filter is invalid.
 pub fn list(state: &State, query: &Query) -> Result<Vec<Value>> {
     select(state.networks().iter(), query, |network| {
         is_unused(state, network)
     })
 }
 
-/// The same on a worker, which knows only the networks that its containers are on.
+/// Like [`list`], for a worker, which knows only the networks that its containers use.
 ///
 /// # Errors
-/// If a filter makes no sense.
+/// Fails if a filter is invalid.
 pub fn list_of_worker(known: &[Arc<Network>], query: &Query) -> Result<Vec<Value>> {
     select(known.iter(), query, |_| false)
 }
@@ -67,10 +67,11 @@ fn select<'a>(
 /// The networks that `docker network prune` removes.
 ///
 /// # Errors
-/// If a filter makes no sense.
+/// Fails if a filter is invalid.
 pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
     let filters = Filters::of(query)?.only("label label! until")?;
-    // The engine reads `until` in its own time zone and in many forms; to guess would remove more.
+    // The engine parses `until` in many formats and in its own time zone. A wrong guess could
+    // remove too much.
     if !filters.get("until").is_empty() {
         return Ok(Vec::new());
     }
@@ -93,27 +94,27 @@ fn is_unused(state: &State, network: &Network) -> bool {
         && !(network.spec.attachable && state.tasks().iter().any(holds))
 }
 
-/// Whether nothing but tasks that are ending keeps a network from being removed.
+/// Returns whether only stopping tasks prevent a network's removal.
 pub fn is_draining(state: &State, network: &Network) -> bool {
     let mut draft = Draft::new(state, state.time());
     let removed = control::objects::remove_network(&mut draft, &network.id.to_string(), "");
     is_unused(state, network) && matches!(removed, Err(ControlError::StillInUse(_)))
 }
 
-/// Whose network a path names.
+/// The scope that a network reference resolves to.
 #[derive(Debug)]
 pub enum Owner {
-    /// The cluster's.
+    /// A cluster network.
     Cluster(Arc<Network>),
-    /// The engine's.
+    /// A network of the local engine.
     Engine,
 }
 
-/// Decides between the cluster and `local`, which is what the engine has for `wanted`. A whole
-/// name or id goes before the beginning of an id.
+/// Chooses between a cluster network and `local`, the engine's match for `wanted`. A full name or
+/// ID takes precedence over an ID prefix.
 ///
 /// # Errors
-/// If neither has it, or both do.
+/// Fails if the network does not exist or the reference is ambiguous.
 pub fn owner(state: &State, wanted: &str, local: Option<&Value>) -> Result<Owner> {
     let (ours, local) = match (find::object(state.networks(), wanted), local) {
         (found, None) => return Ok(Owner::Cluster(found?.clone())),
@@ -130,8 +131,8 @@ pub fn owner(state: &State, wanted: &str, local: Option<&Value>) -> Result<Owner
     }
 }
 
-/// `host`, `bridge` or `none` as the cluster has it. Clients put the id into specs, so it is the
-/// name, which means the same on every node.
+/// Returns `host`, `bridge` or `none` as a cluster network. Its ID is its name, because clients put
+/// the ID into specs, where it must be valid on every node.
 pub fn predefined(name: &str) -> Option<Value> {
     let driver = if name == "none" { "null" } else { name };
     NODE_NETWORKS
@@ -139,7 +140,7 @@ pub fn predefined(name: &str) -> Option<Value> {
         .then(|| json!({"Name": name, "Id": name, "Scope": "swarm", "Driver": driver}))
 }
 
-/// The spec of a network to create; `None` if it is for the engine to create.
+/// Returns the spec of a new cluster network, or `None` if the request is for a local network.
 ///
 /// # Errors
 /// If the body cannot be read.
@@ -171,7 +172,7 @@ pub fn drop_foreign_options(spec: &mut api::NetworkSpec) -> String {
     }
 }
 
-/// The one of a worker's networks that a name, an id or the beginning of an id means.
+/// Finds one of a worker's networks by name, ID or ID prefix.
 pub fn find_on_worker<'a>(known: &'a [Arc<Network>], wanted: &str) -> Option<&'a Arc<Network>> {
     let mut by_id = known
         .iter()
@@ -183,14 +184,14 @@ pub fn find_on_worker<'a>(known: &'a [Arc<Network>], wanted: &str) -> Option<&'a
         .or(by_id)
 }
 
-/// A network as a worker knows it, with the containers on the networks that its engine has for it.
+/// Renders a network on a worker, with the containers of the `local` networks that implement it.
 pub fn of_worker(network: &Network, local: &[Value]) -> Value {
     let containers = local.iter().filter_map(|n| n["Containers"].as_object());
     let containers: Map<_, _> = containers.flat_map(Map::clone).collect();
     summary(network).with("Containers", containers).done()
 }
 
-/// A network with the containers that `here` has on it; `verbose` adds those of all nodes.
+/// Renders a network with the containers on `local_node`. `verbose` adds the tasks of all nodes.
 pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) -> Value {
     let running = state
         .tasks()
@@ -223,7 +224,7 @@ pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) ->
         }
     }
     let services = by_service.into_iter().filter_map(|(id, tasks)| {
-        // Containers that are no tasks, as dockerd has them.
+        // Like dockerd, list containers without a service under an empty name.
         let Some(id) = id else {
             return Some(("", json!({"Ports": [], "Tasks": tasks})));
         };

@@ -16,26 +16,26 @@ use wire::api;
 use crate::route::Kind;
 use crate::{ApiError, Filters, Query, Result, find};
 
-/// What the leader knows of each manager.
+/// The status of each manager, as the leader reports it.
 pub type Managers = BTreeMap<NodeId, api::ManagerStatus>;
 
-/// The cluster at one moment.
+/// A consistent view of the cluster.
 #[derive(Clone)]
 pub struct View {
-    /// The tables.
+    /// The cluster state.
     pub state: Arc<State>,
     /// The managers.
     pub managers: Arc<Managers>,
 }
 
-/// The items of a list, rendered as they are taken: a long one is never in memory as a whole.
+/// The items of a list. They are rendered lazily, so that a long list is never fully in memory.
 pub type Items = Box<dyn Iterator<Item = Value> + Send>;
 
 impl View {
-    /// The objects that pass the filters.
+    /// Returns the objects that match the filters.
     ///
     /// # Errors
-    /// If a filter is unknown, or names a service or node that there is not.
+    /// Fails if a filter is unknown, or names a service or node that does not exist.
     pub fn list(&self, kind: Kind, query: &Query) -> Result<Items> {
         let (state, filters) = (&self.state, Filters::of(query)?);
         let view = self.clone();
@@ -71,10 +71,10 @@ impl View {
         })
     }
 
-    /// One object.
+    /// Returns one object.
     ///
     /// # Errors
-    /// If there is none or several.
+    /// Fails if it does not exist or the reference is ambiguous.
     pub fn inspect(&self, kind: Kind, wanted: &str, query: &Query) -> Result<Value> {
         let state = &self.state;
         Ok(match kind {
@@ -97,7 +97,7 @@ impl View {
             manager_status: self.managers.get(&node.id).cloned(),
             ..node.into()
         };
-        // Clients read these without looking whether the node has reported in.
+        // Clients expect these fields even before the node has registered.
         let description = node.description.get_or_insert_default();
         description.platform.get_or_insert_default();
         description.engine.get_or_insert_default();
@@ -141,7 +141,7 @@ fn nodes(state: &State, filters: Filters) -> Result<Vec<&Arc<Node>>> {
     Ok(control::node::list(state, &filters))
 }
 
-/// The docker command crashes on what has no `ContainerSpec`, so that is listed only on request.
+/// The Docker CLI crashes on objects without a `ContainerSpec`, so they are listed only on request.
 fn runtimes(filters: &Filters) -> Vec<String> {
     match filters.get("runtime") {
         [] => vec!["container".to_owned()],
@@ -183,15 +183,15 @@ fn ids<T: Record>(table: &Table<T>, wanted: &[String]) -> Result<Vec<String>> {
     Ok(ids.iter().map(ToString::to_string).collect())
 }
 
-/// An ended task of a removed service. `docker stack rm --detach=false` never ends if it has seen
-/// one that then goes.
+/// Returns whether this is a terminal task of a removed service. `docker stack rm --detach=false`
+/// hangs if it sees such a task and the task then disappears.
 fn is_leftover(state: &State, task: &Task) -> bool {
     let is_removed = |id| !state.services().contains(id);
     task.status.state.is_terminal() && task.service_id.is_some_and(is_removed)
 }
 
 fn service(mut service: api::Service) -> Fields {
-    // What the docker command creates has these, and Traefik skips a service without them.
+    // The Docker CLI always sets these fields, and Traefik skips services without them.
     service
         .endpoint
         .get_or_insert_default()
@@ -201,7 +201,7 @@ fn service(mut service: api::Service) -> Fields {
         spec.endpoint.get_or_insert_default();
         let task = spec.task.get_or_insert_default();
         fill(task);
-        // docker 29 reads no other place, and would send the spec back without networks.
+        // Docker 29 reads networks only from the task template, and would drop them in an update.
         if task.networks.is_empty() {
             task.networks.clone_from(&spec.networks);
         }
@@ -218,7 +218,7 @@ fn service(mut service: api::Service) -> Fields {
     shown
 }
 
-/// A spec that has only one of `Limits` and `Reservations`, without an empty other one.
+/// Renders a spec that has only one of `Limits` and `Reservations`, omitting the other.
 fn as_sent(spec: &api::ServiceSpec) -> Option<Value> {
     let stored = spec.task.as_ref()?.resources.as_ref()?;
     let unsent = match (&stored.limits, &stored.reservations) {

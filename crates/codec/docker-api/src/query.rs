@@ -10,7 +10,7 @@ use crate::{ApiError, Result};
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Decodes what follows the question mark.
+    /// Decodes a query string, without its question mark.
     pub fn parse(text: &str) -> Self {
         Self(
             form_urlencoded::parse(text.as_bytes())
@@ -25,13 +25,13 @@ impl Query {
         found.map_or("", |(_, value)| value)
     }
 
-    /// A switch: on unless it is absent or one of dockerd's words for no.
+    /// Returns a Boolean parameter. Like dockerd, treats every unknown value as true.
     pub fn flag(&self, name: &str) -> bool {
         let given = self.text(name).trim().to_lowercase();
         !["", "0", "no", "false", "none"].contains(&given.as_str())
     }
 
-    /// The version of the object that an update was made from.
+    /// Returns the object version on which an update is based.
     pub(crate) fn version(&self) -> Result<api::Version> {
         let given = self.text("version");
         let wrong = |_| {
@@ -44,7 +44,7 @@ impl Query {
         })
     }
 
-    /// A moment as seconds since 1970, with or without a fraction.
+    /// Parses a parameter as a Unix timestamp with an optional fraction.
     pub(crate) fn moment(&self, name: &str) -> Result<Option<Timestamp>> {
         let given = self.text(name);
         if given.is_empty() {

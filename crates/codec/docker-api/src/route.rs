@@ -1,4 +1,4 @@
-//! What method and path ask for.
+//! Maps the method and path of a request to a route.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use crate::{ApiError, Query, Result};
 pub struct Version(pub u32, pub u32);
 
 impl Version {
-    /// The first with swarm mode. Traefik asks for it whatever the server has.
+    /// The first version with swarm mode. Traefik always requests it.
     pub const MIN: Self = Self(1, 24);
-    /// The newest whose objects are written here. From 1.56 on, `networks/prune` may stream.
+    /// The newest supported version. From 1.56 on, `networks/prune` may stream.
     pub const MAX: Self = Self(1, 55);
 
-    /// Reads one such as `1.41`.
+    /// Parses a version such as `1.41`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split('.').map(|number| number.parse().ok());
         Some(Self(numbers.next()??, numbers.next().unwrap_or(Some(0))?))
@@ -41,7 +41,7 @@ pub enum Kind {
     Config,
 }
 
-/// What a request asks for. Texts are the names or ids in its path.
+/// An API endpoint. The strings are the names or IDs from the path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`Route::of` has the path of each")]
 pub enum Route {
@@ -67,10 +67,11 @@ pub enum Route {
     ConnectNetwork(String),
     CreateContainer,
     ListContainers,
-    /// With what follows the name. This and the two beside it are the engine's in the engine view.
+    /// A container's name and the rest of the path. Outside the cluster view, this route,
+    /// `ListContainers` and `Exec` are forwarded to the engine.
     Container(String, String),
     Exec(String, String),
-    /// All else: it is for the engine of this node.
+    /// Any other request, which is forwarded to the local engine.
     Engine,
 }
 
@@ -92,17 +93,17 @@ pub enum Change {
     UpdateCluster,
 }
 
-/// What the cluster view of a manager answers from several engines, and every other view from one.
+/// An endpoint that a manager's cluster view serves from several engines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`ViewRoute::parse` has the path of each")]
 pub enum ViewRoute {
     CreateContainer,
     CreateNetwork,
-    /// With the network, and `connect` or `disconnect`.
+    /// Holds the network, and `connect` or `disconnect`.
     Attachment(String, String),
     PullImage,
     ListImages,
-    /// With the whole path.
+    /// Holds the whole path.
     InspectImage(String),
     RemoveImage(String),
     CreateVolume,
@@ -152,12 +153,12 @@ pub fn split(path: &str) -> (Option<&str>, Vec<&str>) {
 }
 
 impl Route {
-    /// The route of a request, and the version that its client speaks.
+    /// Returns the route of a request, and its API version.
     ///
     /// # Errors
-    /// If the path is the cluster's, and unknown or of a version that is not served.
+    /// Fails for a cluster path that is unknown or has an unsupported version.
     pub fn parse(method: &Method, path: &str) -> Result<(Self, Version)> {
-        // Decoded as the engine would, so that no spelling reaches the engine's own swarm mode.
+        // Decode as the engine does, so that no encoding can reach the engine's own swarm mode.
         let path = percent_decode_str(path).decode_utf8_lossy();
         let (given, parts) = split(&path);
         let route = Self::of(method.as_str(), &parts).ok_or_else(|| ApiError::not_found("page"))?;

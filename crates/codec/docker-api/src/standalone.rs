@@ -1,7 +1,7 @@
-//! Standalone containers: what the body of `POST /containers/create` asks of a node.
+//! Derives a standalone container's placement requirements from `POST /containers/create`.
 //!
-//! It is said to the scheduler in the words of a service. What only engines know, such as where a
-//! volume is, the caller finds out and adds by [`Demand::keep_to`].
+//! The scheduler receives them as a service spec. The caller looks up facts that only engines know,
+//! such as a volume's node, and adds them with [`PlacementRequest::restrict_to`].
 
 mod expressions;
 mod host;
@@ -25,10 +25,10 @@ use wire::swarm::v1 as pb;
 
 use crate::{ApiError, Query, Result};
 
-/// The label of a container that chooses how nodes are ranked, as that of a service does.
+/// The label that selects the placement strategy, as it does for a service.
 const STRATEGY_LABEL: &str = "swarm.strategy";
 
-/// Containers of compose that agree in these labels succeed one another.
+/// A Compose container replaces the one that has the same values for these labels.
 const COMPOSE_IDENTITY: [&str; 4] = [
     "com.docker.compose.project",
     "com.docker.compose.service",
@@ -36,10 +36,10 @@ const COMPOSE_IDENTITY: [&str; 4] = [
     "com.docker.compose.oneoff",
 ];
 
-/// A container that is to be placed.
+/// A container to create, and its placement requirements.
 #[derive(Debug, Clone)]
 pub struct Demand {
-    /// Its name; one is made up if the client gave none.
+    /// Its name, which is generated if the client gave none.
     pub name: String,
     /// Its image.
     pub image: String,
@@ -47,24 +47,25 @@ pub struct Demand {
     pub beside: Vec<String>,
     /// Volumes that it mounts by name.
     pub volumes: Vec<String>,
-    /// Its networks that some engine must have, since the cluster has not.
+    /// Its networks that are not cluster networks, and must therefore exist on its engine.
     pub engine_networks: Vec<String>,
-    /// Affinities to images. What nodes report is up to a minute old, so engines are asked.
+    /// Its image affinities. They are checked against the engines, because the nodes' reports can
+    /// be a minute old.
     pub image_affinities: Vec<Affinity>,
-    /// Paths of the machine that it mounts.
+    /// The host paths that it mounts.
     pub paths: Vec<String>,
     labels: Labels,
     spec: ServiceSpec,
-    /// All that narrows the nodes down, in words.
+    /// Descriptions of all requirements, for the error if no node fits.
     asked: Vec<String>,
     body: Value,
 }
 
 impl Demand {
-    /// Reads a request. What does not concern the node is left to the engine to judge.
+    /// Parses a request. The engine validates the fields that do not affect placement.
     ///
     /// # Errors
-    /// If it cannot be read, or an expression is unsound.
+    /// Fails if the body or an expression is invalid.
     pub fn read(state: &State, query: &Query, body: Value, now: Timestamp) -> Result<Self> {
         let json = Json::new(&body);
         let image: String = json.get("Image")?;
@@ -128,7 +129,7 @@ impl Demand {
         &mut placement.constraints
     }
 
-    /// Leaves only these nodes, because of `what`.
+    /// Restricts placement to `nodes`. `what` names the reason in error messages.
     pub fn keep_to(&mut self, state: &State, nodes: &BTreeSet<NodeId>, what: &str) {
         self.constraints().extend(only(state, nodes, ""));
         self.asked.push(match nodes.len() {
@@ -146,7 +147,7 @@ impl Demand {
         self.constraints().extend(only(state, nodes, "~"));
     }
 
-    /// The call that has it placed.
+    /// Returns the request to send to the leader.
     pub fn request(&self, state: &State) -> pb::PlaceContainerRequest {
         let mut spec = api::ServiceSpec::from(&self.spec);
         let strategy = self.labels.get_key_value(STRATEGY_LABEL);
@@ -161,7 +162,8 @@ impl Demand {
         }
     }
 
-    /// The container that it replaces: compose makes the new one before it removes the old.
+    /// Returns the container that this one replaces. Compose creates the new container before it
+    /// removes the old one.
     pub fn predecessor<'a>(&self, state: &'a State) -> Option<&'a Arc<Task>> {
         let own = COMPOSE_IDENTITY.map(|key| self.labels.get(key));
         let is_replica = own.iter().all(Option::is_some) && own[3].is_some_and(|v| v == "False");
@@ -173,7 +175,7 @@ impl Demand {
         found?.max_by_key(|task| task.meta.created_at)
     }
 
-    /// What the engine of its node is sent.
+    /// Returns the body to send to the chosen node's engine.
     pub fn body(&self, task: TaskId) -> Value {
         let (mut body, mut labels) = (self.body.clone(), self.labels.clone());
         labels.insert(standalone::LABEL.to_owned(), task.to_string());
@@ -181,7 +183,8 @@ impl Demand {
         body
     }
 
-    /// The scheduler's reason for finding no node, with all that was asked of one.
+    /// Returns the error for an unschedulable container: the scheduler's reason and the
+    /// requirements.
     pub fn refusal(&self, reason: &str) -> ApiError {
         ApiError::unavailable(match self.asked.is_empty() {
             true => reason.to_owned(),
@@ -190,7 +193,7 @@ impl Demand {
     }
 }
 
-/// Constraints that hold for these nodes, and for no other that could take a container.
+/// Returns constraints that exclude every other node that accepts standalone containers.
 fn only(state: &State, nodes: &BTreeSet<NodeId>, strength: &str) -> Vec<String> {
     if let (Some(node), 1) = (nodes.first(), nodes.len()) {
         return vec![format!("node.id=={strength}{node}")];
@@ -200,7 +203,7 @@ fn only(state: &State, nodes: &BTreeSet<NodeId>, strength: &str) -> Vec<String> 
     others.map(shun).collect()
 }
 
-/// Sets a field that the client may have written in any case.
+/// Sets a field, replacing any key that differs only in case.
 pub fn set(object: &mut Value, key: &str, value: Value) {
     if let Some(fields) = object.as_object_mut() {
         fields.retain(|other, _| !other.eq_ignore_ascii_case(key));
@@ -221,7 +224,7 @@ pub(crate) fn nodes(state: &State) -> BTreeSet<NodeId> {
     tasks(state).filter_map(|task| task.node_id).collect()
 }
 
-/// The nodes whose engines managers can ask for anything, also those that are down.
+/// Returns the nodes that accept engine requests from managers, including those that are down.
 pub fn engines(state: &State) -> impl Iterator<Item = &Arc<Node>> {
     let plugin = standalone::plugin();
     let lists = move |plugins: &[PluginDescription]| plugins.contains(&plugin);
@@ -229,14 +232,14 @@ pub fn engines(state: &State) -> impl Iterator<Item = &Arc<Node>> {
     nodes.filter(move |node| (node.description.as_ref()).is_some_and(|d| lists(&d.engine.plugins)))
 }
 
-/// Whether a node is there, and not known to be down.
+/// Returns whether a node exists and is not known to be down.
 pub fn is_up(state: &State, node: NodeId) -> bool {
     let node = state.nodes().get(node);
     node.is_some_and(|node| node.status.state != NodeState::Down)
 }
 
-/// Makes a network without a driver one of the cluster that takes containers, as classic Swarm did:
-/// compose names none, and its containers must reach each other from any node.
+/// Defaults a network without a driver to an attachable overlay, as classic Swarm did. Compose
+/// names no driver, and its containers must reach each other across nodes.
 ///
 /// # Errors
 /// If the body cannot be read.

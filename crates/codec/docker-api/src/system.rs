@@ -1,4 +1,4 @@
-//! `/version`, `/info` and `/swarm`: what the cluster adds to the engine's answers.
+//! Builds the responses of `/version`, `/info` and `/swarm`.
 
 use docker_json::show;
 use serde_json::{Value, json};
@@ -11,11 +11,11 @@ use crate::{Result, find};
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What a member of a cluster knows without asking anybody.
+/// The facts that any node knows locally.
 pub struct Member {
     /// Its id.
     pub id: NodeId,
-    /// Where it is reached, `HOST:PORT`.
+    /// Its advertised address, as `HOST:PORT`.
     pub addr: String,
     /// Id and address of each manager.
     pub managers: Vec<(Option<NodeId>, String)>,
@@ -45,7 +45,7 @@ pub fn version(engine: Option<Value>, api: Version) -> Value {
     shown
 }
 
-/// What stands for the engine's `/info` where no engine answers.
+/// Returns the fallback `/info` for a node without a reachable engine.
 pub fn machine(description: &NodeDescription) -> Value {
     json!({
         "Name": description.hostname,
@@ -57,7 +57,7 @@ pub fn machine(description: &NodeDescription) -> Value {
     })
 }
 
-/// The part `Swarm` of `/info` of a node that is in no cluster.
+/// Returns the `Swarm` section of `/info` for a node that is not in a cluster.
 pub fn info_without_cluster(node_state: &str, error: &str) -> Value {
     json!({
         "NodeID": "", "NodeAddr": "", "LocalNodeState": node_state, "ControlAvailable": false,
@@ -65,7 +65,7 @@ pub fn info_without_cluster(node_state: &str, error: &str) -> Value {
     })
 }
 
-/// The part `Swarm` of `/info`. Only a manager has tables.
+/// Returns the `Swarm` section of `/info`. `state` is `None` on a worker.
 pub fn info(member: &Member, tables: Option<&State>) -> Value {
     let host = member.addr.rsplit_once(':').map_or("", |(host, _)| host);
     let mut shown = info_without_cluster("active", "");
@@ -90,7 +90,7 @@ pub fn info(member: &Member, tables: Option<&State>) -> Value {
 /// The cluster object with its join tokens.
 ///
 /// # Errors
-/// If the tables are still empty.
+/// Fails if this manager has not received the cluster state yet.
 pub fn swarm(state: &State) -> Result<Value> {
     let found = find::cluster(state)?;
     let tokens = &found.root_ca.join_tokens;

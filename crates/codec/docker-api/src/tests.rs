@@ -1,5 +1,5 @@
-//! What a test with the docker command cannot see: the calls that requests become, and spellings
-//! that it does not use.
+//! Cases that tests with the Docker CLI cannot cover: the resulting control API calls, and
+//! encodings that it does not use.
 
 use control::crud;
 use http::Method;

@@ -1,8 +1,8 @@
-//! The volumes of all nodes, as those of one engine.
+//! Merges the volumes of all nodes, so that the cluster looks like one engine.
 //!
-//! A local volume is on one node, and its containers run there. Which node is not known when it is
-//! created, so it is *pending* until its first container is placed: an empty volume under another
-//! name keeps its options and labels.
+//! A local volume is on one node, and its containers run there. That node is not known at creation,
+//! so the volume is *pending* until its first container is placed. Until then, an empty volume with
+//! a different name holds its options and labels.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::Result;
 use crate::containers::LABEL_NODE_NAME;
 use crate::standalone::set;
 
-/// End of the name under which an engine keeps a pending volume.
+/// The name suffix of a pending volume.
 const PENDING: &str = ".swarm-pending";
 
 /// The name under which an engine keeps a volume while it is pending.
@@ -21,8 +21,8 @@ pub fn pending_name(name: &str) -> String {
     format!("{name}{PENDING}")
 }
 
-/// Makes the body of `POST /volumes/create` that of a pending volume, and returns the name that it
-/// had. `None` for one without a name, and for those of plugins, which may be on all nodes.
+/// Rewrites a `POST /volumes/create` body to create a pending volume, and returns the original
+/// name. Returns `None` for anonymous volumes, and for plugin volumes, which may span nodes.
 ///
 /// # Errors
 /// If the body cannot be read.
@@ -36,12 +36,12 @@ pub fn make_pending(body: &mut Value) -> Result<Option<String>> {
     Ok(Some(name))
 }
 
-/// The body that creates a volume as its pending form was.
+/// Returns the body that creates the real volume for a pending one.
 pub fn to_create(name: &str, pending: &Value) -> Value {
     json!({"Name": name, "DriverOpts": pending["Options"], "Labels": pending["Labels"]})
 }
 
-/// A volume as clients see it: with the name of its node, or with its own if it is pending.
+/// Renders a volume for clients: adds its node as a label, or strips the suffix if it is pending.
 pub fn shown(node: &str, mut volume: Value) -> Value {
     let Some(name) = volume["Name"].as_str() else {
         return volume;
@@ -54,7 +54,7 @@ pub fn shown(node: &str, mut volume: Value) -> Value {
     volume
 }
 
-/// The volumes of nodes in one list. A name that several have is shown as `NODE/NAME`.
+/// Merges the nodes' volume lists. A name that exists on several nodes is shown as `NODE/NAME`.
 pub fn merged(lists: Vec<(String, Value)>, warnings: &[String]) -> Value {
     let mut by_name = BTreeMap::<String, Vec<Value>>::new();
     for (node, list) in lists {
@@ -68,7 +68,7 @@ pub fn merged(lists: Vec<(String, Value)>, warnings: &[String]) -> Value {
     let mut all = Vec::new();
     for (name, mut same) in by_name {
         let node = |volume: &Value| Some(volume["Labels"][LABEL_NODE_NAME].as_str()?.to_owned());
-        // The pending form counts only while there is no other.
+        // Show a pending volume only if no real one exists.
         same.sort_by_key(|volume| node(volume).is_none());
         same.truncate(same.iter().filter_map(node).count().max(1));
         let is_shared = same.len() > 1;

@@ -16,7 +16,7 @@ macro_rules! fields {
             fn from_json(json: &Json<'_>) -> Result<Self> {
                 Ok(Self {
                     $($field: json.$read($key $(, $with)*)?,)+
-                    // Docker has these among the resources, and in a header.
+                    // Docker sends these in `Resources` and in the `X-Registry-Auth` header.
                     pids_limit: 0,
                     pull_options: None,
                 })

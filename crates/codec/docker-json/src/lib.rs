@@ -1,9 +1,9 @@
-//! What `swarmctl` and the Engine API share of Docker's conventions. Pure functions.
+//! Docker's JSON formats and conventions, shared by `swarmctl` and the Engine API. No I/O.
 //!
-//! - [`show`]: messages of the control API as JSON with Docker's field names, over [`object`].
-//! - [`read`]: the way back, for specs.
-//! - [`names`]: which object a name or the beginning of an id means.
-//! - [`lines`]: the output of tasks as lines.
+//! - [`show`]: renders control API messages with Docker's field names, using [`object`].
+//! - [`read`]: parses specs from that JSON.
+//! - [`names`]: resolves names and ID prefixes.
+//! - [`lines`]: assembles log messages into lines.
 
 mod container_spec;
 pub mod lines;

@@ -1,4 +1,4 @@
-//! Puts pieces of output together to lines, apart for each task and stream. Pure.
+//! Assembles log messages into lines, separately for each task and stream.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,13 @@ use wire::api::{LogContext, LogMessage, LogStream};
 
 use crate::time::moment;
 
-/// A line longer than this is shown in several parts, so that a task that never ends its line
-/// costs no memory.
+/// Longer lines are split, which bounds the memory for a task that never ends its line.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// A line of a task's output, without its line feed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Line {
-    /// Whose it is.
+    /// The task that wrote the line.
     pub context: LogContext,
     /// When its first piece was written.
     pub at: Timestamp,
@@ -33,7 +32,7 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Takes a piece and gives the lines that it completes.
+    /// Consumes a message and returns the lines that it completes.
     pub fn take(&mut self, message: LogMessage) -> Vec<Line> {
         let stderr = message.stream() == LogStream::Stderr;
         let context = message.context.unwrap_or_default();
@@ -64,7 +63,7 @@ impl Assembler {
         lines
     }
 
-    /// What is left when nothing follows.
+    /// Returns the remaining unterminated lines.
     pub fn finish(self) -> Vec<Line> {
         self.open.into_values().map(without_line_feed).collect()
     }

@@ -1,19 +1,19 @@
-//! Names of objects: which one a user means, and one for a service that was given none.
+//! Resolves references to objects, and generates default names.
 
 use types::Timestamp;
 
-/// Candidates named when a name is not unique.
+/// The maximum number of matches that an ambiguity error lists.
 const CANDIDATES_SHOWN_MAX: usize = 10;
 
-/// Several objects answer to what was asked for; the text lists them.
+/// A reference matches several objects. The message lists them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Ambiguous(String);
 
-/// The one object that `wanted` means: an id before a name before the beginning of an id.
+/// Returns the best match for `wanted`: by ID, then by name, then by ID prefix.
 ///
 /// # Errors
-/// If there are several.
+/// Fails if several objects match equally well.
 pub fn choose<T>(
     kind: &str,
     wanted: &str,
@@ -51,8 +51,8 @@ pub fn choose<T>(
     )))
 }
 
-/// The image's own name and a few digits of the clock, so that two services rarely collide; if
-/// they do, the cluster refuses the second.
+/// Generates a name from the image's base name and the clock. In the rare case of a collision, the
+/// cluster rejects the second service.
 pub fn made_up(image: &str, now: Timestamp) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     let base: String = last

@@ -1,13 +1,13 @@
-//! Objects as templates read them: with fields that are not printed.
+//! JSON objects with hidden fields, for `--format` templates.
 //!
-//! Go's templates read structures. There a field that Docker's JSON leaves out is empty, a name
-//! that is no field is an error, and any key may be looked up in a map. JSON alone does not tell
-//! these apart, so the keys of an object do.
+//! Go's templates operate on structs: a field that Docker's JSON omits is still readable, an
+//! unknown field is an error, and a map accepts any key. Plain JSON cannot express these
+//! differences, so they are encoded in the keys.
 
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-/// Begins the keys that are not printed. Alone it marks a map, whose other keys are the user's.
+/// The prefix of hidden keys. As a key by itself, it marks an object as a map.
 const MARK: &str = "\0";
 
 /// The key of a field that is only for templates.

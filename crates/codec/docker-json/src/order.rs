@@ -1,4 +1,4 @@
-//! The update order of a service whose client names none.
+//! Chooses the default update order of a service.
 
 use types::route::LABEL_PREFIX;
 use wire::api::port_config::PublishMode;

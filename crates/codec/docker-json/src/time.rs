@@ -1,23 +1,23 @@
-//! Moments and durations of messages.
+//! Converts and formats protobuf timestamps and durations.
 
 use std::time::Duration;
 
 use types::Timestamp;
 
-/// A moment on the wire.
+/// Converts a protobuf timestamp. A missing one becomes zero.
 pub fn moment(value: Option<&prost_types::Timestamp>) -> Timestamp {
     value.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)
     })
 }
 
-/// A duration on the wire; negative ones are zero.
+/// Converts a protobuf duration. A negative one becomes zero.
 pub fn span(value: &prost_types::Duration) -> Duration {
     let seconds = u64::try_from(value.seconds).unwrap_or(0);
     Duration::new(seconds, u32::try_from(value.nanos).unwrap_or(0))
 }
 
-/// A length of time in round words, such as "3 minutes" or "About an hour".
+/// Formats an approximate duration, such as "3 minutes" or "About an hour".
 pub fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
     let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);

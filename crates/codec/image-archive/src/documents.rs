@@ -75,7 +75,7 @@ impl Config {
     /// Reads the configuration blob.
     ///
     /// # Errors
-    /// If it is not one.
+    /// Fails if the blob is not a valid image configuration.
     pub fn parse(json: &[u8]) -> Result<Self, ArchiveError> {
         let fail = |why: String| invalid(format!("invalid image configuration: {why}"));
         let described: Described = match serde_json::from_slice(json) {

@@ -1,4 +1,4 @@
-//! Where the files of a tar archive lie.
+//! Indexes the files of a tar archive by path.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -7,10 +7,10 @@ use tar::EntryType;
 
 use crate::{ArchiveError, invalid};
 
-/// Most entries of an archive. An image has up to four for each layer.
+/// The maximum number of entries. An image has up to four for each layer.
 const ENTRIES_MAX: usize = 20_000;
 
-/// Most links that are followed from one name.
+/// The maximum number of links to follow from one name.
 const LINKS_MAX: usize = 8;
 
 /// Largest extended header, which a tar reader holds in memory.
@@ -64,7 +64,7 @@ impl Entries {
         self.0.contains_key(path)
     }
 
-    /// The file of a name that a manifest gives.
+    /// Resolves a path from a manifest to a file, following links.
     pub(crate) fn find(&self, name: &str) -> Result<Span, ArchiveError> {
         let mut path = &normalized("", name)?;
         for _ in 0..LINKS_MAX {

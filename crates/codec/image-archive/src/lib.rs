@@ -17,7 +17,7 @@ pub use documents::Config;
 pub use read::{Archive, Image};
 use types::image::Sha256;
 
-/// How gzip data begins.
+/// The first bytes of gzip data.
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// Why an archive cannot be used.

@@ -2,7 +2,7 @@
 //!
 //! It is an OCI layout with Docker's `manifest.json` beside it: the containerd image store reads
 //! the former and the classic store the latter. Both come last, so that an engine loads nothing
-//! from an archive that breaks off.
+//! from a truncated archive.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +17,10 @@ const MANIFEST_TYPE: &str = "application/vnd.docker.distribution.manifest.v2+jso
 const CONFIG_TYPE: &str = "application/vnd.docker.container.image.v1+json";
 const LAYER_TYPE: &str = "application/vnd.docker.image.rootfs.diff.tar";
 
-/// A stretch of the archive.
+/// A segment of the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Part {
-    /// These bytes.
+    /// Literal bytes.
     Bytes(Vec<u8>),
     /// The content of a blob.
     Blob(Blob),

@@ -12,7 +12,7 @@ use crate::{ArchiveError, Hasher, decompressed, invalid};
 
 type Result<T> = std::result::Result<T, ArchiveError>;
 
-/// Most indexes and manifests that are read from an OCI layout.
+/// The maximum number of indexes and manifests to read from an OCI layout.
 const DOCUMENTS_MAX: usize = 256;
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -37,7 +37,7 @@ impl<F: Read + Seek> Archive<F> {
     /// Reads the list of entries.
     ///
     /// # Errors
-    /// If it is not a tar archive, is cut short, or has a path that leads out of it.
+    /// Fails if the file is not a tar archive, is truncated, or has a path that escapes it.
     pub fn open(mut file: F) -> Result<Self> {
         Ok(Self {
             entries: Entries::read(&mut file)?,
@@ -104,7 +104,7 @@ impl<F: Read + Seek> Archive<F> {
     /// Reads all blobs of an image once, and checks them against the digests in the archive.
     ///
     /// # Errors
-    /// If a blob is missing or has another digest.
+    /// Fails if a blob is missing or its digest does not match.
     pub fn verify(&mut self, image: &Image, name: &str) -> Result<Manifest> {
         let Config { platform, diff_ids } = Config::parse(&self.document(&image.config)?)?;
         let count = image.layers.len();
@@ -189,7 +189,7 @@ impl<F: Read + Seek> Archive<F> {
     }
 }
 
-/// The digest that the name of a file promises. The `ID/layer.tar` of Docker 20.10 promises none.
+/// Returns the digest in a file's name. The `ID/layer.tar` of Docker 20.10 has none.
 fn digest_in(path: &str) -> Option<Sha256> {
     let in_layout = path.strip_prefix("blobs/sha256/");
     Sha256::from_hex(in_layout.or(path.strip_suffix(".json"))?)

@@ -1,4 +1,4 @@
-//! What the worker is told and what it wants done.
+//! The inputs and effects of the state machine.
 
 use std::sync::Arc;
 
@@ -7,71 +7,70 @@ use types::service::PortConfig;
 use types::task::ContainerStatus;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskStatus};
 
-/// Numbers executor commands; never used twice by one worker.
+/// Identifies an executor command. A worker never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attempt(pub u64);
 
-/// What happened.
+/// An event for the state machine.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// A session with a manager is up; nothing is known of its assignments yet.
+    /// A session with a manager has started. Its assignments are not known yet.
     Connected,
-    /// There is no session any more.
+    /// The session has ended.
     Disconnected,
     /// Assignments of the current session.
     Assignments(Assignments),
-    /// The executor is done with a command.
+    /// The executor has finished a command.
     Done {
         /// Task.
         task: TaskId,
         /// Command.
         attempt: Attempt,
-        /// How it went.
+        /// The result of the command.
         outcome: CommandOutcome,
     },
-    /// Tasks of which the executor found something when the agent started. No task starts before
-    /// this input.
+    /// The tasks that the executor found on the node at startup. No task starts before this input.
     Found(Vec<TaskId>),
-    /// Those of them that were running: what becomes of them from now on, this agent sees. Comes
-    /// before [`Input::Found`].
+    /// The found tasks that were still running, which this agent monitors from now on. It precedes
+    /// [`Input::Found`].
     Adopted(Vec<TaskId>),
-    /// What templates in the names of volumes can say about this node.
+    /// The node's properties that templates in volume names can use.
     Described {
         /// Host name.
         hostname: String,
         /// Operating system and architecture.
         platform: Platform,
     },
-    /// A report was answered.
+    /// A manager has responded to a status report.
     Reported {
         /// Report.
         report: u64,
-        /// Whether the managers have it.
+        /// Whether the managers accepted it.
         accepted: bool,
     },
-    /// The moment of [`crate::Worker::wake_at`] has come.
+    /// The time that [`crate::Worker::wake_at`] returned has been reached.
     Tick,
 }
 
-/// What a node has to run, as a manager says it.
+/// An assignments message from the dispatcher.
 #[derive(Debug, Clone, Default)]
 pub struct Assignments {
-    /// Whether this is everything: what is not in it must go.
+    /// Whether this is the complete set. If so, everything that it omits is removed.
     pub complete: bool,
-    /// The message that this one builds on.
+    /// The ID of the previous message.
     pub applies_to: String,
-    /// The name of this message.
+    /// The ID of this message.
     pub results_in: String,
     /// Changes, in any order.
     pub changes: Vec<Change>,
 }
 
-/// One change of what a node has.
+/// A change to a node's assignments.
 #[derive(Debug, Clone)]
 pub enum Change {
     /// A task is new or changed.
     UpdateTask(Arc<Task>),
-    /// A task is no longer this node's.
+    /// A task is no longer assigned to this node.
     RemoveTask(TaskId),
     /// A secret is new or changed.
     UpdateSecret(Arc<Secret>),
@@ -83,78 +82,78 @@ pub enum Change {
     RemoveConfig(ConfigId),
 }
 
-/// How an executor command went.
+/// The result of an executor command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandOutcome {
-    /// Prepared.
+    /// The task is ready to start.
     Prepared,
-    /// Runs, and is healthy where it has a health check.
+    /// The task is running and has passed its health check, if it has one.
     Started(Started),
-    /// Has ended.
+    /// The task has exited.
     Ended(Ended),
-    /// Was ended on its node, for this reason: whatever its exit code, it has failed.
+    /// The node killed the task. This counts as a failure regardless of the exit code.
     Killed(types::TaskReason, Ended),
-    /// Has ended because its engine or machine went down.
+    /// The task ended because its engine or machine shut down.
     Interrupted(Ended),
-    /// Has ended, and how is not known: a power cut leaves tasks so.
+    /// The task ended for an unknown reason, such as a power failure.
     Lost(Ended),
-    /// Nothing of it runs any more.
+    /// The task has stopped.
     Stopped,
-    /// Nothing of it is left.
+    /// The task's resources have been removed.
     Removed,
-    /// It did not work.
+    /// The command failed.
     Failed(Failure),
 }
 
-/// A task that runs.
+/// The details of a running task.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Started {
-    /// What runs.
+    /// The container's status.
     pub container: ContainerStatus,
-    /// Host-mode ports as really published.
+    /// The host-mode ports that were actually published.
     pub ports: Vec<PortConfig>,
 }
 
-/// A task that has ended by itself.
+/// The details of a task that has exited.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Ended {
-    /// Whether it did what it was meant to.
+    /// Whether the task succeeded.
     pub success: bool,
-    /// Why not, in words.
+    /// The error message, if it failed.
     pub reason: String,
-    /// What ran, with its exit code.
+    /// The container's status, including its exit code.
     pub container: ContainerStatus,
 }
 
-/// Why a command did not work, in one sentence for users.
+/// The error of a command, with a message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// It may work later.
+    /// A transient error.
     Retry(String),
-    /// It will never work.
+    /// A permanent error.
     Fatal(String),
-    /// There is nothing of the task on this node.
+    /// The task does not exist on this node.
     Missing(String),
 }
 
-/// What is to be done.
+/// An action that the agent must perform.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Have the executor do something. A command of the same task that is still under way is
-    /// abandoned: its answer is not wanted.
+    /// Run an executor command. Any command in flight for the same task is abandoned, and its
+    /// result is ignored.
     Execute {
         /// Task.
         task: TaskId,
-        /// Number to give back with the outcome.
+        /// The number to return in [`Input::Done`].
         attempt: Attempt,
-        /// What.
+        /// The command to run.
         command: Command,
     },
-    /// Write to the database. Writes are lost in a crash without harm, but keep their order.
+    /// Write to the database. A crash may lose the latest writes, but must not reorder them.
     Persist(Write),
     /// Report statuses to the manager; answered by [`Input::Reported`].
     Report {
-        /// Number to give back with the answer.
+        /// The number to return in [`Input::Reported`].
         report: u64,
         /// Tasks with their statuses.
         statuses: Vec<(TaskId, TaskStatus)>,
@@ -163,20 +162,20 @@ pub enum Effect {
     Resync,
 }
 
-/// What the executor is to do with a task.
+/// An executor operation on a task.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// Get everything ready.
+    /// Prepare the task to start.
     Prepare(Run),
-    /// Start.
+    /// Start the task.
     Start(Run),
-    /// Wait for the end.
+    /// Wait for the task to exit.
     Wait,
-    /// End it, with its grace period.
+    /// Stop the task gracefully.
     Stop,
-    /// End it at once.
+    /// Kill the task immediately.
     Kill,
-    /// Remove all of it.
+    /// Remove the task's resources.
     Remove,
 }
 
@@ -194,34 +193,34 @@ pub struct Run {
 /// A database write.
 #[derive(Debug, Clone)]
 pub enum Write {
-    /// What a manager said of a task, and whether it still is this node's.
+    /// Store a task as a manager sent it.
     Task {
         /// Task.
         task: Arc<Task>,
-        /// Whether it is to be run; otherwise it is being removed.
+        /// Whether the task is assigned to this node. If not, it is being removed.
         assigned: bool,
     },
-    /// What is observed of a task.
+    /// Store a task's observed status.
     Status {
         /// Task.
         task: TaskId,
         /// Status.
         status: TaskStatus,
     },
-    /// Nothing is left of a task.
+    /// Delete a task's record.
     Forget(TaskId),
 }
 
-/// A task as the database gives it back.
+/// A task loaded from the database.
 #[derive(Debug, Clone)]
 pub struct StoredTask {
-    /// What a manager last said of it.
+    /// The task as a manager last sent it.
     pub task: Arc<Task>,
-    /// What was last observed, if anything.
+    /// The last observed status, if any.
     pub status: Option<TaskStatus>,
-    /// Whether it is to be run.
+    /// Whether the task is assigned to this node.
     pub assigned: bool,
-    /// Whether something that preparing needs (registry credentials) was left out of the database;
-    /// preparing then waits until a manager sends the task again.
+    /// Whether the task was stored without its registry credentials. If so, it is not prepared
+    /// until a manager sends it again.
     pub incomplete: bool,
 }

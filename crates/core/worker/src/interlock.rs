@@ -17,17 +17,17 @@ use types::{ServiceId, Task, TaskId};
 
 use crate::input::Attempt;
 
-/// What a task may have running on the node.
+/// Whether a task may have processes on the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Presence {
-    /// Nothing: it has not started, or it has ended.
+    /// The task has not started, or has ended.
     Absent,
-    /// Its start has begun, with this command if this agent gave one. A task that retries its start
-    /// thus waits for those that began since.
+    /// The task is starting. This holds the start command if this agent issued one, so that a task
+    /// that retries its start waits for those that began later.
     Starting(Option<Attempt>),
-    /// It has started or was found running, and is meant to keep running.
+    /// The task was started or found running, and should keep running.
     Running,
-    /// It has to stop, and the executor has not confirmed that it did.
+    /// The task must stop, and the executor has not confirmed that it has.
     Stopping,
 }
 
@@ -45,7 +45,7 @@ enum Resource {
 pub(crate) struct Conflict {
     /// The task that it waits for.
     pub(crate) with: TaskId,
-    /// The sentence for its status.
+    /// The message for its status.
     pub(crate) reason: String,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Interlock {
 }
 
 impl Interlock {
-    /// An empty index for a node. Volume names can depend on its host name and platform.
+    /// Creates an empty index. Volume names can depend on the node's host name and platform.
     pub(crate) fn new(hostname: String, platform: Platform) -> Self {
         Self {
             hostname,
@@ -85,9 +85,8 @@ impl Interlock {
         }
     }
 
-    /// The first task that keeps `task` from starting. `is_current` says whether a manager has
-    /// sent the node's tasks since the agent started: until then, any task may have been told to
-    /// stop.
+    /// Returns the first task that blocks `task` from starting. `is_current` is whether a manager
+    /// has sent the assignments since the agent started. Until then, any task may be due to stop.
     pub(crate) fn conflict<'a>(
         &self,
         task: &Task,
@@ -109,7 +108,7 @@ impl Interlock {
         self.resources(task).into_iter().find_map(on)
     }
 
-    /// The resources of a task, each with whether the task wants it exclusively.
+    /// Returns a task's resources, and whether it needs each one exclusively.
     fn resources(&self, task: &Task) -> Vec<(Resource, bool)> {
         let volume = |mount: &Mount| {
             let name = self.volume_name(task, mount)?;

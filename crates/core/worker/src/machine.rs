@@ -1,4 +1,4 @@
-//! One task on its way through the states.
+//! The state machine of a single task.
 //!
 //! ```text
 //!               prepare           desired > READY   start           wait
@@ -23,31 +23,31 @@ use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
 use crate::objects::{Absent, Objects};
 
-/// Reason of a task of which nothing was left when the agent started.
+/// The error message for a task that no longer existed when the agent started.
 const VANISHED: &str = "it was removed from its node while swarmd was not running";
 
-/// A task of this node.
+/// The state of one task on this node.
 #[derive(Debug)]
 pub(crate) struct Machine {
-    /// What a manager last said; `None` for remains that no manager knows of.
+    /// The task as a manager last sent it, or `None` for a leftover that no manager knows.
     pub(crate) order: Option<Arc<Task>>,
-    /// Whether it is to be run; otherwise it is removed.
+    /// Whether the task is assigned to this node. If not, it is being removed.
     pub(crate) assigned: bool,
-    /// What is observed.
+    /// The observed status.
     pub(crate) status: TaskStatus,
     /// Counts changes of the status.
     pub(crate) revision: u64,
-    /// A manager assigned it again while it is being removed.
+    /// A new assignment that arrived while the task was being removed.
     pub(crate) again: Option<Arc<Task>>,
-    /// Preparing needs what only a manager can send (again).
+    /// The task cannot be prepared until a manager resends its registry credentials.
     pub(crate) incomplete: bool,
     step: Activity,
     failures: u32,
-    /// It is certain that nothing of it runs.
+    /// The task is known to have no running processes.
     stopped: bool,
-    /// This agent prepared or started it, or found it running: no reboot has taken it.
+    /// This agent prepared, started or adopted the task, so a reboot cannot explain its loss.
     watched: bool,
-    /// Waits for a secret or config.
+    /// The task is waiting for a secret or config.
     pub(crate) holding: bool,
     /// This agent found it running.
     adopted: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Machine {
 /// Whether a task that is due to start may do so.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Clearance {
-    /// Nothing is in its way.
+    /// No other task conflicts with it.
     Granted,
     /// The executor has yet to list what runs on the node.
     Pending,
@@ -68,24 +68,23 @@ pub(crate) enum Clearance {
     Denied(String),
 }
 
-/// What goes on with a task.
+/// The state of a task's current command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Activity {
-    /// Nothing.
     Idle,
-    /// The executor is at work.
+    /// A command is in flight.
     Busy { attempt: Attempt, doing: Doing },
-    /// A command failed and is tried again then, unless something else is wanted by now.
+    /// A command failed. It is retried at `until`, unless the goal changes first.
     Resting { until: Timestamp, goal: Goal },
 }
 
-/// What the executor is at.
+/// The kind of command in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Doing {
     Prepare,
     Start,
     Wait,
-    /// With the moment it is given up.
+    /// The task is killed if it has not stopped by `until`.
     Stop {
         until: Timestamp,
     },
@@ -93,7 +92,7 @@ enum Doing {
     Remove,
 }
 
-/// Where a task is to go.
+/// The end state that the machine drives a task towards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Run,
@@ -102,13 +101,13 @@ enum Goal {
 }
 
 impl Machine {
-    /// A task as a manager assigned it. What the manager knows of its state is where it goes on.
+    /// Creates the machine for a new assignment, starting from the status that the manager knows.
     pub(crate) fn new(task: Arc<Task>) -> Self {
         let status = task.status.clone();
         Self::with(Some(task), status)
     }
 
-    /// A task as the database kept it.
+    /// Restores the machine for a stored task.
     pub(crate) fn restored(
         task: Arc<Task>,
         status: Option<TaskStatus>,
@@ -117,7 +116,7 @@ impl Machine {
     ) -> Self {
         let known = task.status.clone();
         let status = status.filter(|s| s.state >= known.state).unwrap_or(known);
-        // What has ended is stopped once more: somebody may have started it meanwhile.
+        // A terminal task is stopped again, in case someone restarted its container.
         Self {
             assigned,
             incomplete,
@@ -125,7 +124,7 @@ impl Machine {
         }
     }
 
-    /// Remains that no manager knows of.
+    /// Creates the machine for a task that was found on the node but is unknown to the managers.
     pub(crate) fn remains() -> Self {
         Self {
             assigned: false,
@@ -157,15 +156,15 @@ impl Machine {
         (self.watched, self.adopted) = (true, true);
     }
 
-    /// Takes what a manager says now; true if the order differs from the one before.
+    /// Applies an updated assignment. Returns whether it differs from the previous one.
     pub(crate) fn update(&mut self, task: Arc<Task>) -> bool {
         debug_assert!(
             self.order.as_ref().is_none_or(|old| old.id == task.id),
             "a machine serves one task"
         );
         self.incomplete = false;
-        // A manager that knows more than this node has it from this node before a crash, or has
-        // given the task up.
+        // The manager's state is ahead if this node reported it before a crash, or if the manager
+        // has orphaned the task.
         if task.status.state > self.status.state {
             self.status = task.status.clone();
             self.revision += 1;
@@ -187,7 +186,7 @@ impl Machine {
         is_new
     }
 
-    /// Whether the manager's view of the status is what is observed here.
+    /// Returns whether the manager's copy of the status matches the observed one.
     pub(crate) fn is_known_as(&self, known: &TaskStatus) -> bool {
         let own = &self.status;
         own.state == known.state
@@ -197,7 +196,7 @@ impl Machine {
             && own.ports == known.ports
     }
 
-    /// When the machine must be advanced although nothing happens.
+    /// Returns when the current backoff or stop timeout expires.
     pub(crate) fn alarm(&self) -> Option<Timestamp> {
         match self.step {
             Activity::Resting { until, .. } => Some(until),
@@ -209,7 +208,6 @@ impl Machine {
         }
     }
 
-    /// What it may have running on the node.
     pub(crate) fn presence(&self) -> Presence {
         match self.status.state {
             _ if self.stopped => Presence::Absent,
@@ -228,7 +226,7 @@ impl Machine {
             && self.may_act(Goal::Run, now)
     }
 
-    /// Goes as far as possible without the executor; the command that is needed next, if any.
+    /// Advances the task as far as possible, and returns the next executor command, if any.
     pub(crate) fn advance(
         &mut self,
         now: Timestamp,
@@ -241,13 +239,13 @@ impl Machine {
         if !self.may_act(goal, now) {
             return None;
         }
-        // The pause is over even if no command follows. Its alarm would otherwise stay due.
+        // End the backoff even if no command follows. Otherwise its timer would keep firing.
         if matches!(self.step, Activity::Resting { .. }) {
             self.step = Activity::Idle;
         }
         let (doing, command) = match goal {
             Goal::Run => match self.run(now, objects, clearance) {
-                // What can never run is stopped: something of it may be there.
+                // The task has just failed, but it may already have processes.
                 None if self.goal() == Goal::Stop => self.stop(now),
                 next => next?,
             },
@@ -289,7 +287,7 @@ impl Machine {
         order.map_or(TaskState::Remove, |t| t.desired_state)
     }
 
-    /// Whether a new command may be given: nothing is under way that serves the goal.
+    /// Returns whether a new command may be issued to reach `goal`.
     fn may_act(&self, goal: Goal, now: Timestamp) -> bool {
         match self.step {
             Activity::Idle => true,
@@ -302,7 +300,7 @@ impl Machine {
         }
     }
 
-    /// The way up.
+    /// Returns the next command on the path to `RUNNING`.
     fn run(
         &mut self,
         now: Timestamp,
@@ -339,8 +337,8 @@ impl Machine {
         }
     }
 
-    /// The task with what it references; `None` while something is missing. What can never have
-    /// it ends.
+    /// Returns the task with its secrets and configs, or `None` while one is missing. Fails the
+    /// task if one was removed from the cluster.
     fn gather(&mut self, now: Timestamp, objects: &Objects) -> Option<crate::input::Run> {
         let order = self.order.clone()?;
         if self.incomplete && self.status.state < TaskState::Ready {
@@ -366,12 +364,11 @@ impl Machine {
         }
     }
 
-    /// The grace period that a manager named last.
     fn stop_grace_period(&self) -> Option<Duration> {
         Some(self.order.as_ref()?.spec().stop_grace_period())
     }
 
-    /// The way down: ask first, kill if even that hangs.
+    /// Returns a graceful stop, or a kill if the stop has timed out.
     fn stop(&self, now: Timestamp) -> (Doing, Command) {
         let hangs = matches!(
             self.step,
@@ -395,8 +392,8 @@ impl Machine {
         (Doing::Stop { until }, Command::Stop)
     }
 
-    /// Takes the executor's answer; true if nothing is left of the task. Answers to commands that
-    /// are not under way are ignored.
+    /// Handles the result of a command, unless it was abandoned. Returns whether the task has been
+    /// removed.
     pub(crate) fn done(
         &mut self,
         attempt: Attempt,
@@ -432,12 +429,12 @@ impl Machine {
                 Doing::Start | Doing::Wait,
                 CommandOutcome::Interrupted(ended) | CommandOutcome::Lost(ended),
             ) => {
-                // As on a node that was lost: no completion, and no attempt of the restart policy.
+                // As with a lost node, this counts as neither a completion nor a restart attempt.
                 self.cut_off(TaskReason::Interrupted, ended, now);
             }
             (Doing::Stop { .. } | Doing::Kill, _) => self.stopped(now),
             (Doing::Remove, _) => return true,
-            // An answer that does not fit the command: ask again, not at once.
+            // The result does not match the command, so retry after a delay.
             _ => self.rest(now),
         }
         false
@@ -493,7 +490,7 @@ impl Machine {
                     self.fail(TaskReason::Lost, text, now);
                     return false;
                 }
-                // A prune or a reboot took it, which is no attempt of the restart policy.
+                // A prune or a reboot removed it, which does not count as a restart attempt.
                 Doing::Start | Doing::Wait => {
                     self.fail(TaskReason::Interrupted, VANISHED.to_owned(), now);
                     return false;
@@ -503,7 +500,7 @@ impl Machine {
         match doing {
             Doing::Prepare if is_final => self.fail(TaskReason::Rejected, text, now),
             Doing::Start | Doing::Wait if is_final => self.fail(TaskReason::Failed, text, now),
-            // It runs on. That its engine does not answer is said of the node.
+            // The task keeps running. An unresponsive engine is reported in the node's status.
             Doing::Wait => self.rest(now),
             _ => {
                 if self.assigned && !self.status.state.is_terminal() {
@@ -527,7 +524,7 @@ impl Machine {
 
     fn move_to(&mut self, state: TaskState, text: &'static str, now: Timestamp) {
         if state <= self.status.state {
-            return; // a manager knew more than the database gave back
+            return; // The manager reported a later state than the database had.
         }
         self.status.state = state;
         self.status.message = message(text);
@@ -535,7 +532,7 @@ impl Machine {
         self.stamp(now);
     }
 
-    /// An end at which nothing is wrong.
+    /// Moves to a terminal state without an error.
     fn end(&mut self, reason: TaskReason, text: &'static str, now: Timestamp) {
         if reason.state() > self.status.state {
             self.status.stated_reason = Some(reason);
@@ -543,12 +540,12 @@ impl Machine {
         }
     }
 
-    /// The last message stays: it says what the task was at when it failed.
+    /// Moves to a terminal state with an error. The message is kept, to show which step failed.
     fn fail(&mut self, reason: TaskReason, text: String, now: Timestamp) {
         let state = reason.state();
         debug_assert!(state.is_terminal(), "a failure is an end");
         if state <= self.status.state {
-            return; // a manager gave the task up meanwhile
+            return; // A manager has already orphaned the task.
         }
         self.status.state = state;
         self.status.stated_reason = Some(reason);
@@ -556,7 +553,7 @@ impl Machine {
         self.stamp(now);
     }
 
-    /// Says why the task does not move, once.
+    /// Records why the task is blocked, unless the status already says so.
     fn explain(&mut self, reason: String, now: Timestamp) {
         if *self.status.err != *reason {
             self.status.err = reason.into();
@@ -572,7 +569,7 @@ impl Machine {
     }
 }
 
-/// Whether two orders are the same but for what is observed and recorded.
+/// Returns whether two assignments are equal, ignoring their states and metadata.
 fn same_but_status(a: &Task, b: &Task) -> bool {
     let same_spec =
         Arc::ptr_eq(&a.service_spec, &b.service_spec) || a.service_spec == b.service_spec;

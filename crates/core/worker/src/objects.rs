@@ -8,31 +8,30 @@ use types::{Config, ConfigId, Secret, SecretId, Task};
 
 use crate::input::Run;
 
-/// Everything tasks of this node may read.
+/// The secrets and configs that are assigned to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
     pub(crate) secrets: BTreeMap<SecretId, Arc<Secret>>,
     pub(crate) configs: BTreeMap<ConfigId, Arc<Config>>,
-    /// A manager has said what is here: a complete set came, and nothing was missed since. Managers
-    /// send what a task needs no later than the task, and no id is used twice, so what is not here
-    /// then was removed from the cluster.
+    /// A complete set has arrived, and no message was missed since. Managers send a dependency no
+    /// later than its task and never reuse IDs, so a missing one was removed from the cluster.
     pub(crate) is_complete: bool,
 }
 
-/// Something that a task references is not here.
+/// A secret or config that a task references is missing.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Absent {
-    /// It may still come.
+    /// It may still arrive.
     Awaited(String),
-    /// It will never come.
+    /// It was removed from the cluster.
     Gone(String),
 }
 
 impl Objects {
-    /// A task with what it references.
+    /// Returns a task with the secrets and configs that it references.
     ///
     /// # Errors
-    /// The first thing it references that is not here, in words.
+    /// Describes the first one that is missing.
     pub(crate) fn restrict(&self, task: &Arc<Task>) -> Result<Run, Absent> {
         let mut run = Run {
             task: task.clone(),
@@ -63,7 +62,7 @@ impl Objects {
         Absent::Awaited(text)
     }
 
-    /// What the spec lists by id. A runtime that needs one says so itself.
+    /// Adds the spec's resource references. The runtime itself reports any that are missing.
     fn add_listed(&self, task: &Task, run: &mut Run) {
         for reference in &task.spec().resource_references {
             let id = &reference.resource_id;

@@ -1,5 +1,5 @@
-//! Which statuses the managers do not have yet. One report is under way at a time; the latest
-//! status of a task is all that counts.
+//! The queue of status reports. One report is in flight at a time, and only the latest status of
+//! each task is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,18 @@ use types::{TaskId, Timestamp};
 
 use crate::limits::{REPORT_RETRY_PAUSE, REPORT_TASKS_MAX};
 
-/// Statuses to be reported and being reported.
+/// The tasks whose statuses are pending or in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     connected: bool,
     pending: BTreeSet<TaskId>,
-    /// The report under way: its number, and the revision of each status in it.
+    /// The report's number, and the revision of each status in it.
     under_way: Option<(u64, BTreeMap<TaskId, u64>)>,
     serial: u64,
     not_before: Timestamp,
-    /// A session ended during a report. Managers refuse a whole report, and end the session, for
-    /// one task that a restore has given to another node. So nothing is reported until they have
-    /// said which tasks are this node's.
+    /// A session ended during a report. Managers reject the whole report and end the session if a
+    /// restore has assigned one of its tasks to another node. Reporting therefore pauses until the
+    /// next complete set of assignments.
     awaits_assignments: bool,
 }
 
@@ -42,12 +42,12 @@ impl Reports {
         self.awaits_assignments = false;
     }
 
-    /// The managers do not have this task's status.
+    /// Queues a task's status.
     pub(crate) fn add(&mut self, task: TaskId) {
         self.pending.insert(task);
     }
 
-    /// The managers have this task's status, or do not want it any more.
+    /// Removes a status that the managers already have or no longer need.
     pub(crate) fn drop(&mut self, task: TaskId) {
         self.pending.remove(&task);
         if let Some((_, tasks)) = &mut self.under_way {
@@ -55,7 +55,7 @@ impl Reports {
         }
     }
 
-    /// When a report may leave; `None` if there is nothing to send or no way to.
+    /// Returns when the next report is due, or `None` if there is none or it cannot be sent.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
         let is_free = self.connected && self.under_way.is_none() && !self.pending.is_empty();
         (is_free && !self.awaits_assignments).then_some(self.not_before)
@@ -88,7 +88,7 @@ impl Reports {
         Some((self.serial, ids))
     }
 
-    /// A report was answered.
+    /// Handles the response to a report, and requeues statuses that were rejected or have changed.
     pub(crate) fn answered(
         &mut self,
         report: u64,

@@ -21,21 +21,21 @@ pub struct Worker {
     reports: Reports,
     timers: Timers<TaskId>,
     attempts: u64,
-    /// Name of the last assignments message; `None` until a complete one came.
+    /// The ID of the last assignments message, or `None` until a complete set arrives.
     chain: Option<String>,
     /// A complete set was received since the agent started.
     is_complete: bool,
-    /// The executor has said what it found.
+    /// The executor has listed the existing tasks.
     is_listed: bool,
-    /// What the executor found and no manager has claimed yet.
+    /// Found tasks that no manager has assigned yet.
     found: BTreeSet<TaskId>,
-    /// What the executor found running, and of which no machine knows that yet.
+    /// Tasks that were found running and have no state machine yet.
     adopted: BTreeSet<TaskId>,
     /// Found tasks that no manager knows of. Their slots and volumes are not known either.
     remains: BTreeSet<TaskId>,
     interlock: Interlock,
-    /// Tasks that are due to start, by the task that they wait for; by `None` before the executor
-    /// has said what it found.
+    /// Tasks that are due to start, keyed by the task that blocks them. The key is `None` until the
+    /// executor has listed the existing tasks.
     waiting: BTreeMap<Option<TaskId>, BTreeSet<TaskId>>,
     /// Tasks to be advanced.
     touched: BTreeSet<TaskId>,
@@ -43,7 +43,8 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// The tasks that the database kept. The first [`Input::Tick`], due at once, takes them up.
+    /// Creates a worker from stored tasks. The first [`Input::Tick`] is due immediately and resumes
+    /// them.
     pub fn new(stored: impl IntoIterator<Item = StoredTask>) -> Self {
         let mut this = Self::default();
         for s in stored {
@@ -96,7 +97,7 @@ impl Worker {
         std::mem::take(&mut self.effects)
     }
 
-    /// When the worker wants an [`Input::Tick`], if nothing comes before.
+    /// Returns when the next [`Input::Tick`] is due.
     pub fn wake_at(&self) -> Option<Timestamp> {
         if !self.touched.is_empty() {
             return Some(Timestamp::ZERO);
@@ -105,18 +106,18 @@ impl Worker {
         wishes.into_iter().flatten().min()
     }
 
-    /// The tasks that are to be run, with what is observed of them.
+    /// Returns the assigned tasks with their observed statuses.
     pub fn tasks(&self) -> impl Iterator<Item = (&Arc<Task>, &TaskStatus)> {
         let assigned = self.machines.values().filter(|m| m.assigned);
         assigned.filter_map(|m| Some((m.order.as_ref()?, &m.status)))
     }
 
-    /// What a manager last said of a task; `None` for remains that no manager knows of.
+    /// Returns a task as a manager last sent it, or `None` if no manager knows it.
     pub fn order(&self, task: TaskId) -> Option<&Task> {
         self.machines.get(&task)?.order.as_deref()
     }
 
-    /// How many tasks are known, those being removed included.
+    /// Returns the number of tasks, including those being removed.
     pub fn len(&self) -> usize {
         self.machines.len()
     }
@@ -145,7 +146,7 @@ impl Worker {
 
     fn assignments(&mut self, message: Assignments) {
         if !message.complete && self.chain.as_ref() != Some(&message.applies_to) {
-            // Asked for once: nothing fits until a complete set starts a new chain.
+            // Request only one resync, and ignore messages until the complete set arrives.
             if self.chain.take().is_some() {
                 self.effects.push(Effect::Resync);
             }
@@ -156,7 +157,7 @@ impl Worker {
             self.objects = Objects::default();
         }
         let mut listed = BTreeSet::new();
-        // Whatever the order of changes, what a task needs is there before the task.
+        // Apply secrets and configs first, so that they exist before the tasks that need them.
         let (tasks, objects) = split(message.changes);
         let has_objects = !objects.is_empty();
         for change in objects {
@@ -255,7 +256,7 @@ impl Worker {
         }
     }
 
-    /// Removes what was found and what no manager assigns, once a complete set says so.
+    /// Removes found tasks that the complete set of assignments does not include.
     fn claim_remains(&mut self) {
         if !self.is_complete {
             return;
@@ -390,7 +391,7 @@ impl Worker {
         self.touched.extend(waiting.into_values().flatten());
     }
 
-    /// A status changed: keep it, and tell the managers if the task is still theirs.
+    /// Persists a changed status, and reports it if the task is still assigned.
     fn changed(&mut self, id: TaskId) {
         let Some(machine) = self.machines.get(&id) else {
             return;
@@ -422,7 +423,7 @@ fn observed(task: TaskId, machine: &Machine) -> Effect {
     Effect::Persist(Write::Status { task, status })
 }
 
-/// Changes of tasks, and changes of what tasks need.
+/// Splits changes into those of tasks and those of secrets and configs.
 fn split(changes: Vec<Change>) -> (Vec<Change>, Vec<Change>) {
     let is_task = |c: &Change| matches!(c, Change::UpdateTask(_) | Change::RemoveTask(_));
     changes.into_iter().partition(is_task)

@@ -1,4 +1,4 @@
-//! The read barrier: this manager's tables, once they hold every write acknowledged before.
+//! The read barrier, which waits until the local cluster state includes every acknowledged write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use wire::api::{self, control_client::ControlClient};
 
 use crate::rights::{DAEMON, unknown};
 
-/// Reads that share one question to the leader, at most.
+/// The maximum number of reads that share one request to the leader.
 const BATCH_MAX: usize = 1_024;
 
-/// How long a round may take: longer than the gate waits for a leader.
+/// The timeout of one round. It exceeds the time that the authorization layer waits for a leader.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 
-/// While several clients read at once, their reads gather for so long between two rounds. A client
-/// that is alone never waits.
+/// The delay between rounds under concurrent reads, which lets batches grow. A single client never
+/// waits.
 const GATHERING: Duration = Duration::from_millis(20);
 
 type Read = (LocalManager, oneshot::Sender<Result<View>>);
 
-/// Asks the leader one question at a time. Reads that come while one is out share the next.
+/// Sends the leader one request at a time. Reads that arrive meanwhile share the next request.
 pub(crate) struct Barrier(mpsc::Sender<Read>);
 
 impl Barrier {
@@ -66,8 +66,8 @@ async fn run(mut queue: mpsc::Receiver<Read>) {
     }
 }
 
-/// Any read tells the leader's version. This one also tells which managers it reaches, which a
-/// follower does not know.
+/// Any read returns the leader's version. Listing the managers also returns their reachability,
+/// which a follower does not know.
 async fn round(manager: &LocalManager) -> Result<View> {
     let filters = Some(api::list_nodes_request::Filters {
         roles: vec![api::NodeRole::Manager.into()],

@@ -1,4 +1,4 @@
-//! Bodies of requests and answers.
+//! Reads and writes the bodies of requests and responses.
 
 use std::io;
 use std::time::Duration;
@@ -19,19 +19,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
-/// The docker command shows the message of an error only under exactly this type.
+/// The Docker CLI shows an error's message only if the content type is exactly this.
 pub(crate) const JSON: &str = "application/json";
 
-/// Largest body that is read here, as on the control API. What is passed on has no limit.
+/// The size limit of a parsed body, as on the control API. Forwarded bodies have no limit.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Largest answer of another node that is read here: a list of some ten thousand containers.
+/// The size limit of another node's response. It allows for about ten thousand containers.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// How long such a body may take.
+/// The timeout for reading a body.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// A list is written in pieces of about this size.
+/// Lists are streamed in chunks of about this size.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -61,13 +61,14 @@ pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
     value.map_err(|error| ApiError::invalid(format!("the body is not valid JSON: {error}")))
 }
 
-/// The JSON object of another node's answer.
+/// Reads another node's response as a JSON object.
 pub(crate) async fn answered_json(answer: Response) -> Result<Value> {
     let value = Some(answered(answer).await?).filter(Value::is_object);
     value.ok_or_else(unreadable)
 }
 
-/// The JSON of another node's answer, which is not trusted to be short or to end; `null` for none.
+/// Reads another node's untrusted response as JSON, with size and time limits. An empty body yields
+/// `null`.
 pub(crate) async fn answered(answer: Response) -> Result<Value> {
     let read = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
     let read = tokio::time::timeout(BODY_TIME_MAX, read).await;
@@ -78,7 +79,7 @@ pub(crate) async fn answered(answer: Response) -> Result<Value> {
     }
 }
 
-/// The same for an answer that is JSON line by line.
+/// Reads another node's response as newline-delimited JSON.
 pub(crate) fn answered_lines(answer: Response) -> impl Stream<Item = Result<Value>> + Send {
     let bytes = StreamReader::new(answer.into_body().into_data_stream());
     let lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(BODY_BYTES_MAX));
@@ -91,7 +92,7 @@ fn unreadable() -> ApiError {
     ApiError::unavailable("the engine's answer cannot be read")
 }
 
-/// Gives a request another body.
+/// Replaces a request's body with JSON.
 pub(crate) fn replace(request: &mut Request, value: &Value) {
     let headers = request.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
@@ -100,7 +101,7 @@ pub(crate) fn replace(request: &mut Request, value: &Value) {
     *request.body_mut() = full(value.to_string());
 }
 
-/// Reads to the end even what is too long: most clients see no answer before they have sent all.
+/// Drains even an oversized body, because most clients finish sending before they read a response.
 async fn read(body: &mut Body) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -164,7 +165,7 @@ pub(crate) fn array(items: Items) -> impl Stream<Item = Vec<u8>> + Send {
             piece.extend((at > 0).then_some(b','));
             write(&item, &mut piece);
         }
-        // Heartbeats are answered on the same threads.
+        // Yield, because the same threads serve heartbeats.
         tokio::task::yield_now().await;
         Some((piece, Some((items, Vec::new()))))
     })
@@ -174,7 +175,7 @@ pub(crate) fn streamed(pieces: impl Stream<Item = Vec<u8>> + Send + 'static) -> 
     StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece.into())))).boxed_unsync()
 }
 
-/// Where a producer writes; it waits while the client does not read.
+/// The writing end of a streamed body, with backpressure.
 pub(crate) struct Sink(mpsc::Sender<Vec<u8>>);
 
 impl Sink {
@@ -190,7 +191,7 @@ impl Sink {
     }
 }
 
-/// A body that ends when its producer does. The producer is dropped when the client goes away.
+/// Streams a producer's output as a body. The producer is dropped when the client disconnects.
 pub(crate) fn produced<F>(produce: impl FnOnce(Sink) -> F) -> Body
 where
     F: Future<Output = ()> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Changes: one call of the control API each, and dockerd's answer to it.
+//! Create, update and remove requests. Each maps to one control API call and responds like dockerd.
 
 use docker_api::change::{self, Call, Input};
 use docker_api::route::Change;

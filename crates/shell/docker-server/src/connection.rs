@@ -1,7 +1,7 @@
-//! Copies bytes between a client and the HTTP server, and notices when the client has left.
+//! Copies bytes between a client and the HTTP server, and detects disconnects.
 //!
-//! hyper either takes the end of a client's input for its departure, or never notices a departure
-//! while it has nothing to write. Here the two are told apart.
+//! hyper either treats a half-close as a disconnect, or misses a disconnect while it has nothing to
+//! write. This module distinguishes the two.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::rewrite::Rewriter;
 
-/// How often a silent connection is tested for whether its other end is still there.
+/// The interval at which an idle connection is probed.
 const PROBE_PERIOD: Duration = Duration::from_secs(1);
 
 const COPY_BYTES: usize = 32 << 10;
@@ -75,8 +75,8 @@ async fn read_while_open(
         if let Ok(read) = timeout(PROBE_PERIOD, from.read(buffer)).await {
             return read;
         }
-        // A peer that is gone reads like one whose input has ended. Only a write tells them apart,
-        // and on a Unix socket or a pipe in memory an empty one does.
+        // A read cannot distinguish a disconnect from a half-close, but a write can. On a Unix
+        // socket or an in-memory pipe, an empty write is enough.
         let _nothing = to.write(&[]).await?;
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster view: containers of all nodes. What the tables do not know is this engine's.
+//! The containers of all nodes. Requests for containers without a task go to the local engine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::engines::Engines;
 use crate::networks::{tables, uri};
 use crate::{logs, remote, standalone};
 
-/// How long an inspection waits for an engine before the tables answer.
+/// How long an inspect request waits for an engine before it falls back to the cluster state.
 const INSPECT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks only nodes with standalone containers. A worker refuses, so that its own containers do not
-/// pass for the cluster's.
+/// Lists containers, querying only the nodes that have standalone containers. A worker rejects the
+/// request, so that its own containers are not mistaken for the whole cluster's.
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let engines = Engines::of(cx).await?;
     let listing = Listing::new(engines.state.clone(), &cx.query)?;
@@ -103,7 +103,7 @@ pub(crate) async fn exec(
     remote::pass(cx, &state, &task, &operation, request).await
 }
 
-/// The task whose container a reference means, if it means one.
+/// Resolves a container name or ID to its task, if it has one.
 pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
     let Some(state) = tables(cx).await else {
         return Ok(None);
@@ -125,7 +125,7 @@ pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State
     Ok(task.map(|task| (state, task)))
 }
 
-/// Passes a request to the engine that has a task's container.
+/// Forwards a request to the engine that has a task's container.
 pub(crate) async fn send(
     cx: &Context,
     state: &State,
@@ -136,7 +136,7 @@ pub(crate) async fn send(
     if task.node_id != cx.here() {
         return remote::pass(cx, state, task, operation, request).await;
     }
-    // By id: the engine knows no slots.
+    // Use the ID, because the engine cannot resolve `SERVICE.SLOT`.
     let (version, query) = (&cx.version_prefix, request.uri().query());
     let path = format!("{version}/containers/{}/{operation}", containers::id(task));
     let (path, query) = (path.trim_end_matches('/'), query.unwrap_or_default());
@@ -144,7 +144,8 @@ pub(crate) async fn send(
     cx.pass(request).await
 }
 
-/// The docker command inspects before most commands, so the tables answer where no engine does.
+/// Falls back to the cluster state if the engine is unreachable, because the Docker CLI inspects a
+/// container before most commands.
 async fn inspect(
     state: &State,
     task: &Task,

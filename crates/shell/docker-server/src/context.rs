@@ -1,4 +1,4 @@
-//! What a request may use: the state that all connections share, and the rights of its caller.
+//! The request context: the state that all connections share, and the caller's permissions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -27,10 +27,10 @@ use crate::phase::{LOCKED, Phase};
 use crate::rights::{self, Grant};
 use crate::socket::Access;
 
-/// Scripts look for these words of dockerd.
+/// Scripts match this message of dockerd.
 const NO_MANAGER: &str = "This node is not a swarm manager.";
 
-/// A command, and where its outcome goes.
+/// A command to create, join or leave a cluster, and the channel for its result.
 pub type Order = (Command, oneshot::Sender<Result<()>>);
 
 pub(crate) struct Shared {
@@ -40,14 +40,14 @@ pub(crate) struct Shared {
     pub(crate) masks: Masks,
     pub(crate) nodes: NodeList,
     pub(crate) cut: CutExecs,
-    /// Held while a container is placed that may be the first of a volume.
+    /// Held while placing a container that may be the first to use a volume.
     pub(crate) new_volumes: Mutex<()>,
     pub(crate) orders: OnceLock<mpsc::Sender<Order>>,
-    /// Held while an order is carried out.
+    /// Held while a membership request runs.
     pub(crate) turn: Semaphore,
 }
 
-/// What a request may use.
+/// The context of an authorized request.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) shared: Arc<Shared>,
@@ -56,13 +56,13 @@ pub(crate) struct Context {
     pub(crate) is_cluster_view: bool,
     peer: PeerInfo,
     pub(crate) version: Version,
-    /// The version as the client's path begins with it; empty if it does not.
+    /// The `/vX.Y` prefix of the request's path, or an empty string.
     pub(crate) version_prefix: String,
     pub(crate) query: Query,
 }
 
 impl Context {
-    /// The route of a request and its context, if the policy table admits it.
+    /// Authorizes a request against the policy table, and returns its context and route.
     pub(crate) async fn admit(
         shared: Arc<Shared>,
         (peer, access): (PeerInfo, Access),
@@ -116,7 +116,7 @@ impl Context {
         self.channel().map(ControlClient::new)
     }
 
-    /// The cluster as the peer may see it, with every change acknowledged before this call.
+    /// Returns the cluster state, masked for the peer. It includes every write acknowledged so far.
     pub(crate) async fn view(&self) -> Result<View> {
         let manager = self.manager()?;
         let view = self.shared.barrier.view(manager.clone()).await?;
@@ -125,13 +125,13 @@ impl Context {
         Ok(View { state, ..view })
     }
 
-    /// This manager's state as the peer may see it, however old it is.
+    /// Returns this manager's possibly stale state, masked for the peer.
     pub(crate) fn local_state(&self) -> Result<Arc<State>> {
         let state = self.reader_of(&self.manager()?).state();
         state.map_err(|_| rights::unknown())
     }
 
-    /// The state and its changes without a mask, for those who may reach every engine anyway.
+    /// Returns the unmasked store, only to callers that have access to every engine anyway.
     pub(crate) fn ledger(&self) -> Result<Arc<Ledger>> {
         let ledger = match self.grant.reach {
             Reach::Engines => self.reader_of(&self.manager()?).unrestricted(),
@@ -140,19 +140,20 @@ impl Context {
         ledger.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
     }
 
-    /// The only way of a request to the cluster state. A context exists only for a request that the
-    /// policy table has admitted.
+    /// All reads of the cluster state go through this reader. Only authorized requests have a
+    /// context.
     pub(crate) fn reader_of(&self, manager: &LocalManager) -> Reader {
         manager.reader(&self.peer, &self.shared.masks)
     }
 
-    /// The only way to the engine: a read-only socket has none, nor have users below admins.
+    /// All engine access goes through this method. Returns `None` for read-only sockets and for
+    /// users who are not admins.
     pub(crate) fn engine(&self) -> Option<&Engine> {
         let engine = self.shared.engine.as_ref();
         engine.filter(|_| self.grant.reach == Reach::Engines)
     }
 
-    /// This node, if its engine speaks for its containers.
+    /// Returns this node's ID if the request can use its engine.
     pub(crate) fn here(&self) -> Option<NodeId> {
         self.engine().and(self.node().ok()).map(Handle::id)
     }
@@ -161,7 +162,7 @@ impl Context {
         let why = "there is no Docker Engine behind this socket: it serves only the cluster";
         match self.engine() {
             Some(engine) => engine.pass(request).await,
-            // `docker inspect` tries kind after kind for as long as the answer is 404.
+            // `docker inspect` tries the next object type only after a 404.
             None if request.method() == Method::GET => {
                 Err(ApiError::new(StatusCode::NOT_FOUND, why))
             }

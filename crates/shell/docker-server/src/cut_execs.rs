@@ -1,15 +1,15 @@
-//! Execs on other nodes whose output was cut off.
+//! Tracks remote execs whose connection was interrupted.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use docker_api::{ApiError, Result};
 
-/// Execs that are remembered as cut off. Their clients ask at once.
+/// The number of execs to remember. Clients inspect an exec immediately after it ends.
 const CUT_EXECS_MAX: usize = 1_024;
 
-/// Execs whose connection broke. An upgraded connection cannot say so, and the docker command would
-/// take the part that it got for a success; but it asks for the exit code next.
+/// An upgraded connection cannot signal an error, so the Docker CLI would treat truncated output as
+/// a success. The error is returned when the CLI requests the exit code.
 #[derive(Default)]
 pub(crate) struct CutExecs(Mutex<VecDeque<String>>);
 

@@ -1,4 +1,4 @@
-//! The node's engine: requests pass to it, each over a connection of its own.
+//! Forwards requests to the local Docker Engine, with one connection per request.
 
 use std::fmt::Display;
 use std::io;
@@ -22,20 +22,20 @@ use crate::body::{self, Body, Request, Response};
 use crate::connection::copy_output;
 use crate::phase::Phase;
 
-/// Marks what was passed on, so that a daemon that is its own engine does not ask itself for ever.
+/// Marks forwarded requests, to detect a daemon that is configured as its own engine.
 pub(crate) const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
 
 /// How long a ping waits for an engine that has answered one before. Commands about the cluster
 /// begin with a ping, and must work while the engine hangs.
 const PING_MAX: Duration = Duration::from_secs(1);
 
-/// How long an answer that is put together here waits for the engine's part.
+/// The timeout for the engine's part of a merged response.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Engine {
     address: EngineAddress,
     phase: watch::Receiver<Phase>,
-    /// The headers of its last answer to a ping.
+    /// The headers of the last ping response.
     pinged: ArcSwap<HeaderMap>,
 }
 
@@ -48,7 +48,7 @@ impl Engine {
         }
     }
 
-    /// Passes a request on and its answer back; after a 101 the bytes of both directions.
+    /// Proxies a request. After a 101 response, relays bytes in both directions.
     pub(crate) async fn pass(&self, mut request: Request) -> Result<Response> {
         let client = upgrade::on(&mut request);
         request.headers_mut().append(VIA, PASSED);
@@ -60,7 +60,7 @@ impl Engine {
         Ok(response)
     }
 
-    /// In a cluster requests go by the executor, which knows of attachable networks.
+    /// In a cluster, requests go through the executor's proxy, which handles attachable networks.
     async fn send(&self, request: Request) -> io::Result<Response> {
         let proxy = match &*self.phase.borrow() {
             Phase::Active(node) => node.engine_proxy(),
@@ -72,7 +72,7 @@ impl Engine {
         }
     }
 
-    /// The answer to a `GET`, if it is a success.
+    /// Sends a `GET` request, and fails on an error status.
     pub(crate) async fn get(&self, uri: Uri) -> Result<Response> {
         let mut request = Request::default();
         *request.uri_mut() = uri;
@@ -84,7 +84,7 @@ impl Engine {
         self.json(self.get(uri).await?.into_body()).await
     }
 
-    /// Turns a refusal of the engine into an error.
+    /// Converts an error response into an error.
     pub(crate) async fn success(&self, response: Response) -> Result<Response> {
         let status = response.status();
         if status.is_success() {
@@ -102,7 +102,7 @@ impl Engine {
         serde_json::from_slice(&bytes).map_err(|e| self.silent(e))
     }
 
-    /// The headers of its answer to a ping, or of the last one if it gives none now.
+    /// Pings the engine and returns the response headers, or the cached ones if the ping fails.
     pub(crate) async fn ping(&self) -> HeaderMap {
         let limit = if self.pinged.load().is_empty() {
             ANSWER_MAX
@@ -130,7 +130,7 @@ pub(crate) fn common_version(of_engine: Option<&str>) -> Version {
         .map_or(Version::MAX, |v| v.min(Version::MAX))
 }
 
-/// Refuses what a daemon has passed on already.
+/// Rejects a request that a daemon has already forwarded.
 pub(crate) fn refuse_loop(request: &Request) -> Result<()> {
     if request
         .headers()
@@ -152,8 +152,7 @@ async fn tunnel(client: OnUpgrade, engine: OnUpgrade) {
     }
 }
 
-/// Copies both ways. Input may end or be refused long before the output does, and the other way
-/// round.
+/// Copies bytes in both directions. Either direction may end long before the other.
 pub(crate) async fn relay(
     client: impl AsyncRead + AsyncWrite,
     engine: impl AsyncRead + AsyncWrite,

@@ -1,4 +1,4 @@
-//! Requests of the cluster view's own making, for the engine of any node or of all.
+//! Sends the cluster view's own requests to the engine of one node, or of all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::context::Context;
 use crate::networks::{tables, uri};
 use crate::remote;
 
-/// Engines that one request asks at a time.
+/// The maximum number of engines that one request queries concurrently.
 pub(crate) const AT_ONCE_MAX: usize = 64;
 
-/// How long an engine may take for a look. One that hangs must not hold up what the others say.
+/// The timeout of a `GET`, so that one hung engine does not block the whole response.
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
-/// What no name of a container, image, volume or network has.
+/// The characters that cannot occur in the name of a container, image, volume or network.
 const NO_NAME: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'.')
@@ -40,7 +40,7 @@ pub(crate) struct Engines {
     pub(crate) state: Arc<State>,
 }
 
-/// What engines said to one question. Those that do not know what it is about are in neither.
+/// The responses of several engines to one request. Engines that returned 404 are omitted.
 #[derive(Default)]
 pub(crate) struct Answers {
     pub(crate) found: BTreeMap<NodeId, Value>,
@@ -52,7 +52,7 @@ impl Answers {
         self.found.keys().copied().collect()
     }
 
-    /// The refusal of an engine for which the request makes no sense.
+    /// Fails if no engine succeeded and one of them rejected the request.
     pub(crate) fn checked(self) -> Result<Self> {
         let mut errors = self.failed.values();
         match errors.find(|error| error.status != StatusCode::SERVICE_UNAVAILABLE) {
@@ -62,12 +62,12 @@ impl Answers {
     }
 }
 
-/// A client's text as a part of a path or a query.
+/// Percent-encodes user input for a path or a query.
 pub(crate) fn escaped(name: &str) -> String {
     utf8_percent_encode(name, NO_NAME).to_string()
 }
 
-/// A request for a path without a version, with the body if that is not `null`.
+/// Builds a request for an unversioned path. A `null` body is omitted.
 pub(crate) fn request(method: Method, path: &str, body: &Value) -> Result<Request> {
     let mut request = Request::default();
     (*request.method_mut(), *request.uri_mut()) = (method, uri(path.to_owned())?);
@@ -77,7 +77,7 @@ pub(crate) fn request(method: Method, path: &str, body: &Value) -> Result<Reques
     Ok(request)
 }
 
-/// Turns the refusal of an engine into an error.
+/// Converts an error response into an error.
 pub(crate) async fn success(answer: Response) -> Result<Response> {
     let status = answer.status();
     if status.is_success() {
@@ -95,13 +95,13 @@ impl Engines {
         Ok(Self { cx, state })
     }
 
-    /// This node, and all that can be asked while they are up.
+    /// Returns this node and all nodes that accept engine requests, including those that are down.
     pub(crate) fn all(&self) -> BTreeSet<NodeId> {
         let others = standalone::engines(&self.state).map(|node| node.id);
         others.chain(self.cx.here()).collect()
     }
 
-    /// Those whose word may decide what another node runs or mounts. A worker's may not.
+    /// Returns the managers. Only they are trusted to decide what another node runs or mounts.
     pub(crate) fn managers(&self) -> BTreeSet<NodeId> {
         let role = |id: &NodeId| self.state.nodes().get(*id).map(|node| node.role);
         let all = self.all().into_iter();
@@ -113,7 +113,7 @@ impl Engines {
         self.state.node_name(node)
     }
 
-    /// Sends a request whose path has no version, in that of the client.
+    /// Sends a request with an unversioned path, using the client's API version.
     pub(crate) async fn send(&self, node: NodeId, mut request: Request) -> Result<Response> {
         if Some(node) == self.cx.here() {
             *request.uri_mut() = uri(format!("{}{}", self.cx.version_prefix, request.uri()))?;
@@ -134,7 +134,7 @@ impl Engines {
         remote::pass_to_node(&self.cx, &self.state, node, request).await
     }
 
-    /// The JSON of an engine's answer, if that is a success.
+    /// Sends a request and returns the JSON response. Fails on an error status.
     pub(crate) async fn call(
         &self,
         node: NodeId,
@@ -146,24 +146,24 @@ impl Engines {
         body::answered(success(answer).await?).await
     }
 
-    /// What an engine has at a path, if anything.
+    /// Sends a `GET` request. Returns `None` on a 404.
     pub(crate) async fn get(&self, node: NodeId, path: &str) -> Result<Option<Value>> {
         let late = |_| ApiError::unavailable(format!("node {} does not answer", self.name(node)));
         let answer = timeout(LOOK_MAX, self.call(node, Method::GET, path, &Value::Null));
         known(answer.await.map_err(late)?)
     }
 
-    /// Removes what an engine has at a path, if anything.
+    /// Sends a `DELETE` request. Returns `None` on a 404.
     pub(crate) async fn delete(&self, node: NodeId, path: &str) -> Result<Option<Value>> {
         known(self.call(node, Method::DELETE, path, &Value::Null).await)
     }
 
-    /// What each of these engines has at a path.
+    /// Sends a `GET` request to each of `nodes`.
     pub(crate) async fn get_each(&self, nodes: BTreeSet<NodeId>, path: &str) -> Answers {
         gather(nodes, |node| self.get(node, path)).await
     }
 
-    /// What all engines have at a path.
+    /// Sends a `GET` request to all engines.
     pub(crate) async fn get_all(&self, path: &str) -> Answers {
         self.get_each(self.all(), path).await
     }
@@ -176,7 +176,7 @@ fn known(answer: Result<Value>) -> Result<Option<Value>> {
     }
 }
 
-/// Asks several engines at a time.
+/// Queries several engines concurrently.
 pub(crate) async fn gather<F>(nodes: BTreeSet<NodeId>, ask: impl Fn(NodeId) -> F) -> Answers
 where
     F: Future<Output = Result<Option<Value>>>,

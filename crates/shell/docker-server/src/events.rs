@@ -1,7 +1,7 @@
 //! The events of the cluster and of the engine, as one stream.
 //!
-//! It ends when either source does, so that a client knows when it may have missed something. The
-//! engines of other nodes are asked again instead: one node must not end the events of all.
+//! The stream ends when either source does, so that a client knows that it may have missed events.
+//! Streams from other nodes reconnect instead, because one node's failure must not end the stream.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -26,10 +26,10 @@ use crate::context::Context;
 use crate::engines::{self, Engines};
 use crate::rights;
 
-/// Pause before another node is asked again whose events broke off.
+/// The delay before reconnecting to another node's event stream.
 const ASK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long other nodes may take for the events before `until`.
+/// How long to wait for other nodes to deliver the events before `until`.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
@@ -86,8 +86,8 @@ async fn over(selection: &Selection) {
     }
 }
 
-/// The events of standalone containers on other nodes. A node is asked as soon as one is placed
-/// there, and repeats what happened since `start`.
+/// Streams the events of standalone containers on other nodes. Subscribes to a node as soon as a
+/// container is placed there, and replays its events since `start`.
 async fn of_others(
     cx: &Context,
     start: Timestamp,
@@ -118,7 +118,7 @@ async fn of_others(
     Ok(())
 }
 
-/// Follows the engine of one node, over changes of leader and while the node is down.
+/// Streams the events of one node's engine, reconnecting after leader changes and outages.
 async fn of_node(
     cx: &Context,
     node: NodeId,
@@ -134,7 +134,8 @@ async fn of_node(
             let request =
                 engines::request(Method::GET, &selection.engine_path(since), &Value::Null)?;
             let answer = engines::success(engines.send(node, request).await?).await?;
-            // Old tables must not be kept alive.
+            // Release the cluster state, so that a long stream does not keep an old version in
+            // memory.
             drop(engines);
             let mut events = pin!(body::answered_lines(answer));
             while let Some(mut event) = events.next().await.transpose()? {
@@ -180,7 +181,7 @@ async fn of_cluster(
     }
 }
 
-/// Passes whole lines only: the cluster's go between them.
+/// Forwards only whole lines, because cluster events are interleaved with them.
 async fn of_engine(
     body: Option<Body>,
     selection: &Selection,

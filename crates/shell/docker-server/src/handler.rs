@@ -1,4 +1,4 @@
-//! One request: its route, its rights, and who answers it.
+//! Authorizes each request and dispatches it to its handler.
 
 use std::sync::Arc;
 

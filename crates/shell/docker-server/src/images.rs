@@ -24,7 +24,7 @@ pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
     )))
 }
 
-/// As this node has it, or else another manager, or else any node.
+/// Inspects an image, preferring this node's copy, then another manager's, then any node's.
 pub(crate) async fn inspect(engines: &Engines, path: &str) -> Result<Response> {
     let name = path.trim_start_matches("images/").rsplit_once('/');
     let path = format!("/{}", escaped(path));
@@ -82,7 +82,7 @@ fn failure(engines: &Engines, answers: &Answers) -> Option<ApiError> {
     Some(ApiError::new(status, images::summary(&failed)))
 }
 
-/// Pulls on all nodes that are up, and fails if one of them does.
+/// Pulls on all nodes that are up, and fails if any pull fails.
 pub(crate) fn pull(engines: Engines, request: &Request) -> Response {
     let path = format!("/images/create?{}", executor_docker::query_of(request));
     let login = request.headers().get(REGISTRY_AUTH).cloned();
@@ -130,19 +130,19 @@ async fn pull_on(
     Ok(Some(Value::Null))
 }
 
-/// Gives a node the image that a manager has under a name, such as one that was just built. Where
-/// that is not possible and the node has none, its engine will say so, and the client pulls.
+/// Copies a manager's image, such as one that was just built, to a node. If no copy is available
+/// and the node lacks the image, its engine reports that and the client pulls it.
 pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
     let path = format!("/images/{}/json", escaped(name));
     let own = engines.get(node, &path).await?;
     let described = engines.state.nodes().get(node);
-    // An image that is loaded has lost its digest.
+    // Loading an image loses its repository digest.
     let is_better = |(_, image): &(NodeId, Value)| {
         !name.contains('@') && described.is_some_and(|n| images::supersedes(image, own.as_ref(), n))
     };
     let best = of_managers(engines, &path).await.ok().flatten();
     let Some((source, image)) = best.filter(is_better) else {
-        // Compose pulls nothing that it has seen in the cluster view.
+        // Compose does not pull an image that the cluster view lists.
         if own.is_none() && !engines.get_all(&path).await.found.is_empty() {
             let _engine_says_so = pull_quietly(engines, node, name).await;
         }
@@ -169,7 +169,7 @@ async fn copy(engines: &Engines, name: &str, from: NodeId, to: NodeId) -> Result
 }
 
 async fn pull_quietly(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
-    // Without a tag an engine pulls all of them.
+    // Without a tag, the engine pulls all tags.
     let has_tag = name
         .rsplit('/')
         .next()

@@ -1,10 +1,11 @@
-//! Docker's Engine API on a node: sockets, streams, upgrades. `docker-api` decides.
+//! Serves Docker's Engine API on a node. This crate does the I/O, and `docker-api` has the logic.
 //!
-//! The cluster's objects are read from this manager's tables behind a read barrier, and changed
-//! through its gate, as by a client of the control socket. A worker has neither, so its socket
-//! gives no rights over the cluster. Everything else is passed to the node's engine as it is.
-//! In the cluster view, what concerns a task's container goes to the engine that has it, and new
-//! containers are placed by the scheduler.
+//! Cluster objects are read from this manager's state behind a read barrier. Writes go through its
+//! authorization layer, like those from the control socket. A worker has neither, so its socket
+//! grants no access to the cluster. All other requests are forwarded unchanged to the local engine.
+//!
+//! In the cluster view, requests for a task's container go to the engine that has it, and the
+//! scheduler places new containers.
 
 mod barrier;
 mod body;

@@ -19,7 +19,7 @@ pub(crate) async fn key(cx: &Context) -> Result<Response> {
     Ok(body::ok(&json!({"UnlockKey": text.unwrap_or_default()})))
 }
 
-/// Answers when the node runs, so that the next command finds it.
+/// Responds only once the node is running, so that the client's next command succeeds.
 pub(crate) async fn unlock(cx: &Context, mut request: Request) -> Result<Response> {
     let Phase::Locked(unlocker) = &cx.phase else {
         return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));

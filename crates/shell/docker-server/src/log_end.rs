@@ -1,4 +1,4 @@
-//! Whether more output can come, so that following logs ends with its task or job.
+//! Detects when followed logs are complete, because their task or job has ended.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use types::{ServiceId, TaskId};
 use wire::api::LogSelector;
 use wire::swarm::v1::service_progress::Phase;
 
-/// Whether all that is selected has ended for good, or was removed.
+/// Returns whether every selected task and service has finished permanently or was removed.
 pub(crate) fn is_reached(state: &Arc<State>, selector: &LogSelector) -> bool {
     let mut tasks = selector.task_ids.iter().flat_map(|id| id.parse());
     let mut services = selector.service_ids.iter().flat_map(|id| id.parse());
@@ -22,7 +22,7 @@ fn of_task(state: &State, id: TaskId) -> bool {
 
 fn of_service(state: &Arc<State>, id: ServiceId) -> bool {
     let Some(service) = state.services().get(id) else {
-        // Its tasks may still have last words.
+        // The tasks of a removed service may still write output while they stop.
         return state
             .tasks()
             .of_service(id)

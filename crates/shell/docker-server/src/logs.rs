@@ -1,4 +1,4 @@
-//! Logs of services and tasks. Whoever follows them goes on through a change of leader.
+//! Streams the logs of services and tasks, and resumes after a leader change.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::body::{self, Response, Sink};
 use crate::context::Context;
 use crate::log_end;
 
-/// How long a subscription that broke is asked for again: far longer than a vote takes.
+/// How long a broken subscription is retried. This is far longer than an election takes.
 const RESUME_MAX: Duration = Duration::from_secs(60);
 
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
-/// After so long without output, a follower checks whether more can come.
+/// After this time without output, a followed stream checks whether its tasks have ended.
 const SILENCE: Duration = Duration::from_secs(2);
 
 type Client = LogsClient<LocalChannel>;
@@ -54,7 +54,7 @@ async fn relay(
     loop {
         let Ok(message) = tokio::time::timeout(SILENCE, subscription.message()).await else {
             if has_ended(cx, reader).await {
-                // One last subscription, which ends by itself, brings what was still on its way.
+                // A final subscription without `follow` fetches the lines still in transit.
                 reader.stop_following();
                 match resubscribe(&mut client, reader).await {
                     Err(status) if status.code() == Code::NotFound => return Ok(()),
@@ -93,7 +93,7 @@ async fn resubscribe(client: &mut Client, reader: &Reader) -> tonic::Result<Subs
     }
 }
 
-/// The leader is gone, or the connection to it; only the latter gives a status with a source.
+/// Returns whether the leader or the connection was lost. Only transport errors have a source.
 fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
         || std::error::Error::source(status).is_some()

@@ -1,4 +1,4 @@
-//! `docker swarm init`, `join` and `leave`: commands for whoever owns the daemon's node.
+//! Handles `docker swarm init`, `join` and `leave` by sending commands to the daemon.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::body::{self, Request, Response};
 use crate::context::Context;
 use crate::phase::Phase;
 
-/// How long `init` waits for the rotation to a root that it was given, and how often it looks.
+/// How long `init` waits for the rotation to a supplied root CA.
 const ROTATION_MAX: Duration = Duration::from_secs(45);
 const ROTATION_POLL: Duration = Duration::from_millis(100);
 
@@ -25,7 +25,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     let is_new = matches!(cx.phase, Phase::Inactive);
     order(cx, command).await?;
     cx.phase = cx.shared.phase.borrow().clone();
-    // A new leader may write the cluster object in the same moment.
+    // Retry once, because a new leader may update the cluster object concurrently.
     if configure(cx, &body).await.is_err()
         && let Err(refusal) = configure(cx, &body).await
     {
@@ -74,7 +74,7 @@ pub(crate) async fn leave(cx: &Context) -> Result<Response> {
 }
 
 async fn order(cx: &Context, command: Command) -> Result<Response> {
-    // One at a time, so that the phase is still true when the command is taken.
+    // Serialize commands, so that the phase cannot change between the check and the command.
     let busy = |_| ApiError::unavailable("this node is entering or leaving a swarm; try again");
     let _turn = cx.shared.turn.try_acquire().map_err(busy)?;
     let phase = cx.shared.phase.borrow().clone();
@@ -97,7 +97,8 @@ async fn order(cx: &Context, command: Command) -> Result<Response> {
     Ok(body::empty(StatusCode::OK))
 }
 
-/// Why a command cannot be carried out now. Scripts look for the capitalized words of dockerd.
+/// Returns why a command cannot run now. Scripts match the capitalized messages, which are
+/// dockerd's.
 fn obstacle(phase: &Phase, command: &Command) -> Option<&'static str> {
     let is_manager = matches!(phase, Phase::Active(node) if node.manager().is_some());
     match (phase, command) {

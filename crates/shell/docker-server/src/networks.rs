@@ -18,17 +18,19 @@ use wire::api;
 use crate::body::{self, Request, Response};
 use crate::context::Context;
 
-/// How long a removal waits for tasks to end: `docker stack rm` asks right after the services.
+/// How long a removal waits for tasks to end. `docker stack rm` removes networks right after
+/// services.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// How often it looks. Each look reads all tasks, so not at each of their changes.
+/// The polling interval of that wait. Each poll scans all tasks, which is too slow for every
+/// change.
 const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 
 /// How long a worker waits for managers before it creates a local network.
 const ASK_MAX: Duration = Duration::from_secs(2);
 
-/// The tables of a manager. Without a leader they are taken as they are: the engine's networks
-/// must stay usable.
+/// Returns the cluster state on a manager. Without a leader it may be stale, because the engine's
+/// networks must stay usable.
 pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
     let manager = cx.manager().ok()?;
     if manager.knows_leader()
@@ -77,7 +79,7 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         "" => (tables(cx).await, of_engine(cx, name).await),
         _ => (None, None),
     };
-    // The engine's own networks go first, but not by the beginning of an id.
+    // A local network takes precedence, unless it matches only by ID prefix.
     let is_local = local
         .as_ref()
         .is_some_and(|l| l["Name"] == name || !has_name(cx, name));
@@ -106,7 +108,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     let (mut control, mut warning) = (cx.control()?, networks::drop_foreign_options(&mut spec));
     let asking = |spec| api::CreateNetworkRequest { spec: Some(spec) };
     let mut created = control.create_network(asking(spec.clone())).await;
-    // Many stack files ask for it and never use it.
+    // Many stack files set `attachable` without needing it.
     if created
         .as_ref()
         .is_err_and(|refusal| refusal.message().contains(OLD_LEADERS_REFUSAL))
@@ -138,7 +140,7 @@ pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result
             tokio::time::sleep(DRAIN_PERIOD).await;
         }
     };
-    // If tasks are left, the refusal names one.
+    // If tasks remain, the removal fails with an error that names one.
     let _late = tokio::time::timeout(DRAIN_MAX, drained).await;
     remove_from_cluster(cx, &network).await?;
     Ok(body::empty(StatusCode::NO_CONTENT))
@@ -170,7 +172,7 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
 }
 
 pub(crate) async fn create_container(cx: &Context, mut request: Request) -> Result<Response> {
-    // Read here for the bounds of its size and time.
+    // Read the body here to enforce the size limit and the timeout.
     body::read_json(&mut request).await?;
     cx.pass(request).await
 }
@@ -189,7 +191,7 @@ fn has_name(cx: &Context, name: &str) -> bool {
     of_node(cx).iter().any(|network| network.name() == name)
 }
 
-/// An attachable network, for a node without tables.
+/// Asks the managers for an attachable network, because a worker has no cluster state.
 async fn of_managers(cx: &Context, name: &str) -> Option<Network> {
     let proxy = cx.engine().and(cx.node().ok())?.engine_proxy()?;
     proxy.find(name).await.ok()?

@@ -14,22 +14,22 @@ use types::NodeId;
 
 use crate::body;
 
-/// What one manager writes of lists of all nodes. That is enough for four waiting commands among a
-/// thousand nodes; more of them look less often, instead of taking the manager's processors.
+/// The rate limit for node lists on one manager. It suffices for four waiting commands in a cluster
+/// of a thousand nodes. Further commands poll more slowly instead of exhausting the CPU.
 const NODE_BYTES_PER_SEC: f64 = 32e6;
 
-/// So much of that may be used at once.
+/// The burst allowance of the rate limit.
 const BURST: Duration = Duration::from_millis(250);
 
-/// The last list of all nodes. Every command that waits asks for it five times a second.
+/// Caches the list of all nodes, which every waiting Docker command polls five times a second.
 #[derive(Default)]
 pub(crate) struct NodeList {
     last: ArcSwapOption<(Source, Bytes)>,
-    /// When the lists that were asked for so far have had their time.
+    /// The time until which earlier requests have used up the rate limit.
     busy_until: Mutex<Option<Instant>>,
 }
 
-/// All that the list is made from.
+/// The inputs from which the list was rendered.
 #[derive(PartialEq)]
 struct Source {
     versions: Vec<(NodeId, u64)>,

@@ -1,4 +1,4 @@
-//! Lists, of which waiting commands ask for many.
+//! Lists cluster objects.
 
 use docker_api::Result;
 use docker_api::objects::without_output;
@@ -11,7 +11,7 @@ use crate::context::Context;
 
 pub(crate) async fn list(cx: &Context, kind: Kind) -> Result<Response> {
     let list = if (kind, cx.query.text("filters")) == (Kind::Node, "") {
-        // Before the read, so that the answer is as new as any other.
+        // Throttle before reading, so that the response is not stale.
         cx.shared.nodes.turn().await;
         body::full(cx.shared.nodes.of(&cx.view().await?).await?)
     } else {
@@ -21,7 +21,7 @@ pub(crate) async fn list(cx: &Context, kind: Kind) -> Result<Response> {
     Ok(body::typed(JSON, list))
 }
 
-/// What an object goes through before this client sees it.
+/// Returns the function that removes the fields that this client may not see.
 pub(crate) fn as_permitted(cx: &Context) -> fn(Value) -> Value {
     match cx.grant.reach {
         Reach::Cluster => without_output,

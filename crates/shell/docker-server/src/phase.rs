@@ -9,7 +9,7 @@ pub(crate) const LOCKED: &str = "Swarm is encrypted and needs to be unlocked bef
 /// Whether the daemon is in a cluster.
 #[derive(Clone)]
 pub enum Phase {
-    /// It is in none.
+    /// The daemon is not in a cluster.
     Inactive,
     /// Its node is starting or stopping.
     Pending,
@@ -17,6 +17,6 @@ pub enum Phase {
     Locked(Unlocker),
     /// Its node runs.
     Active(Handle),
-    /// Its node cannot go on, for this reason.
+    /// Its node has failed with this error.
     Failed(String),
 }

@@ -1,7 +1,7 @@
-//! A request for the engine of another node, carried by `swarm.v1.Exec` through the leader.
+//! Proxies requests to another node's engine, over `swarm.v1.Exec` through the leader.
 //!
-//! The call lives in the answer's body, or in the task that serves the upgraded connection. So it
-//! ends with the client, and each side gets only as much as it takes.
+//! The response body, or the task that serves the upgraded connection, owns the call. The call
+//! therefore ends when the client disconnects, and both directions have backpressure.
 
 use std::io;
 use std::pin::pin;
@@ -38,7 +38,7 @@ use crate::engine;
 /// The header with a client's credentials for a registry.
 pub(crate) const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
 
-/// Passes a request about a task's container on, and its answer back.
+/// Proxies a request for a task's container.
 pub(crate) async fn pass(
     cx: &Context,
     state: &State,
@@ -64,7 +64,7 @@ pub(crate) async fn pass(
     exchange(cx, node, head, exec, request).await
 }
 
-/// The same for a request that names no task. Its path has no version.
+/// Proxies a request with an unversioned path to a node.
 pub(crate) async fn pass_to_node(
     cx: &Context,
     state: &State,
@@ -75,7 +75,7 @@ pub(crate) async fn pass_to_node(
         node_id: node.to_string(),
         ..head(cx, request.uri().path().trim_start_matches('/'), &request)
     };
-    // What is not offered here has a name that nothing can have.
+    // The operation can only be rejected for an invalid name, so the object cannot exist.
     let unknown = |_| ApiError::not_found(&head.operation);
     executor::offered_by_node(&head.method, &head.operation).map_err(unknown)?;
     exchange(
@@ -99,7 +99,7 @@ fn head(cx: &Context, operation: &str, request: &Request) -> pb::EngineRequest {
     }
 }
 
-/// Carries a request and its answer; after a 101 the bytes of both directions.
+/// Sends a request and returns the response. After a 101, relays bytes in both directions.
 async fn exchange(
     cx: &Context,
     node: &str,
@@ -123,14 +123,14 @@ async fn exchange(
     Ok(response)
 }
 
-/// Those that say what the body is and whether the connection is upgraded, and a pull's login.
+/// Returns the headers to forward: those for the body, the upgrade and the registry credentials.
 fn headers(request: &Request) -> Vec<pb::Header> {
     let mut headers = request.headers().clone();
     // An engine refuses some requests whose body has no known length.
     if let Some(length) = request.body().size_hint().exact() {
         headers.insert(CONTENT_LENGTH, length.into());
     }
-    // A node whose engine is a cluster socket by mistake would ask all nodes again.
+    // Prevent a loop if the node's engine is misconfigured as a cluster socket.
     headers.insert(VIA, engine::PASSED);
     let passed = [
         VIA,
@@ -146,12 +146,13 @@ fn headers(request: &Request) -> Vec<pb::Header> {
         .collect()
 }
 
-/// What goes to the node.
+/// The sending half of a call.
 struct Feed {
     told: mpsc::Sender<ExecInput>,
-    /// Pieces that may still be sent before the node has taken one.
+    /// The flow control window: chunks that may be sent before the next acknowledgement.
     window: Semaphore,
-    /// The client went away in the middle. An engine keeps the container locked during an upload.
+    /// The client disconnected during an upload. The call must end, because the engine keeps the
+    /// container locked meanwhile.
     broken: CancellationToken,
 }
 
@@ -161,7 +162,7 @@ impl Feed {
         self.told.send(ExecInput { input }).await.ok()
     }
 
-    /// Sends a stream, and its end unless it breaks.
+    /// Sends a stream, followed by an end marker unless the stream fails.
     async fn send(&self, bytes: impl Stream<Item = io::Result<Bytes>>) -> Option<()> {
         let mut bytes = pin!(bytes);
         while let Some(rest) = bytes.next().await {
@@ -176,7 +177,7 @@ impl Feed {
     }
 }
 
-/// One request on its way. Dropping it ends the request on the node.
+/// A request in flight. Dropping it cancels the request on the node.
 struct Call {
     node: String,
     said: Streaming<ExecOutput>,
@@ -212,7 +213,7 @@ impl Call {
         })
     }
 
-    /// The next part of the answer.
+    /// Returns the next part of the response.
     async fn next(&mut self) -> Result<Output> {
         loop {
             let said = self.feed.broken.run_until_cancelled(self.said.message());
@@ -220,7 +221,7 @@ impl Call {
             let said = said.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
             let said = said.map_err(|status| self.failed(status.message()))?;
             match said.and_then(|said| said.output) {
-                // A node that claims more than it was sent gets no wider window.
+                // Excess acknowledgements must not grow the window.
                 Some(Output::Taken(_)) => {
                     let is_owed = self.feed.window.available_permits() < INPUT_PIECES_MAX;
                     self.feed.window.add_permits(is_owed.into());
@@ -245,7 +246,7 @@ impl Call {
             .map_err(|error| self.failed(&error.to_string()))
     }
 
-    /// The next bytes; `None` at the end that the engine meant.
+    /// Returns the next bytes, or `None` at the regular end of the response.
     async fn data(&mut self) -> Result<Option<Bytes>> {
         Ok(match self.next().await? {
             Output::Stdout(bytes) => Some(bytes),
@@ -253,7 +254,7 @@ impl Call {
         })
     }
 
-    /// A body that fails if the call breaks, so that half an archive is not taken for one.
+    /// Returns a body that fails if the call does, so that a truncated archive is detected.
     fn into_body(self) -> Body {
         let frames = stream::try_unfold(self, |mut call| async {
             let frame = call.data().await?.map(Frame::data);
@@ -262,7 +263,8 @@ impl Call {
         StreamBody::new(frames.map_err(io::Error::other)).boxed_unsync()
     }
 
-    /// Joins the call to an upgraded connection. `cut` is told before the client sees the end.
+    /// Connects the call to an upgraded connection. If the call fails, `on_interrupt` runs before
+    /// the client sees the end.
     async fn serve(mut self, client: OnUpgrade, cut: impl FnOnce()) {
         let Ok(client) = client.await else { return };
         let (near, far) = tokio::io::duplex(PIECE_BYTES_MAX);
@@ -283,7 +285,7 @@ impl Call {
             }
             let _gone = writer.shutdown().await;
         };
-        // The output decides when the call ends, and the client when its connection does.
+        // The call ends with its output, but the connection stays open until the client closes it.
         let call = async move {
             let mut output = pin!(output);
             tokio::select! {

@@ -1,7 +1,7 @@
 //! Rewrites the request lines that Go's HTTP server accepts and hyper rejects.
 //!
-//! To find each request line of a connection, this follows the lengths of bodies. It rejects
-//! nothing: from anything that it does not understand on, bytes pass unchanged and hyper decides.
+//! The rewriter tracks body lengths to find each request line. It never rejects input: after
+//! anything that it cannot parse, it copies all bytes unchanged and leaves the decision to hyper.
 
 use std::sync::mpsc;
 
@@ -14,18 +14,18 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 /// The longest URL that hyper accepts.
 const URI_BYTES_MAX: usize = 65_534;
 
-/// What hyper rejects in a query. Bytes outside of ASCII are always escaped.
+/// The characters that hyper rejects in a query. Non-ASCII bytes are always escaped.
 const REJECTED: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>');
 
-/// What the next bytes are.
+/// The parser's position in a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     RequestLine,
     Header(Framing),
-    /// So many bytes of a body with a length.
+    /// The remaining bytes of a fixed-length body.
     Body(u64),
     ChunkSize,
-    /// So many bytes of a chunk and its line break.
+    /// The remaining bytes of a chunk, including its line break.
     Chunk(u64),
     Trailer,
     /// Not HTTP, or not understood.
@@ -39,7 +39,7 @@ enum Framing {
     Chunked,
 }
 
-/// The input of one connection.
+/// Rewrites the input of one connection.
 pub(crate) struct Rewriter {
     part: Part,
     /// The beginning of a line whose end has not arrived.
@@ -57,7 +57,7 @@ impl Rewriter {
         }
     }
 
-    /// Takes the next bytes of the client, and appends those for hyper to `out`.
+    /// Consumes bytes from the client, and appends the rewritten bytes to `out`.
     pub(crate) fn feed(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
         while !input.is_empty() {
             let taken = match self.part {
@@ -69,7 +69,7 @@ impl Rewriter {
         }
     }
 
-    /// The bytes that are held back when the input ends.
+    /// Returns the bytes that are still buffered when the input ends.
     pub(crate) fn finish(self) -> Vec<u8> {
         self.line
     }
@@ -141,7 +141,7 @@ type RequestLine<'a> = (&'a [u8], &'a [u8], &'a [u8], &'a [u8]);
 fn split(line: &[u8]) -> Option<RequestLine<'_>> {
     let mut words = line.splitn(3, |byte| *byte == b' ');
     let (method, target, version) = (words.next()?, words.next()?, words.next()?);
-    // A long query is not seen by hyper, which would reject these.
+    // hyper would reject control characters, but it never sees a long query.
     if target.iter().any(u8::is_ascii_control) {
         return None;
     }
@@ -149,14 +149,14 @@ fn split(line: &[u8]) -> Option<RequestLine<'_>> {
     Some((method, path, query, version))
 }
 
-/// `None` if the end of the request cannot be known. After an upgrade it has none.
+/// Returns the framing after a header, or `None` if it is invalid or requests an upgrade.
 fn after_header(framing: Framing, line: &[u8]) -> Option<Framing> {
     let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
     let is = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
     if is("upgrade") {
         None
     } else if is("transfer-encoding") {
-        // hyper rejects a request whose last encoding is another one.
+        // hyper rejects a request whose last encoding is not `chunked`.
         Some(Framing::Chunked)
     } else if is("content-length") && framing != Framing::Chunked {
         let length = str::from_utf8(value[1..].trim_ascii()).ok()?;

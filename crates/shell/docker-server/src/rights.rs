@@ -1,4 +1,4 @@
-//! Holds every request to the policy table, and names users in the audit log.
+//! Authorizes every request against the policy table, and writes the audit log for users.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::body::Request;
 use crate::phase::Phase;
 use crate::socket::Access;
 
-/// Most bytes of a path in the audit log.
+/// The maximum length of a path in the audit log.
 const PATH_BYTES_MAX: usize = 256;
 
-/// Longer than the gate waits for a leader.
+/// Exceeds the time that the authorization layer waits for a leader.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(7);
 
-/// The peer of what the daemon reads and asks on its own behalf.
+/// The identity of the daemon's own requests.
 pub(crate) const DAEMON: PeerInfo = PeerInfo::Local { uid: None };
 
 const READ_ONLY: &str =
@@ -31,7 +31,7 @@ const READ_ONLY: &str =
 const UNCONFIRMED: &str = "this manager cannot reach a leader to confirm your access; use another \
                            manager, or this one's local socket";
 
-/// What the policy table has granted a request.
+/// The permissions that the policy table has granted to a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Grant {
     caller: EngineCaller,
@@ -67,7 +67,7 @@ pub(crate) async fn confirm(manager: &LocalManager, peer: &PeerInfo) -> tonic::R
     }
 }
 
-/// Decides a request. It is only read, but its body cannot be shared between threads.
+/// Authorizes a request. The reference is mutable only because the body is not `Sync`.
 pub(crate) async fn admit(
     phase: &Phase,
     (peer, access): (&PeerInfo, Access),
@@ -91,7 +91,7 @@ pub(crate) async fn admit(
     if grant.reach == Reach::Cluster {
         return Ok(grant);
     }
-    // An engine asks nobody who calls. Without the leader's word, an admin is a viewer.
+    // The engine does no authentication, so an admin is a viewer unless the leader confirms them.
     let caller = EngineCaller::User(Role::Viewer);
     let lesser = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
     if let Some(lesser) = lesser.filter(|_| !manager.knows_leader()) {
@@ -104,7 +104,7 @@ pub(crate) async fn admit(
     }
 }
 
-/// Decides by the role that this manager knows.
+/// Authorizes a user by the role in this manager's state.
 fn admit_user(
     manager: &LocalManager,
     peer: &PeerInfo,
@@ -128,7 +128,7 @@ fn admit_user(
         tracing::warn!(target: AUDIT_TARGET, who, from, call, outcome, "refusal");
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
     };
-    // The gate records its own calls, with their outcomes.
+    // The authorization layer logs control API calls itself, with their outcomes.
     if ![Method::GET, Method::HEAD].contains(method) && !matches!(route, Route::Change(_)) {
         tracing::info!(target: AUDIT_TARGET, who, from, call, "request");
     }

@@ -19,12 +19,12 @@ use crate::rewrite::Rewriter;
 use crate::socket::Access;
 use crate::{connection, handler};
 
-/// How long a connection may be without a request. Longer than Go's clients keep one (90 s), so
-/// that none is closed under a request.
+/// The idle timeout. It exceeds that of Go clients (90 s), so that the server never closes a
+/// connection that a client is about to reuse.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
-/// How long a response may take once a client on TCP has ended its input. Unlike on a Unix socket,
-/// nothing tells whether that client still reads.
+/// How long a response may take after a TCP client has half-closed. Unlike on a Unix socket, the
+/// server cannot detect whether the client is still reading.
 const HALF_CLOSED_TCP_MAX: Duration = Duration::from_secs(5);
 
 const PIPE_BYTES: usize = 64 << 10;

@@ -21,8 +21,8 @@ use crate::socket::{Access, Socket, SocketError};
 use crate::tls::Configs;
 use crate::users;
 
-/// Connections of a read-only socket; more are closed. Its clients are not trusted with the
-/// descriptors and the memory of a manager.
+/// The connection limit of a read-only socket. Its untrusted clients must not exhaust a manager's
+/// file descriptors or memory.
 const READERS_MAX: usize = 128;
 
 /// The Engine API of one daemon. Dropping it closes its sockets and connections.
@@ -33,7 +33,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server without sockets, in front of the engine that runs the node's tasks, if one does.
+    /// Creates a server without sockets. `engine` is the node's Docker Engine, if it has one.
     pub fn new(engine: Option<EngineAddress>) -> Self {
         let phase = watch::Sender::new(Phase::Pending);
         let shared = Shared {
@@ -57,7 +57,7 @@ impl Server {
     /// Serves one more socket.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// Fails if the socket cannot be created.
     pub async fn listen(&mut self, socket: &Socket) -> Result<(), SocketError> {
         if let Some(addr) = socket.tcp {
             let listener = TcpListener::bind(addr).await;
@@ -81,14 +81,15 @@ impl Server {
         Ok(())
     }
 
-    /// The commands to enter and leave clusters. Until this is called they are refused.
+    /// Returns the receiver of init, join and leave requests. They are rejected until this is
+    /// called.
     pub fn orders(&self) -> mpsc::Receiver<Order> {
         let (orders, queue) = mpsc::channel(1);
         self.shared.orders.get_or_init(|| orders);
         queue
     }
 
-    /// Tells what has become of the daemon's node.
+    /// Updates the state of the daemon's node.
     pub fn set_phase(&self, phase: Phase) {
         self.shared.phase.send_replace(phase);
     }

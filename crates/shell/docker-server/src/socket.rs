@@ -1,4 +1,4 @@
-//! Where the API is served, and to whom.
+//! Parses `--api` and binds its sockets.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -15,18 +15,18 @@ const GROUP_MODE: u32 = 0o660;
 
 const OPTIONS: &str = "cluster, read-only, group=NAME";
 
-/// A socket as `--api` names it.
+/// A parsed `--api` value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Socket {
-    /// Its file; `None` for the listening socket that is the standard input of this process.
+    /// The socket's path, or `None` for a listening socket inherited as standard input.
     pub path: Option<PathBuf>,
     /// It serves only what service discovery needs.
     pub read_only: bool,
     /// It shows the containers of all nodes.
     pub cluster: bool,
-    /// Who may open it beside the daemon's user.
+    /// The group that may open the socket, in addition to the daemon's user.
     pub group: Option<String>,
-    /// The address of a port for users, which is served instead of a file.
+    /// The TCP address for users, which is served instead of a Unix socket.
     pub tcp: Option<SocketAddr>,
     /// More names and addresses under which clients reach that port.
     pub names: Vec<String>,
@@ -35,13 +35,13 @@ pub struct Socket {
 /// Why a socket cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// The file cannot be made.
+    /// The socket cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// The group is unknown.
     #[error("there is no group {0} on this machine")]
     Group(String),
-    /// Standard input is something else.
+    /// Standard input is not a listening Unix socket.
     #[error("standard input is not a listening Unix socket")]
     Stdin(#[source] io::Error),
 }
@@ -81,7 +81,7 @@ impl Socket {
             .or(name.parse().ok())
             .ok_or_else(|| SocketError::Group(name.clone()))?;
         let failed = |error| BindError::new(path.display().to_string(), error);
-        // The listener would make a directory that the group cannot enter.
+        // The listener would create a directory that the group cannot enter.
         path.parent()
             .map_or(Ok(()), fs::create_dir_all)
             .map_err(failed)?;

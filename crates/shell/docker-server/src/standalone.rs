@@ -1,7 +1,8 @@
 //! The cluster view: containers of `docker run`, which the scheduler places.
 //!
-//! The task comes first and the container second, with the task's id as a label. So wherever this
-//! is cut off, there is no container that the cluster does not know, and the task ends by itself.
+//! The task is created first, then the container, with the task's ID as a label. An interruption
+//! therefore never leaves a container that the cluster does not know. A task without a container
+//! times out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,15 +25,15 @@ use crate::context::Context;
 use crate::engines::{self, Engines, escaped};
 use crate::volumes::Volume;
 
-/// How long the scheduler, and then the node, may take to say anything.
+/// The timeout for a status update from the scheduler, and then from the node.
 const NEWS_MAX: Duration = Duration::from_secs(30);
 
-/// How long a node may take to get the image, and then to make the container. Its task waits for
-/// five minutes.
+/// The timeouts for providing the image and for creating the container. Their sum is below the five
+/// minutes that the task waits for its container.
 const PREPARING_MAX: Duration = Duration::from_secs(180);
 const MAKING_MAX: Duration = Duration::from_secs(100);
 
-/// How long a container waits that fits nowhere: one that was just removed may still hold room.
+/// How long an unschedulable container waits, in case a just removed one still holds capacity.
 const ROOM_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
@@ -43,7 +44,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     Ok(body::json(StatusCode::CREATED, &made))
 }
 
-/// Does all of a change that has several steps, also if its client goes away.
+/// Runs a multi-step change to completion, even if the client disconnects.
 async fn whole<T: Send + 'static>(
     change: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
@@ -53,7 +54,7 @@ async fn whole<T: Send + 'static>(
 
 async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
     free_name(&engines, &demand.name).await?;
-    // Compose makes containers side by side, and two that share a new volume must find one node.
+    // Compose creates containers concurrently, and two that share a new volume need the same node.
     let mut turn = None;
     if !demand.volumes.is_empty() {
         turn = Some(engines.cx.shared.new_volumes.lock().await);
@@ -104,8 +105,8 @@ async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
     Ok(made)
 }
 
-/// Refuses the name of one of this engine's own containers, and frees that of a container which has
-/// removed itself a moment ago. The leader refuses what is taken otherwise.
+/// Rejects the name of a local container, and releases the name of a container that was just
+/// auto-removed. The leader rejects all other conflicts.
 async fn free_name(engines: &Engines, name: &str) -> Result<()> {
     let path = |name: &str| format!("/containers/{}/json", escaped(name));
     if let Some(task) = control::standalone::named(&engines.state, name) {
@@ -129,7 +130,7 @@ async fn free_name(engines: &Engines, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Keeps a container to the nodes that have its volumes.
+/// Constrains a container to the nodes that have its volumes.
 async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Result<Vec<Volume>> {
     let mut volumes = Vec::new();
     for name in demand.volumes.clone() {
@@ -147,8 +148,8 @@ async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Result<Vec<Vo
     Ok(volumes)
 }
 
-/// The same for the containers, networks, images and paths that it names. No refusal is a 404: the
-/// docker command takes that for a missing image.
+/// Constrains a container by the containers, networks, images and paths that it references. Never
+/// returns a 404, which the Docker CLI would treat as a missing image.
 async fn follow_others(engines: &Engines, demand: &mut Demand) -> Result<()> {
     let (cx, state) = (&engines.cx, &engines.state);
     for name in demand.beside.clone() {
@@ -176,7 +177,7 @@ async fn follow_others(engines: &Engines, demand: &mut Demand) -> Result<()> {
         demand.keep_to(state, &nodes, &format!("network {name}"));
     }
     follow_images(engines, demand).await;
-    // Where the files are most likely: the old container wrote them, or the client has them.
+    // Bind-mounted files are most likely on the previous container's node, or on the client's.
     let home = demand
         .predecessor(state)
         .and_then(|old| old.node_id)
@@ -204,7 +205,7 @@ async fn follow_images(engines: &Engines, demand: &mut Demand) {
     }
 }
 
-/// The node that the scheduler chooses, once it has the image and the volumes.
+/// Waits for the scheduler to choose a node, and provides the image and the volumes there.
 async fn prepare(
     cx: &Context,
     demand: &Demand,
@@ -220,8 +221,8 @@ async fn prepare(
     Ok(node)
 }
 
-/// Has the node make the container; the answer of its engine. Unless that has refused, the task
-/// stays: it finds a container that was made after all, or ends by itself.
+/// Creates the container and returns the engine's response. The task is kept unless the engine
+/// rejects the request: it either adopts a container that was created late, or times out.
 async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) -> Result<Value> {
     let cx = &engines.cx;
     let (name, platform) = (escaped(&demand.name), escaped(cx.query.text("platform")));
@@ -239,7 +240,7 @@ async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) ->
         }
         made => made,
     }?;
-    // From here on every manager finds it by its id.
+    // Once the task has the container's ID, every manager can resolve it.
     let is_known = |task: &Task| {
         made["Id"]
             .as_str()
@@ -271,7 +272,7 @@ async fn node_of(cx: &Context, demand: &Demand, task: TaskId) -> Result<NodeId> 
         .ok_or_else(refusal)
 }
 
-/// A task once it is as wanted, or as it is when the time is over; `None` if it is gone.
+/// Waits until a task satisfies `is_wanted` or the time expires. Returns `None` if it was removed.
 async fn until(
     cx: &Context,
     id: TaskId,
@@ -288,7 +289,7 @@ async fn until(
     Ok(task())
 }
 
-/// Frees name and room at once. If that fails, the task ends by itself a little later.
+/// Releases a task's name and resources immediately. If that fails, the task ends on its own later.
 pub(crate) async fn release(cx: &Context, task: TaskId) {
     if let Ok(mut control) = cx.control() {
         let task_id = task.to_string();
@@ -296,7 +297,7 @@ pub(crate) async fn release(cx: &Context, task: TaskId) {
     }
 }
 
-/// Takes the new name in the cluster, then has the engine rename the container.
+/// Reserves the new name in the cluster, then renames the container on its engine.
 pub(crate) async fn rename(
     cx: &Context,
     state: Arc<State>,

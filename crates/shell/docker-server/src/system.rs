@@ -1,4 +1,5 @@
-//! What the daemon says of itself. Only `/swarm` needs a leader, and nothing needs the engine.
+//! Serves `/_ping`, `/version`, `/info` and `/swarm`. Only `/swarm` needs a leader, and none needs
+//! the engine.
 
 use docker_api::Result;
 use docker_api::system::{self, Member};

@@ -26,7 +26,7 @@ pub(crate) const ALPN_GRPC: &[u8] = b"h2";
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
-/// Most local addresses that a configuration is kept for.
+/// The maximum number of local addresses with a cached configuration.
 const KEPT_MAX: usize = 64;
 
 type Kept = BTreeMap<(AuthorityId, IpAddr), (Timestamp, Arc<ServerConfig>)>;
@@ -39,7 +39,7 @@ pub(crate) struct Configs {
 }
 
 impl Configs {
-    /// For a port that clients also know by these names.
+    /// Creates an empty cache. `names` are additional names for the certificates.
     pub(crate) fn new(names: Vec<String>) -> Self {
         Self {
             names,

@@ -1,8 +1,8 @@
 //! The port for users: the Engine API with client certificates, and gRPC with tokens.
 //!
-//! A connection is only as good as its credential, which is looked up for every request. The
-//! connection of a certificate is closed when that is no longer valid, whatever it carries; the
-//! gate does the same for each call of a token.
+//! Credentials are checked on every request. When a certificate is no longer valid, its connection
+//! is closed, including any stream on it. The authorization layer does the same for each call that
+//! uses a token.
 
 use std::convert::Infallible;
 use std::io;
@@ -36,10 +36,10 @@ use crate::serve::serve_http;
 use crate::socket::Access;
 use crate::tls::{ALPN_GRPC, Configs};
 
-/// Most connections of users.
+/// The connection limit of the port.
 const CONNECTIONS_MAX: usize = 512;
 
-/// Most connections that have shown no valid credential yet, and how long each may take.
+/// The limit and the timeout for unauthenticated connections.
 const STRANGERS_MAX: usize = 128;
 const STRANGER_LIFE: Duration = Duration::from_secs(10);
 
@@ -50,14 +50,14 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// What all connections of one port share.
+/// The state that all connections of one port share.
 pub(crate) struct Port {
     pub(crate) shared: Arc<Shared>,
     pub(crate) access: Access,
     pub(crate) configs: Configs,
 }
 
-/// Serves users until it is dropped. A node that is no manager closes every connection.
+/// Serves users until it is dropped. A worker closes every connection.
 pub(crate) async fn accept(listener: TcpListener, port: Port) {
     let (port, strangers) = (Arc::new(port), Arc::new(Semaphore::new(STRANGERS_MAX)));
     let mut open = JoinSet::new();
@@ -116,7 +116,7 @@ async fn serve(
     }
 }
 
-/// The peer that presents a credential, and whether that is valid.
+/// Returns the identity for a credential, and whether the credential is valid.
 fn peer(manager: &LocalManager, login: Login, addr: SocketAddr) -> (PeerInfo, bool) {
     let user = manager.authenticate(login);
     let name = user
@@ -137,7 +137,7 @@ async fn grpc(
         let token = header
             .as_ref()
             .and_then(|h| h.to_str().ok()?.strip_prefix("Bearer "));
-        // No credential has this digest, so the gate refuses the call and the audit log says so.
+        // No credential has this digest, so the authorization layer rejects and audits the call.
         let login = token
             .and_then(pki::users::login_of)
             .unwrap_or(Login(Sha256([0; 32])));
@@ -190,7 +190,7 @@ async fn engine_api(
         .and_then(<[_]>::first);
     let login = Login(leaf.map_or(Sha256([0; 32]), |leaf| pki::users::digest(leaf)));
     let (peer, is_valid) = peer(manager, login, addr);
-    // One that is not valid stays for long enough to be told why.
+    // An unauthenticated connection stays open long enough to receive the error.
     let _place = (!is_valid).then_some(place);
     let (watched, is_admin) = (peer.clone(), is_admin(manager, login));
     let over = async {
@@ -202,7 +202,7 @@ async fn engine_api(
             () = unconfirmed(manager, &watched), if is_admin => {}
         }
     };
-    // An upgraded connection outlives its HTTP server. Through this pipe it can still be cut.
+    // An upgraded connection outlives its HTTP server. This pipe allows closing it anyway.
     let (mut near, far) = tokio::io::duplex(BUFFER_BYTES);
     let served = serve_http(far, peer, port.shared.clone(), port.access);
     let carried = async {
@@ -221,8 +221,8 @@ fn is_admin(manager: &LocalManager, login: Login) -> bool {
     user.is_some_and(|user| user.role == Role::Admin)
 }
 
-/// Ends when the leader does not confirm a user. An admin's connection may lead to an engine, and
-/// this manager would not hear of their removal.
+/// Returns when the leader fails to confirm a user. An admin's connection may reach an engine, and
+/// a partitioned manager would not learn that the admin was removed.
 async fn unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
     loop {
         sleep(EXPIRY_PERIOD).await;

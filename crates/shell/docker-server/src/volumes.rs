@@ -1,4 +1,4 @@
-//! The cluster view: the volumes of all nodes. `docker_api::volumes` says what a pending one is.
+//! The volumes of all nodes. See [`docker_api::volumes`] for pending volumes.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use types::NodeId;
 use crate::body::{self, Request, Response};
 use crate::engines::{Answers, Engines, escaped};
 
-/// Where a volume is.
+/// The locations of a named volume.
 pub(crate) struct Volume {
     name: String,
     pub(crate) placed: Answers,
-    /// Only asked for if no node has the volume itself, and only of managers: its options can name
-    /// any path of a machine.
+    /// Queried only if no node has the volume itself. Only managers are queried, because a volume's
+    /// options can name any host path.
     pending: Answers,
 }
 
@@ -24,7 +24,7 @@ fn path(name: &str) -> String {
 }
 
 impl Volume {
-    /// Asks all engines, or with `NODE/NAME` one.
+    /// Looks up a volume on all engines, or on one if `wanted` is `NODE/NAME`.
     pub(crate) async fn find(engines: &Engines, wanted: &str) -> Self {
         let mut nodes = engines.all();
         let name = wanted.split_once('/').map_or(wanted, |(node, name)| {
@@ -59,8 +59,8 @@ impl Volume {
         doubt.unwrap_or_else(|| ApiError::new(StatusCode::NOT_FOUND, unknown))
     }
 
-    /// Refuses to take a volume for new while a node that may have it is silent: a database would
-    /// begin empty on another node.
+    /// Fails if the volume was not found and a node is unreachable. Treating the volume as new
+    /// could start a database with no data on another node.
     pub(crate) fn check(&self) -> Result<()> {
         let is_known = !self.placed.found.is_empty() || !self.pending.found.is_empty();
         match self.placed.failed.values().next().filter(|_| !is_known) {
@@ -73,20 +73,21 @@ impl Volume {
         }
     }
 
-    /// Whether several nodes have different volumes of this name. That of a plugin may be one.
+    /// Returns whether several nodes have distinct volumes of this name. A global volume counts
+    /// once.
     fn is_ambiguous(&self) -> bool {
         let found = &self.placed.found;
         found.len() > 1 && found.values().any(|volume| volume["Scope"] != "global")
     }
 
-    /// What to tell who mounts one of several.
+    /// Returns the warning for mounting an ambiguous volume.
     pub(crate) fn warning(&self, node: &str) -> Option<String> {
         let (count, name) = (self.placed.found.len(), &self.name);
         let text = format!("{count} nodes have a volume {name}; the container has that of {node}");
         self.is_ambiguous().then_some(text)
     }
 
-    /// Makes a pending volume one of this node.
+    /// Creates the real volume on `node` and removes the pending one.
     pub(crate) async fn settle(&self, engines: &Engines, node: NodeId) -> Result<()> {
         let Some(pending) = self.pending.found.values().next() else {
             return Ok(());

@@ -84,7 +84,7 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Report) {
     }
 }
 
-/// What the cluster state says of a node, as far as no examination knows better.
+/// Checks a node's record in the cluster state. The node's own measurements take precedence.
 fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut Report) {
     let name = name_of(evidence, &node.id);
     let mut found = report.check(Check::Nodes, name);

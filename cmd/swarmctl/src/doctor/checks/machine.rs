@@ -13,7 +13,7 @@ use crate::out::human;
 /// A larger difference between clocks is reported; NTP keeps them far closer.
 const SKEW_WARNING_MS: u64 = 2_000;
 
-/// From here on, a node cannot join and a manager does not start.
+/// With this much skew, a node cannot join and a manager does not start.
 const SKEW_ERROR_MS: u64 = 30 * 60 * 1_000;
 
 /// Every change of the cluster waits for a synchronous write of most managers.
@@ -46,7 +46,7 @@ pub(super) fn judge(evidence: &Evidence, id: &str, node: &Examination, report: &
     }
 }
 
-/// Compares with the median of the managers, so that one wrong manager does not accuse all nodes.
+/// Uses the median offset, so that one manager's wrong clock is not reported on every node.
 fn clock(name: &str, node: &Examination, report: &mut Report) {
     let answered = node.managers.iter().filter(|probe| probe.error.is_empty());
     let mut answered: Vec<_> = answered.collect();

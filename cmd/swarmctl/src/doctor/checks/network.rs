@@ -24,7 +24,7 @@ pub(super) fn judge(evidence: &Evidence, name: &str, node: &Examination, report:
     }
 }
 
-/// Judges which addresses the traffic of tasks uses, and how it is encrypted.
+/// Checks the data path addresses and the encryption of task traffic.
 pub(super) fn judge_cluster(evidence: &Evidence, report: &mut Report) {
     let survey = &evidence.survey;
     let up = || survey.nodes.iter().filter(|node| !node.is_down);
@@ -79,7 +79,7 @@ fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut
     }
 }
 
-/// What a node has found out by itself: sentences of the form "problem; fix".
+/// Adds the problems that a node has reported itself, in the form "problem; fix".
 pub(super) fn reported(name: &str, text: &str, report: &mut Report) {
     for sentence in text.split("; also: ") {
         let (problem, fix) = sentence.rsplit_once("; ").unwrap_or((

@@ -1,4 +1,4 @@
-//! Whether more output can come, so that following ends with its task or job.
+//! Detects when followed logs are complete, because their task or job has ended.
 
 use wire::api::restart_policy::RestartCondition;
 use wire::api::{self, LogSelector, TaskState};
@@ -8,8 +8,8 @@ use wire::swarm::v1::service_progress::Phase;
 use crate::client::{Client, call};
 use crate::spec::options;
 
-/// Whether the task has ended, or all tasks of the service have and none will follow, or the
-/// service was removed. What cannot be found out now has not ended.
+/// Returns whether the selected task or services have finished permanently or were removed. Returns
+/// `false` if a request fails.
 pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
     if let [task] = &selector.task_ids[..] {
         return of_task(client, task).await.unwrap_or(false);
@@ -59,6 +59,6 @@ async fn of_service(client: &Client, id: &str) -> Option<bool> {
         .ok()?;
     let progress = news.message().await.ok()??;
     let is_settled = matches!(progress.phase(), Phase::Converged | Phase::Failed);
-    // One that is scaled to zero may be scaled up again.
+    // A service that is scaled to zero may be scaled up again.
     Some(is_settled && progress.tasks.is_empty() && progress.tasks_desired > 0)
 }

@@ -1,4 +1,4 @@
-//! Whose a line is: `name.slot.id@node    | `.
+//! Builds the prefix of a log line: `name.slot.id@node | `.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::out::escape;
 use crate::resolve::Named;
 use crate::show::rows::{Served, short};
 
-/// No prefix is padded further, whatever one node calls itself.
+/// The maximum padding, which limits the effect of one very long host name.
 const WIDTH_MAX: usize = 200;
 
 /// How prefixes are shown.
@@ -24,7 +24,7 @@ pub(super) struct Prefix {
     pub ids_only: bool,
 }
 
-/// Names that were looked up; what cannot be found is shown by its id.
+/// A cache of names. Objects that cannot be found are shown by ID.
 pub(super) struct Names {
     client: Client,
     services: BTreeMap<String, Option<Served>>,
@@ -34,7 +34,6 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Nothing is known.
     pub(super) fn new(client: Client) -> Self {
         Self {
             client,
@@ -45,7 +44,7 @@ impl Names {
         }
     }
 
-    /// The beginning of a line; padded to the longest seen so far.
+    /// Returns a line's prefix, padded to the longest one so far.
     pub(super) async fn prefix(&mut self, context: &LogContext, how: Prefix) -> String {
         let id = |id: &str| {
             if how.whole_ids {
@@ -60,7 +59,7 @@ impl Names {
             let slot = self.slot(&context.task_id).await;
             let service = self.service(&context.service_id).await;
             let node = self.node(&context.node_id).await;
-            // Without its service a task does not say what its slot 0 is.
+            // If the service is unknown, assume that slot 0 means a global service.
             let by_node = service.as_ref().map_or(slot == 0, |s| s.by_node);
             let place = match by_node {
                 true => id(&context.node_id),
@@ -132,7 +131,7 @@ impl Names {
     }
 }
 
-/// What is known for good: the object, or that there is none. Nothing if nobody answers now.
+/// Returns `Some` for a result that can be cached, and `None` for a transient error.
 fn settled<T>(answer: Result<T>) -> Option<Option<T>> {
     match answer {
         Ok(found) => Some(Some(found)),

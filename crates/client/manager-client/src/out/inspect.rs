@@ -1,4 +1,4 @@
-//! Whole objects as JSON, through a template, or laid out for reading.
+//! The output of `inspect` commands: JSON, a template, or `--pretty`.
 
 use serde_json::Value;
 
@@ -16,10 +16,10 @@ pub struct InspectArgs {
     pub pretty: bool,
 }
 
-/// Prints what was found, then fails if something was not.
+/// Prints the objects that were found, then reports those that were not.
 ///
 /// # Errors
-/// If an object was not found or the format is no template for the objects.
+/// Fails if an object was not found or the format is invalid.
 pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
     let mut objects = Vec::new();
     let mut missing = Vec::new();
@@ -35,10 +35,10 @@ pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
     all_of(missing)
 }
 
-/// No error, the only one, or all of them in one sentence.
+/// Combines several errors into one.
 ///
 /// # Errors
-/// If there is one.
+/// Fails unless `errors` is empty.
 pub fn all_of(mut errors: Vec<CliError>) -> Result<()> {
     match errors.len() {
         0 => Ok(()),

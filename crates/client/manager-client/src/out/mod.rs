@@ -26,7 +26,7 @@ pub fn print(text: &str) -> Result<()> {
 /// Prints a list as the flags ask.
 ///
 /// # Errors
-/// If the format makes no sense or the output is closed.
+/// Fails if the format is invalid or the output is closed.
 pub fn list(listing: &Listing, args: &ListArgs) -> Result<()> {
     print_rendered(&listing.render(args)?)
 }
@@ -44,10 +44,10 @@ pub fn print_rendered(text: &str) -> Result<()> {
     Ok(out.flush()?)
 }
 
-/// Prints an answer as a text or, by a `--format`, as JSON or through a template.
+/// Prints a response as text, or with `--format` as JSON or through a template.
 ///
 /// # Errors
-/// If the format makes no sense or the output is closed.
+/// Fails if the format is invalid or the output is closed.
 pub fn answer<T>(
     answer: &T,
     format: Option<&str>,
@@ -61,7 +61,8 @@ pub fn answer<T>(
     }
 }
 
-/// Scripts read values of several lines from single objects; people must not be shown forged ones.
+/// Keeps line breaks in values for scripts. On a terminal they are escaped, so that a value cannot
+/// forge lines of output.
 fn object_template(format: &str) -> Result<Template> {
     let is_read_by_script = !std::io::stdout().is_terminal();
     Ok(Template::parse(&unescape(format))?.keeping_lines(is_read_by_script))
@@ -74,8 +75,7 @@ pub fn note_with_hints(text: &str) {
     lines.for_each(|hint| note(&format!("hint: {hint}")));
 }
 
-/// Tells the user something beside the result, in one line. Whoever closed standard error does not
-/// want to know.
+/// Writes one line to standard error, ignoring write errors.
 pub fn note(text: &str) {
     let _closed = writeln!(std::io::stderr(), "{}", escape::line(text));
 }

@@ -1,4 +1,4 @@
-//! Output that its writer does not wait for.
+//! Writes to standard output in the background.
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
@@ -7,15 +7,15 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::error::Result;
 
-/// Keeps what the reader of standard output has not taken yet. A list that went at the reader's
-/// pace would stay open for minutes, and break off with the next change of leaders.
+/// Buffers output for a slow reader. Otherwise, a list stream could stay open for minutes and fail
+/// at the next leader change.
 pub struct Spool {
     texts: Sender<String>,
     writer: JoinHandle<Result<()>>,
 }
 
 impl Spool {
-    /// Begins to write.
+    /// Starts the writer thread.
     pub fn start() -> Self {
         let (texts, queue) = channel::<String>();
         let write = move || queue.iter().try_for_each(|t| super::print_rendered(&t));
@@ -23,7 +23,7 @@ impl Spool {
         Self { texts, writer }
     }
 
-    /// Takes whole lines, whose values are escaped already.
+    /// Queues whole lines, whose values are already escaped.
     ///
     /// # Errors
     /// If the output is closed; [`Self::finish`] says why.

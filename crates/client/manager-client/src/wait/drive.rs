@@ -1,4 +1,4 @@
-//! Reads the news of services, draws them, and decides nothing.
+//! Watches the progress of services and displays it. `convergence` decides when the wait ends.
 
 use std::io::IsTerminal;
 use std::ops::Range;
@@ -17,23 +17,23 @@ use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::out;
 
-/// Rows asked for; the view shows no more.
+/// The number of tasks to request, which is enough to fill the view.
 const TASKS_MAX: u32 = 20;
-/// News waiting to be drawn. The manager sends ten a second at most.
+/// The capacity of the update queue. A manager sends at most ten updates a second.
 const QUEUE: usize = 16;
-/// How often the live view is drawn without news.
+/// The interval at which the live view is redrawn without updates.
 const REDRAW: Duration = Duration::from_millis(500);
-/// Pause before a manager is asked again after the connection broke.
+/// The delay before reconnecting to the manager.
 const RETRY: Duration = Duration::from_millis(500);
 /// Managers may change their leader; after this long without any contact the wait fails.
 pub(super) const CONTACT_LOST_MAX: Duration = Duration::from_secs(30);
 
 type ProgressReport = (usize, Result<ServiceProgress>);
 
-/// Waits until all services are stable as asked, unless the flags say not to wait.
+/// Waits until all services have converged, unless `--detach` is set.
 ///
 /// # Errors
-/// If one cannot get there, time is over, or the user interrupts.
+/// Fails if a service cannot converge, the timeout expires, or the user interrupts.
 pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) -> Result<()> {
     if args.detach {
         return Ok(());
@@ -121,7 +121,7 @@ fn interrupted(all: &[Watched]) -> CliError {
     ))
 }
 
-/// Passes on the news of one service, over as many connections as it takes.
+/// Forwards the progress of one service, reconnecting as needed.
 async fn read(client: Client, id: String, at: usize, news: mpsc::Sender<ProgressReport>) {
     let mut contact = Instant::now();
     loop {
@@ -134,7 +134,7 @@ async fn read(client: Client, id: String, at: usize, news: mpsc::Sender<Progress
             return;
         }
         if !passing || contact.elapsed() > CONTACT_LOST_MAX {
-            // The reader is gone if this fails, and then nobody wants to know.
+            // This fails only if the wait has already ended.
             let _gone = news.send((at, Err(error))).await;
             return;
         }
@@ -160,7 +160,7 @@ async fn read_once(
     let mut heard = false;
     loop {
         let message = stream.message().await;
-        // Where nothing changes a manager says nothing: silence was contact until the stream ended.
+        // A manager sends nothing while nothing changes, so an open stream counts as contact.
         heard |= matches!(message, Ok(Some(_)));
         if heard {
             *contact = Instant::now();

@@ -1,4 +1,4 @@
-//! Waits until services are as they were asked to be, and shows how far they are.
+//! Waits for services to converge, and shows their progress.
 
 mod drive;
 pub mod removed;
@@ -41,22 +41,22 @@ pub struct Target {
     pub id: String,
     /// Name.
     pub name: String,
-    /// Version of the service after the change; older news do not count.
+    /// The service's version after the change. Older progress reports are ignored.
     pub version: u64,
-    /// Its tasks run to an end.
+    /// Whether the service is a job.
     pub job: bool,
-    /// Its tasks have nodes instead of slots.
+    /// Whether the service is global.
     pub global: bool,
     /// Tasks that fail are replaced without limit, so the managers never call it failed.
     pub restarts_for_ever: bool,
-    /// The command left it as it was: tasks that run need not prove that they are stable.
+    /// The command did not change the service, so running tasks skip the monitor period.
     pub is_unchanged: bool,
     /// Other services wait for it, so its failure ends the wait for all.
     pub is_dependency: bool,
 }
 
 impl Target {
-    /// The service as the cluster returned it.
+    /// Creates the target for a service that the manager returned.
     pub fn of(service: &wire::api::Service) -> Self {
         use crate::resolve::Named;
         let version = service.meta.as_ref().and_then(|m| m.version);

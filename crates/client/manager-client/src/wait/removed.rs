@@ -1,4 +1,4 @@
-//! Waits until the tasks of something have ended.
+//! Waits for the tasks of removed services or drained nodes to stop.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,23 +18,22 @@ use crate::list;
 use crate::out::{self, human};
 use crate::resolve::Named;
 
-/// How often tasks are counted, where no manager does it.
+/// The polling interval for leaders that cannot count the tasks themselves.
 const POLL: Duration = Duration::from_millis(300);
 
-/// Where counting takes long, the pause is this many times as long, so that the leader spends its
-/// time on ending the tasks.
+/// After a slow poll, the delay is this multiple of its duration, which limits the leader's load.
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// What is known before the first answer.
+/// The status before the first response.
 const UNCOUNTED: &str = "tasks may still run";
-/// Ends the progress lines, so that the last one does not say that a task runs.
+/// The final progress line.
 const STOPPED: &str = "all tasks have stopped";
 
 /// Slots by the id of their service.
 type Slots = BTreeMap<String, BTreeSet<u64>>;
 
-/// The tasks that are to end.
+/// The tasks to wait for.
 #[derive(Debug)]
 pub enum Tasks {
     /// Those of the services with these ids.
@@ -44,7 +43,7 @@ pub enum Tasks {
 }
 
 impl Tasks {
-    /// Of services, and of nodes.
+    /// Returns the service IDs and the node IDs.
     fn ids(&self) -> (Vec<String>, Vec<String>) {
         match self {
             Self::OfServices(ids) => (ids.clone(), Vec::new()),
@@ -53,12 +52,12 @@ impl Tasks {
     }
 }
 
-/// What is left of the tasks that are to end.
+/// Describes the tasks that have not stopped yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Left {
-    /// What is waited for, in words; nothing when it is over.
+    /// The tasks that are still running, or `None` if the wait is over.
     waits: Option<String>,
-    /// Tasks of which nobody can know, in words.
+    /// The tasks on unreachable nodes, whose state is unknown.
     unknown: Option<String>,
 }
 
@@ -85,7 +84,7 @@ impl Left {
         }
     }
 
-    /// Shows it, and says whether the wait is over.
+    /// Shows the status, and returns whether the wait is over.
     fn tell(self, show: impl Fn(String)) -> bool {
         let is_over = self.waits.is_none();
         let texts: Vec<_> = [self.waits, self.unknown].into_iter().flatten().collect();
@@ -97,11 +96,10 @@ impl Left {
     }
 }
 
-/// Waits until none of the tasks may run anywhere, as far as anybody can know. `what` is the
-/// subject of the sentences shown.
+/// Waits until all tasks on reachable nodes have stopped. `what` prefixes the progress lines.
 ///
 /// # Errors
-/// If time is over, the user interrupts, or no manager can be asked.
+/// Fails if the timeout expires, the user interrupts, or no manager responds.
 pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -> Result<()> {
     if args.detach {
         return Ok(());
@@ -136,7 +134,7 @@ pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -
 
 async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
     let mut contact = Instant::now();
-    // The leader counts, unless it is of 0.1.0.
+    // The leader streams the counts, unless it runs 0.1.0.
     let mut is_told = true;
     loop {
         let mut pause = POLL;
@@ -157,7 +155,7 @@ async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Re
                 is_told = false;
                 continue;
             }
-            // Leadership may move: for a moment nobody answers.
+            // Requests fail briefly during a leader change.
             Err(error) if error.is_passing() && contact.elapsed() < CONTACT_LOST_MAX => {
                 show(error.to_string());
             }
@@ -167,7 +165,7 @@ async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Re
     }
 }
 
-/// Shows what the leader tells of the tasks until it ends. Whether they are gone; `None` if the
+/// Shows the leader's progress stream. Returns whether the tasks have stopped, or `None` if the
 /// leader cannot count them.
 async fn follow(
     client: &Client,
@@ -198,7 +196,7 @@ async fn follow(
     Ok(Some(false))
 }
 
-/// What may still run somewhere of the tasks, and what holds it up.
+/// Counts the remaining tasks on the client, for older leaders.
 async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
     let (service_ids, node_ids) = tasks.ids();
     let filters = &api::list_tasks_request::Filters {
@@ -207,7 +205,7 @@ async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
         ..<_>::default()
     };
     let mut on_nodes: BTreeMap<String, u64> = BTreeMap::new();
-    // What nobody told to stop yet goes on until its replacement runs.
+    // A task that is still desired keeps running until its replacement does.
     let mut kept: Slots = BTreeMap::new();
     let count = |task: api::Task| {
         if may_run(&task) {
@@ -237,8 +235,7 @@ async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
     }))
 }
 
-/// Host names of nodes that do not answer, by id: they say nothing of their tasks until they are
-/// back.
+/// Returns the host names of unreachable nodes by ID. They cannot report their tasks' states.
 async fn down_nodes(client: &Client, ids: Vec<String>) -> Result<BTreeMap<String, String>> {
     let mut nodes = list::nodes(client, ids).await?;
     nodes.retain(|n| {
@@ -265,7 +262,7 @@ fn unknown(progress: &RemovalProgress) -> Option<String> {
     ))
 }
 
-/// What one of the tasks waits for that are to take over in these slots.
+/// Returns a blocked replacement task in one of these slots, with the reason.
 async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<WaitingReplacement>> {
     let all_of_them = api::list_tasks_request::Filters {
         service_ids: slots.keys().cloned().collect(),
@@ -291,7 +288,7 @@ fn replacement(task: &api::Task, slots: &Slots) -> Option<WaitingReplacement> {
     })
 }
 
-/// A node has the task and may run it.
+/// Returns whether the task is assigned to a node and has not ended.
 fn may_run(task: &api::Task) -> bool {
     let state = task
         .status

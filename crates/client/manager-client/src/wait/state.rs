@@ -1,4 +1,4 @@
-//! When a service counts as converged. Pure: the caller says how much time has passed.
+//! Decides when a service has converged. The caller supplies the elapsed time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,37 +10,35 @@ use wire::swarm::v1::{ServiceProgress, TaskProgress};
 
 use super::Target;
 
-/// Tasks that end in one slot before a wait without timeout gives up. One more than the failures
-/// after which the scheduler tries another node.
+/// The number of exits in one slot after which a wait without a timeout fails. It is one more than
+/// the number of failures after which the scheduler tries another node.
 const ENDINGS_MAX: usize = 6;
 
 /// How waiting for a service ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is as asked and has been stable.
+    /// The service reached its desired state and stayed stable.
     Converged,
-    /// It will not get there, with the reason.
+    /// The service cannot converge, for this reason.
     Failed(String),
 }
 
-/// A service that is waited for. Moments are lengths of time since the wait began.
+/// The convergence state of one service. Times are relative to the start of the wait.
 pub(super) struct Watched {
-    /// Which.
     pub target: Target,
-    /// Newest news.
+    /// The latest progress report.
     pub progress: ServiceProgress,
-    /// How it ended.
+    /// The result, once the wait has ended.
     pub verdict: Option<Verdict>,
-    /// Since when everything runs as asked.
+    /// When the service last reached its desired state.
     stable_since: Option<Duration>,
-    /// An update was seen, which watches its tasks itself.
+    /// A rolling update was observed. It monitors its own tasks, so no extra period is needed.
     update_seen: bool,
     /// Ids of the tasks that were seen, by slot or node. The managers keep too few to count them.
     attempts: BTreeMap<(u64, String), BTreeSet<String>>,
 }
 
 impl Watched {
-    /// Nothing is known yet.
     pub(super) fn new(target: Target) -> Self {
         Self {
             target,
@@ -52,7 +50,7 @@ impl Watched {
         }
     }
 
-    /// Takes news into account.
+    /// Applies a progress report.
     pub(super) fn take(&mut self, progress: ServiceProgress, now: Duration) {
         let version = progress.version.map_or(0, |v| v.index);
         if version < self.target.version || self.verdict.is_some() {
@@ -81,14 +79,14 @@ impl Watched {
         self.tick(now);
     }
 
-    /// Lets time pass.
+    /// Marks the service as converged once the monitor period has elapsed.
     pub(super) fn tick(&mut self, now: Duration) {
         if self.verdict.is_none() && self.stable_at().is_some_and(|at| at <= now) {
             self.verdict = Some(Verdict::Converged);
         }
     }
 
-    /// When the service will have been stable for long enough, if nothing happens until then.
+    /// Returns when the monitor period ends, if it has started.
     pub(super) fn stable_at(&self) -> Option<Duration> {
         let monitor = match u64::try_from(self.progress.monitor_ns) {
             Ok(nanos) if !self.update_seen && !self.target.is_unchanged => {
@@ -100,7 +98,7 @@ impl Watched {
     }
 
     fn note_attempts(&mut self) {
-        // The runs of a job follow one another without any failure.
+        // A job's tasks succeed each other normally, so count only restarts.
         let tasks = self
             .progress
             .tasks
@@ -126,7 +124,7 @@ impl Watched {
             && self.attempts.values().any(|seen| seen.len() > ENDINGS_MAX)
     }
 
-    /// Whether its tasks are on their way for the first time: pulling, starting, being verified.
+    /// Returns whether all tasks are scheduled and still on their first attempt.
     fn is_coming_up(&self) -> bool {
         let is_on_node = |task: &TaskProgress| task.state() >= TaskState::Assigned;
         self.verdict.is_none()
@@ -139,7 +137,7 @@ impl Watched {
         let name = &self.target.name;
         let mut again = format!("`swarmctl service update {name}` resumes it");
         let state = self.progress.update_status.as_ref().map(|u| u.state());
-        // To roll a rollback back would bring the version that was left.
+        // Rolling back a rollback would restore the faulty version.
         if state != Some(UpdateState::RollbackPaused) {
             again.push_str(&format!("; `swarmctl service rollback {name}` goes back"));
         }
@@ -156,8 +154,9 @@ impl Watched {
     }
 }
 
-/// Why to stop waiting, if the tasks of a service keep ending. Not while another one is coming up:
-/// many programs crash until their database answers, and get a few attempts more after that.
+/// Returns an error message if a service is in a crash loop. Many programs crash until their
+/// database is up, so this waits for services that are still starting, then allows a few more
+/// attempts.
 pub(super) fn crash_loop(all: &mut [Watched]) -> Option<String> {
     if all.iter().any(Watched::is_coming_up) {
         for seen in all.iter_mut().flat_map(|w| w.attempts.values_mut()) {

@@ -1,4 +1,4 @@
-//! What people see while they wait. Pure functions over the news.
+//! Formats progress reports for display. No I/O.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use wire::swarm::v1::{ServiceProgress, TaskProgress};
 use super::state::{Verdict, Watched};
 use crate::out::human;
 
-/// Rows of tasks for all services together: a screen of 24 lines shows them all.
+/// The total number of task rows, which fits a 24-line terminal.
 const ROWS_MAX: usize = 16;
 
 /// The lines of the live view.
@@ -25,7 +25,7 @@ pub(super) fn live(all: &[Watched], now: Duration) -> Vec<String> {
         .collect()
 }
 
-/// One line about a service; the same as long as nothing that matters changes.
+/// Returns a service's status line, which changes only on meaningful progress.
 pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
     let (name, progress) = (&watched.target.name, &watched.progress);
     let counts = counts(watched);
@@ -42,7 +42,7 @@ pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
             format!("converged, {counts}; it runs when its schedule is due")
         }
         (Some(Verdict::Converged), _) => format!("converged, {counts}"),
-        // The command's error has the cause and the ways to go on.
+        // The command's error gives the cause and the next steps.
         (Some(Verdict::Failed(_)), _) if progress.phase() == Phase::Paused => {
             "failed: the update is paused".to_owned()
         }
@@ -59,7 +59,7 @@ pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
     format!("{name}: {rest}")
 }
 
-/// How far a service is and what it waits for, for a wait that ends without result.
+/// Describes an unconverged service's progress and what blocks it.
 pub(super) fn unfinished(progress: &ServiceProgress, counts: &str) -> String {
     let phase = match progress.phase() {
         Phase::Updating => "updating, ",
@@ -92,7 +92,7 @@ pub(super) fn counts(watched: &Watched) -> String {
     }
 }
 
-/// A row for each task that is not running, as many as fit, then counts by state.
+/// Returns up to `rows_max` rows for unfinished tasks, followed by the number omitted.
 fn waiting_first(progress: &ServiceProgress, rows_max: usize) -> Vec<String> {
     let done = |t: &&TaskProgress| t.state() == TaskState::Running && t.up_to_date;
     let waiting: Vec<_> = progress.tasks.iter().filter(|t| !done(t)).collect();
@@ -137,7 +137,7 @@ pub(super) fn state_name(state: TaskState) -> String {
     state.as_str_name().to_lowercase()
 }
 
-/// Why the wait ended before the services were there.
+/// Returns the error message for a wait that timed out.
 pub(super) fn late(all: &[Watched], timeout: Duration) -> String {
     let open: Vec<_> = all.iter().filter(|w| w.verdict.is_none()).collect();
     let shown: Vec<_> = open

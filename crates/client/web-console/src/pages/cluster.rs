@@ -9,7 +9,7 @@ use super::{Snapshot, service_state, task_state};
 use crate::chart::cores;
 use crate::view::{Cell, Column, Map, Page, Part, Problem, Stat, Table, Tile, tone};
 
-/// Most nodes on the map.
+/// The maximum number of nodes on the map.
 const COLUMNS_MAX: usize = 60;
 
 /// With more tasks on a node, the map shows squares without names.

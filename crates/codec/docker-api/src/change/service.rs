@@ -1,4 +1,4 @@
-//! Creating and updating services: credentials, and what must not count as a change.
+//! Builds create and update requests for services, preserving credentials and unchanged fields.
 
 use docker_json::read::{FromJson, Json};
 use docker_json::{names, object, show};
@@ -45,7 +45,7 @@ pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateService
     })
 }
 
-/// What is doubtful about a service that was accepted; the docker command prints it.
+/// Returns the warnings for an accepted service, which the Docker CLI prints.
 pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     let (Ok(id), Ok(spec)) = (service.id.parse(), control::service::spec(service.spec)) else {
         return Vec::new();
@@ -58,7 +58,7 @@ pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     problems.chain(dropped).collect()
 }
 
-/// A client that builds the whole spec anew knows nothing of run options, and leaves them out.
+/// Warns if an update drops run options, as clients that rebuild the whole spec do.
 fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> Option<String> {
     let (before, after) = (before.task.container()?, after.task.container()?);
     let keys = run_options::given(&before.labels).map(|(flag, _)| run_options::label(flag));
@@ -103,8 +103,9 @@ fn default_order(spec: &mut ServiceSpec, body: &Value) {
     }
 }
 
-/// Parts that come back as they were shown stay as they are stored. The JSON cannot say everything,
-/// such as whether a message is empty or absent, and any difference would replace all tasks.
+/// Keeps the stored form of every part that the client sent back unchanged. JSON is lossy: for
+/// example, it cannot distinguish an empty message from an absent one, and any difference would
+/// replace all tasks.
 fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     fn keep<T: PartialEq>(new: &mut T, shown: T, stored: T) {
         if *new == shown {
@@ -136,8 +137,8 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     }
 }
 
-/// Stores an empty `Limits` or `Reservations` beside the other one, so that both are shown as they
-/// were sent. Terraform takes an empty object that it did not send for a change.
+/// Stores an empty `Limits` or `Reservations` if the client sent one, so that both read back as
+/// they were sent. Terraform treats any difference as drift.
 fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
     let sent = &body["TaskTemplate"]["Resources"];
     let resources = spec.task.as_mut().and_then(|task| task.resources.as_mut());
@@ -153,9 +154,12 @@ fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
     }
 }
 
-/// Brings what clients write in different ways into one form. `stack deploy` sends names of
-/// networks and `service update` ids; an unknown name is for `control` to refuse. Old clients put
-/// networks beside the task template, where docker 29 no longer looks. Forms send empty variables.
+/// Normalizes the differences between clients:
+///
+/// - `stack deploy` sends network names, and `service update` sends IDs. `control` rejects unknown
+///   names.
+/// - Old clients put networks outside the task template, where Docker 29 no longer reads them.
+/// - Web forms send empty environment variables.
 fn normalized(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
     if let Some(container) = container(&mut spec) {
         container.env.retain(|entry| !entry.is_empty());

@@ -1,5 +1,5 @@
-//! `docker ps`: the rows of this node's engine and one for each task of the others, newest first.
-//! The rows of standalone containers are their engines'.
+//! `docker ps` in the cluster view, newest first. Local and standalone containers are listed by
+//! their engines. The other rows are derived from tasks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use crate::{ApiError, Filters, Query, Result, find, standalone};
 const FILTERS: &str = "ancestor before expose exited health id is-task isolation label name \
                        network node publish since status volume";
 
-/// Only an engine can answer these, so they pass no row of another node.
+/// Filters that only an engine can evaluate. They exclude all rows that are derived from tasks.
 const OF_ENGINE: [&str; 7] = [
     "before",
     "expose",
@@ -30,7 +30,7 @@ const OF_ENGINE: [&str; 7] = [
     "volume",
 ];
 
-/// Which containers a client wants.
+/// A parsed request to list containers.
 pub struct Listing {
     state: Arc<State>,
     filters: Filters,
@@ -49,10 +49,10 @@ enum Row {
 }
 
 impl Listing {
-    /// Reads the parameters.
+    /// Parses the query parameters.
     ///
     /// # Errors
-    /// If they make no sense.
+    /// Fails if a parameter is invalid.
     pub fn new(state: Arc<State>, query: &Query) -> Result<Self> {
         let filters = Filters::of(query)?.only(FILTERS)?;
         let limit = match query.text("limit") {
@@ -77,13 +77,13 @@ impl Listing {
         })
     }
 
-    /// What to ask this node's engine; `None` if none of its rows would pass.
+    /// Returns the path to request from the local engine, or `None` if the filters exclude its
+    /// node.
     pub fn engine_path(&self, here: NodeId) -> Option<String> {
         any(&self.nodes, |node| *node == here).then(|| self.path(&self.filters))
     }
 
-    /// What to ask the engines of other nodes, and which of them: those with standalone
-    /// containers.
+    /// Returns the path to request from remote engines, and the nodes with standalone containers.
     pub fn of_others(&self, here: Option<NodeId>) -> (String, BTreeSet<NodeId>) {
         let mut nodes = standalone::nodes(&self.state);
         nodes.retain(|id| Some(*id) != here && any(&self.nodes, |node| node == id));
@@ -100,7 +100,7 @@ impl Listing {
         format!("/containers/json?{query}")
     }
 
-    /// All rows, with those that this node's engine gave, and those of the others that answered.
+    /// Merges the rows of the local engine, of the remote engines that responded, and of tasks.
     pub fn rows(
         self,
         local: Option<(NodeId, Vec<Value>)>,
@@ -111,7 +111,7 @@ impl Listing {
         let known: BTreeSet<_> = standalone::tasks(&self.state)
             .map(|task| id(task))
             .collect();
-        // No command would find the others.
+        // Hide containers without a task, because no other command could resolve them.
         let is_known = |row: &Value| row["Id"].as_str().is_some_and(|id| known.contains(id));
         answers.values_mut().for_each(|rows| rows.retain(is_known));
         let is_told = |task: &Task| {

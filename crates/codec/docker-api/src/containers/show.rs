@@ -1,4 +1,4 @@
-//! Containers as an engine shows them, made from tasks; and what the cluster adds to an engine's.
+//! Renders tasks as containers, and adds cluster information to an engine's responses.
 
 use docker_json::time::duration;
 use overlay::engine_network_name;
@@ -13,8 +13,8 @@ use super::{id, node};
 /// The host name of the container's node. Only the cluster view shows this label.
 pub(crate) const LABEL_NODE_NAME: &str = "com.docker.swarm.node.name";
 
-/// The state in an engine's words. What became of a container is not known while its node is down,
-/// and of a standalone one only its engine knows.
+/// Returns the container state in Docker's terms. It is `dead` if unknown: while the node is down,
+/// and for a standalone container, whose state only its engine knows.
 pub(super) fn state_word(state: &State, task: &Task) -> &'static str {
     match task.status.state {
         TaskState::Orphaned => "dead",
@@ -39,7 +39,7 @@ pub(crate) fn image(task: &Task) -> &str {
         .unwrap_or_default()
 }
 
-/// Those of the container, and the name of its node.
+/// Returns the container's labels, plus one with the name of its node.
 pub(crate) fn labels(state: &State, task: &Task) -> Labels {
     let mut labels = match task.is_standalone() {
         true => task.labels().cloned().unwrap_or_default(),
@@ -49,7 +49,7 @@ pub(crate) fn labels(state: &State, task: &Task) -> Labels {
     labels
 }
 
-/// What the spec runs; the tables do not know what the image adds.
+/// Returns the spec's command and arguments. The image's defaults are not in the cluster state.
 fn command(task: &Task) -> impl Iterator<Item = &str> {
     let spec = task.spec().container().into_iter();
     spec.flat_map(|spec| spec.command.iter().chain(&spec.args))
@@ -109,7 +109,7 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
     })
 }
 
-/// What stands for the inspection by an engine that cannot be asked, and why it cannot.
+/// Returns the fallback inspect response for an unreachable engine, with `why` as the node's error.
 pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
     let spec = task.spec().container().cloned().unwrap_or_default();
     let word = state_word(state, task);
@@ -167,7 +167,7 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     }
 }
 
-/// Names the node's address where ports are open on all of its addresses: clients connect to it.
+/// Replaces `0.0.0.0` in port bindings with the node's address, so that clients can connect.
 fn locate(node: &Node, ports: &mut Value, key: &str) {
     let ports = ports.as_array_mut().into_iter().flatten();
     for (port, ip) in ports
@@ -185,7 +185,7 @@ pub fn add_to_event(node: &str, event: &mut Value) {
     }
 }
 
-/// Makes a row of a node's engine like those that are made from tasks.
+/// Adds the node and the cluster's network names to a row from an engine.
 pub(super) fn add_to_row(state: &State, here: &Node, row: &mut Value) {
     if row["Labels"][standalone::LABEL].is_string() {
         locate(here, &mut row["Ports"], "IP");
@@ -215,7 +215,8 @@ fn rename_networks(task: &Task, shown: &mut Value) {
 
 const NANOS: i64 = 1_000_000_000;
 
-/// Makes `/info` count all nodes, and lists them where the docker command prints lines as they are.
+/// Adds the totals of all nodes to `/info`. Lists the nodes in `DriverStatus`, which the Docker CLI
+/// prints verbatim.
 pub fn add_to_info(state: &State, here: Option<NodeId>, info: &mut Value) {
     let mut add = |key: &str, more: i64| {
         info[key] = (info[key].as_i64().unwrap_or(0).saturating_add(more)).into();
@@ -274,7 +275,7 @@ fn node_line(state: &State, node: &Node) -> Value {
     json!([format!("Node {}", node.name()), line])
 }
 
-/// CPUs and memory. Nodes say what they have, so the sum may be anything.
+/// Sums CPUs and memory. The sum saturates, because nodes report these values themselves.
 fn sum<'a>(all: impl Iterator<Item = &'a types::Resources>) -> (i64, i64) {
     all.fold((0, 0), |(cpus, memory), one| {
         (

@@ -1,4 +1,4 @@
-//! What real engines do not show at will: ids that begin alike, nodes that are down or old.
+//! Cases that are hard to produce with real engines: common ID prefixes, and down or old nodes.
 
 use control::crud;
 use serde_json::json;

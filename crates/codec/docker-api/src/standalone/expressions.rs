@@ -1,4 +1,4 @@
-//! Classic Swarm's constraints and affinities, in the scheduler's words.
+//! Translates classic Swarm's constraints and affinities into the scheduler's syntax.
 
 use scheduler::affinity;
 use scheduler::constraint;
@@ -8,11 +8,11 @@ use store::State;
 use super::Demand;
 use crate::{ApiError, Result, containers};
 
-/// Each kind: how a variable begins, and the label that holds a list of them.
+/// The environment variable prefix and the label of each kind of expression.
 const CONSTRAINTS: (&str, &str) = ("constraint:", "com.docker.swarm.constraints");
 const AFFINITIES: (&str, &str) = ("affinity:", "com.docker.swarm.affinities");
 
-/// What classic Swarm had besides, and what to do instead. It must not be ignored in silence.
+/// Unsupported features of classic Swarm, with their alternatives. They are rejected, not ignored.
 const NOT_OFFERED: [(&str, &str); 2] = [
     ("reschedule:on-node-failure", "make a service of it"),
     ("whitelist:", "write constraint:node==/^(a|b)$/"),
@@ -49,7 +49,7 @@ fn given(demand: &Demand, env: &[String], (prefix, label): (&str, &str)) -> Resu
             .filter_map(|v| v.strip_prefix(prefix))
             .map(str::to_owned),
     );
-    // The leader would take each line for an expression.
+    // The leader would parse each line as a separate expression.
     if let Some(text) = all.iter().find(|text| text.trim().contains(['\n', '\r'])) {
         return Err(ApiError::invalid(format!(
             "{prefix}{text:?} has several lines"
@@ -60,7 +60,7 @@ fn given(demand: &Demand, env: &[String], (prefix, label): (&str, &str)) -> Resu
     Ok(all)
 }
 
-/// Key, operator with its `~`, and value. One `=` means two.
+/// Splits an expression into key, operator (including `~`) and value. `=` is read as `==`.
 fn split(text: &str) -> (&str, String, &str) {
     let Some((key, rest)) = text.split_once('=') else {
         return (text, String::new(), "");

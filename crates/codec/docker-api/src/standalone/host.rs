@@ -1,4 +1,4 @@
-//! What `HostConfig` asks of a machine: ports, room, volumes, paths and other containers.
+//! Reads placement requirements from `HostConfig`: ports, resources, mounts and other containers.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::Demand;
 
 type Result<T> = std::result::Result<T, ReadError>;
 
-/// How a mode begins that shares a namespace with the container whose name follows.
+/// The prefix of a mode that shares a namespace with another container.
 pub(super) const OF_CONTAINER: &str = "container:";
 
 /// The period of an engine's CPU quota, in microseconds, unless another is given.
@@ -18,7 +18,7 @@ const CPU_PERIOD_DEFAULT: i64 = 100_000;
 
 const NANOS: i64 = 1_000_000_000;
 
-/// Where a port of a container is published.
+/// The host port of a port binding.
 struct Binding(String);
 
 impl FromJson for Binding {
@@ -75,7 +75,7 @@ fn read_ports(demand: &mut Demand, container: &Json<'_>, host: &Json<'_>) -> Res
     Ok(())
 }
 
-/// A port of the node, for one like `80/udp` of the container. `None` where the engine chooses.
+/// Parses the host port for a container port such as `80/udp`. Returns `None` for a dynamic port.
 fn port(number: &str, of_container: &str) -> Option<(u16, Protocol)> {
     let mut protocols = [Protocol::Udp, Protocol::Sctp].into_iter();
     let protocol = protocols.find(|protocol| of_container.ends_with(protocol.name()));
@@ -83,7 +83,7 @@ fn port(number: &str, of_container: &str) -> Option<(u16, Protocol)> {
     Some((number, protocol.unwrap_or_default()))
 }
 
-/// `docker run` has no reservation of CPUs, so the limit stands for it, as in classic Swarm.
+/// `docker run` cannot reserve CPUs, so the limit is used as the reservation, as in classic Swarm.
 fn read_reservations(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
     let given = |key| Ok::<_, ReadError>(Some(host.get::<i64>(key)?).filter(|value| *value > 0));
     let period = given("CpuPeriod")?.unwrap_or(CPU_PERIOD_DEFAULT);
@@ -128,7 +128,7 @@ fn read_mounts(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
 
 fn read_neighbours(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
     let mut named: Vec<String> = host.get("VolumesFrom")?;
-    // On any other network a link is only a name.
+    // On any other network, a link is only a DNS alias.
     if ["", "default", "bridge"].contains(&host.get::<String>("NetworkMode")?.as_str()) {
         named.extend(host.get::<Vec<String>>("Links")?);
     }

@@ -1,4 +1,4 @@
-//! What requests ask of a node, and what the leader makes of that.
+//! Tests how placement requirements are parsed, and that the leader accepts them.
 
 use control::standalone::place;
 use store::Draft;

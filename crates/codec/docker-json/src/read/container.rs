@@ -1,4 +1,4 @@
-//! The parts of a container; the whole is in `container_spec`.
+//! Parses the nested messages of a container spec. `container_spec` has the top-level fields.
 
 use serde_json::Value;
 use wire::api::container_spec::{DnsConfig, Ulimit};
@@ -121,7 +121,7 @@ fn mount_type(json: &Json<'_>) -> Result<i32> {
     json.word("Type", mount::Type::Bind, mount::Type::as_str_name)
 }
 
-/// SwarmKit carries the list as its JSON.
+/// SwarmKit stores the list as a JSON string.
 fn tmpfs_options(json: &Json<'_>) -> Result<String> {
     let options = json.nonempty::<Vec<Vec<String>>>("Options")?;
     Ok(options.map_or_else(String::new, |list| Value::from(list).to_string()))

@@ -1,8 +1,8 @@
 //! Specs from the JSON that Docker's clients send.
 //!
-//! JSON is read as Go reads it: keys in any case, unknown keys ignored, `null` as absence. What a
-//! value means is judged by `validate`, not here. Messages are built without `..Default`, so that
-//! a new field does not compile until it is read.
+//! Parsing follows Go: keys are case-insensitive, unknown keys are ignored, and `null` means
+//! absent. The `validate` crate checks the values. Messages are built without `..Default`, so that
+//! a new field does not compile until it is parsed.
 
 mod container;
 mod objects;
@@ -20,29 +20,29 @@ use wire::api;
 
 pub use objects::{cluster_spec, node_spec};
 
-/// Why a body is no spec. The text begins with the path of the value.
+/// An error from parsing a spec. The message starts with the path of the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Docker refuses it too.
+    /// The value is invalid for Docker too.
     #[error("{0}")]
     Invalid(String),
-    /// Docker has it, and this version has not.
+    /// Docker supports the value, but this version does not.
     #[error("{0}")]
     Unsupported(String),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, ReadError>;
 
-/// What can be read from JSON.
+/// A type that can be parsed from Docker's JSON.
 pub trait FromJson: Sized {
-    /// Reads a value that is not `null`; of a message also `null`, as one without fields.
+    /// Parses a value. Only messages accept `null`, which they treat as an empty object.
     ///
     /// # Errors
-    /// If it, or a value in it, is of another kind.
+    /// Fails if the value, or a nested one, has the wrong type.
     fn from_json(json: &Json<'_>) -> Result<Self>;
 }
 
-/// A value and where it is.
+/// A JSON value with its path, for error messages.
 #[derive(Debug)]
 pub struct Json<'a> {
     path: String,
@@ -50,7 +50,7 @@ pub struct Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    /// A whole body.
+    /// Wraps the root value of a body.
     pub fn new(value: &'a Value) -> Self {
         Self {
             path: String::new(),
@@ -58,10 +58,10 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// A field; one that is absent is `null`.
+    /// Returns a field, or `null` if it is absent.
     ///
     /// # Errors
-    /// If this is no object.
+    /// Fails if this value is not an object.
     pub fn field(&self, name: &str) -> Result<Self> {
         let found = match self.value {
             Value::Null => None,
@@ -83,7 +83,7 @@ impl<'a> Json<'a> {
     /// The value of a field; empty, zero or `None` if it is absent.
     ///
     /// # Errors
-    /// If it is of another kind.
+    /// Fails if the field has the wrong type.
     pub fn get<T: FromJson + Default>(&self, name: &str) -> Result<T> {
         self.field(name)?.or_default()
     }
@@ -103,8 +103,8 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// A field for which empty means absent. Clients differ in which they send, and a spec that
-    /// differs replaces all tasks.
+    /// Parses a field and treats an empty value as absent. Clients send either form, and any
+    /// difference in the spec would replace all tasks.
     pub(crate) fn nonempty<T: FromJson + Default + PartialEq>(
         &self,
         name: &str,
@@ -122,7 +122,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// The number of a word of an enumeration, or `usual` without a word.
+    /// Parses a field as a protobuf enum, or returns `default` if it is empty.
     pub(crate) fn word<E>(
         &self,
         name: &str,
@@ -150,7 +150,7 @@ impl<'a> Json<'a> {
 
     fn bytes(&self, name: &str) -> Result<Vec<u8>> {
         let field = self.field(name)?;
-        // Go skips line breaks, which `base64` writes unless it is told not to.
+        // Go ignores line breaks, which the `base64` command writes by default.
         let text = field.or_default::<String>()?.replace(['\r', '\n'], "");
         STANDARD
             .decode(text)
@@ -173,10 +173,10 @@ impl<'a> Json<'a> {
         ReadError::Invalid(format!("{path}: {why}"))
     }
 
-    /// Refuses what a field asks for, if it does.
+    /// Rejects the unsupported feature `what`, which the field `name` requests.
     ///
     /// # Errors
-    /// If it does.
+    /// Fails if `is_requested` is true.
     pub fn refuse(&self, is_asked: bool, name: &str, what: &str) -> Result<()> {
         if !is_asked {
             return Ok(());

@@ -60,10 +60,10 @@ fn flat_driver(json: &Json<'_>) -> Result<api::Driver> {
     })
 }
 
-/// The spec of a node that has `present` now.
+/// Parses the update of a node whose spec is `current`.
 ///
 /// # Errors
-/// If a value is of another kind, or the body is only a part of a spec: it would drop the labels.
+/// Fails if a value has the wrong type, or if the spec is partial, which would drop the labels.
 pub fn node_spec(json: &Json<'_>, present: &api::NodeSpec) -> Result<api::NodeSpec> {
     for name in ["Role", "Availability"] {
         if json.get::<String>(name)?.is_empty() {
@@ -84,10 +84,10 @@ pub fn node_spec(json: &Json<'_>, present: &api::NodeSpec) -> Result<api::NodeSp
     })
 }
 
-/// The spec of the cluster with the settings that the body has; the others stay.
+/// Applies the settings in the body to `spec`, and keeps the others.
 ///
 /// # Errors
-/// If a value is of another kind.
+/// Fails if a value has the wrong type.
 pub fn cluster_spec(json: &Json<'_>, mut spec: api::ClusterSpec) -> Result<api::ClusterSpec> {
     let named = spec.annotations.get_or_insert_default();
     set(&mut named.name, json.nonempty("Name")?);

@@ -1,4 +1,4 @@
-//! Reading against showing, and against what clients get wrong.
+//! Tests round trips and invalid input.
 
 use serde_json::json;
 

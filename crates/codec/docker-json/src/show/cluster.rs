@@ -5,7 +5,7 @@ use wire::api::{Cluster, ClusterSpec, ExternalCa};
 
 use super::{Fields, annotations, begin, driver, nanos};
 
-/// The whole object.
+/// Renders a cluster.
 pub fn cluster(cluster: &Cluster) -> Value {
     let root = cluster.root_ca.as_ref();
     let certificate = root.map(|root| String::from_utf8_lossy(&root.ca_cert).into_owned());
@@ -23,7 +23,7 @@ pub fn cluster(cluster: &Cluster) -> Value {
         .done()
 }
 
-/// A spec.
+/// Renders a cluster spec.
 pub fn spec(spec: &ClusterSpec) -> Fields {
     let orchestration = spec
         .orchestration

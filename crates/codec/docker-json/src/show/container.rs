@@ -1,4 +1,4 @@
-//! What a task runs, as JSON.
+//! Task and container specs as JSON.
 
 use serde_json::{Value, json};
 use wire::api::config_reference::Target as ConfigTarget;

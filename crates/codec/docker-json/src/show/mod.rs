@@ -28,7 +28,7 @@ impl Fields {
         self
     }
 
-    /// Adds a field that only templates see while it is empty, zero or false.
+    /// Adds a field. If it is empty, zero or false, only templates see it.
     #[must_use]
     pub fn unless_empty(self, name: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
@@ -47,7 +47,7 @@ impl Fields {
         }
     }
 
-    /// Adds a field that only templates see while there is no value; an empty one is a value.
+    /// Adds an optional field. If it is `None`, only templates see it.
     #[must_use]
     pub fn maybe(self, name: &str, value: Option<Value>) -> Self {
         match value {
@@ -56,13 +56,13 @@ impl Fields {
         }
     }
 
-    /// The object.
+    /// Returns the finished object.
     pub fn done(self) -> Value {
         Value::Object(self.0)
     }
 }
 
-/// Id, version and times, as every object begins.
+/// Starts an object with its ID, version and timestamps.
 pub fn begin(id: &str, meta: Option<&api::Meta>) -> Fields {
     let version = meta.and_then(|m| m.version).map_or(0, |v| v.index);
     let time = |of: fn(&api::Meta) -> Option<&prost_types::Timestamp>| {
@@ -75,7 +75,7 @@ pub fn begin(id: &str, meta: Option<&api::Meta>) -> Fields {
         .with("UpdatedAt", time(|m| m.updated_at.as_ref()))
 }
 
-/// Name and labels, as every spec begins.
+/// Starts a spec with its name and labels.
 pub fn annotations(annotations: Option<&api::Annotations>) -> Fields {
     let empty = api::Annotations::default();
     let annotations = annotations.unwrap_or(&empty);
@@ -84,7 +84,7 @@ pub fn annotations(annotations: Option<&api::Annotations>) -> Fields {
         .with("Labels", texts(&annotations.labels))
 }
 
-/// A moment in RFC 3339.
+/// Formats a timestamp in RFC 3339.
 pub fn time(value: Option<&prost_types::Timestamp>) -> Option<String> {
     let moment = moment(value);
     moment.is_set().then(|| moment.to_string())
@@ -96,7 +96,7 @@ pub fn nanos(value: Option<&prost_types::Duration>) -> Option<Value> {
     nanos.map(Value::from)
 }
 
-/// A map of texts.
+/// Renders a map of strings.
 pub fn texts(map: &std::collections::BTreeMap<String, String>) -> Value {
     let fields = map
         .iter()
@@ -104,7 +104,7 @@ pub fn texts(map: &std::collections::BTreeMap<String, String>) -> Value {
     object::map(fields.collect())
 }
 
-/// Items, each as `show` has it.
+/// Renders each item with `show`.
 pub fn each<T>(items: &[T], show: impl Fn(&T) -> Value) -> Value {
     items.iter().map(show).collect()
 }

@@ -5,7 +5,7 @@ use wire::api::{IpamConfig, IpamOptions, Network, NetworkSpec};
 
 use super::{Fields, annotations, begin, driver, each};
 
-/// The whole object.
+/// Renders a network.
 pub fn network(network: &Network) -> Value {
     let whole = |given: &NetworkSpec| {
         spec(given)

@@ -8,7 +8,7 @@ use wire::api::{
 
 use super::{Fields, annotations, base64, begin, container, dashed, each, texts};
 
-/// The whole object.
+/// Renders a node.
 pub fn node(node: &Node) -> Value {
     begin(&node.id, node.meta.as_ref())
         .maybe("Spec", node.spec.as_ref().map(spec))
@@ -30,8 +30,8 @@ fn spec(spec: &NodeSpec) -> Value {
         .done()
 }
 
-/// Kinds under which a node tells the scheduler what it can do. They are not plugins of its engine,
-/// so clients of Docker's API do not see them.
+/// The plugin types with which a node advertises capabilities to the scheduler. They are not real
+/// engine plugins, so they are hidden from Docker clients.
 const CAPABILITY_KINDS: [&str; 6] = [
     "Allow",
     "Device",
@@ -68,7 +68,7 @@ fn description(description: &NodeDescription) -> Value {
         .done()
 }
 
-/// Whom a node trusts, and who issued its certificate.
+/// Renders a node's trust root and the issuer of its certificate.
 pub fn tls_info(tls: &NodeTlsInfo) -> Value {
     Fields::default()
         .with("TrustRoot", String::from_utf8_lossy(&tls.trust_root))

@@ -8,7 +8,7 @@ use wire::api::{
 
 use super::{Fields, annotations, begin, container, dashed, each, nanos, time};
 
-/// The whole object.
+/// Renders a service.
 pub fn service(service: &Service) -> Fields {
     let spec = |given| spec(given).done();
     let job = service.job_status.as_ref().map(|j| job_status(j).done());
@@ -23,7 +23,7 @@ pub fn service(service: &Service) -> Fields {
         .maybe("JobStatus", job)
 }
 
-/// Which run of a job is the present one.
+/// Renders a job's current iteration.
 pub fn job_status(job: &JobStatus) -> Fields {
     let iteration = job.job_iteration.map_or(0, |v| v.index);
     let last = time(job.last_execution.as_ref());
@@ -32,7 +32,7 @@ pub fn job_status(job: &JobStatus) -> Fields {
         .maybe("LastExecution", last.map(Value::from))
 }
 
-/// A spec.
+/// Renders a service spec.
 pub fn spec(spec: &ServiceSpec) -> Fields {
     annotations(spec.annotations.as_ref())
         .maybe("TaskTemplate", spec.task.as_ref().map(container::task_spec))
@@ -68,7 +68,7 @@ fn policy(policy: &UpdateConfig) -> Value {
         .done()
 }
 
-/// The number that was given: 0.3 widened as it is would be 0.30000001192092896.
+/// Widens through the decimal form, because a cast would turn 0.3 into 0.30000001192092896.
 fn ratio(value: f32) -> f64 {
     value.to_string().parse().unwrap_or_default()
 }
@@ -103,7 +103,7 @@ fn endpoint(endpoint: &Endpoint) -> Value {
 
 fn update_status(status: &UpdateStatus) -> Value {
     Fields::default()
-        // Of all states only these have underscores in Docker's API.
+        // Unlike other states, update states keep their underscores in Docker's API.
         .with("State", status.state().as_str_name().to_lowercase())
         .maybe(
             "StartedAt",

@@ -8,7 +8,7 @@ use wire::api::{NetworkAttachment, Task, TaskState, TaskStatus};
 
 use super::{Fields, begin, container, dashed, each, service, texts, time};
 
-/// The whole object.
+/// Renders a task.
 pub fn task(task: &Task) -> Fields {
     let annotations = task.annotations.as_ref();
     let iteration = task.job_iteration.map(|v| json!({"Index": v.index}));

@@ -1,4 +1,4 @@
-//! Any history, with crashes at any point, ends where the managers want it.
+//! Property test: any sequence of events and crashes converges to the desired state.
 
 use proptest::prelude::*;
 use types::TaskState;
@@ -47,7 +47,7 @@ pub(super) fn op() -> impl Strategy<Value = Op> {
 }
 
 pub(super) fn run(rig: &mut Rig, used: &mut u128, op: Op) {
-    // Ids are never used again: each assignment of a slot of this test is a new task.
+    // IDs are never reused, so each assignment to a slot creates a new task.
     let newest = |rig: &Rig, n: u128| {
         let ids = rig.tasks.keys().filter(move |id| (id.get() - 1) % 6 == n);
         ids.max().copied().unwrap_or(task_id(n))
@@ -78,7 +78,7 @@ pub(super) fn run(rig: &mut Rig, used: &mut u128, op: Op) {
     }
 }
 
-/// What must hold at every moment.
+/// Checks the invariants that hold after every operation.
 fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, TaskState>) {
     for (id, count) in &rig.starts {
         assert!(*count <= 1, "task {id} was started {count} times");
@@ -92,7 +92,7 @@ fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, 
     }
 }
 
-/// What must hold once everything went well for a while.
+/// Checks that the node has converged.
 pub(super) fn check_end(rig: &Rig) {
     let known: Vec<_> = rig.worker.tasks().map(|(t, _)| t.id).collect();
     let wanted: Vec<_> = rig.tasks.keys().copied().collect();

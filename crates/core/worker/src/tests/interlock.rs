@@ -54,7 +54,7 @@ fn running(old: Task) -> Rig {
     rig
 }
 
-/// Lets the new task go as far as it can; returns why it waits, or nothing if it runs.
+/// Advances the new task. Returns why it waits, or an empty string if it is running.
 fn try_new(rig: &mut Rig) -> String {
     while rig.finish(task_id(NEW)) {}
     let status = rig.status(task_id(NEW));
@@ -205,11 +205,11 @@ fn must_wait(own: Shape, other: Shape, is_stopping: bool) -> bool {
     is_stopping && (own.0 == other.0 || both_write) || both_write && own.2 == Exclusive
 }
 
-/// A node, and what its test knows better than the worker.
+/// A simulated node and the reference model that it is checked against.
 struct Run {
     rig: Rig,
     shapes: BTreeMap<TaskId, Shape>,
-    /// Tasks whose order to stop has reached an agent of the node.
+    /// The tasks for which an agent has issued a stop command.
     told_to_stop: BTreeSet<TaskId>,
 }
 
@@ -246,7 +246,7 @@ impl Run {
         }
     }
 
-    /// Only a writer that keeps running may hold a task back for good.
+    /// Checks that only a running writer blocks a task indefinitely.
     fn check_progress(&self) {
         let running = self.rig.running();
         for (task, status) in self.rig.worker.tasks() {

@@ -1,4 +1,4 @@
-//! Tests of the worker: the way of one task, and any history with crashes.
+//! Tests of the task lifecycle.
 
 mod history;
 mod interlock;
@@ -136,7 +136,7 @@ fn a_pause_after_which_nothing_is_to_do_leaves_no_alarm() {
     held.desired_state = Ready;
     rig.assign(held.clone());
     rig.fail(held.id, Failure::Retry("engine does not answer".into()));
-    // The managers heard from an earlier agent that it is prepared.
+    // An earlier agent reported the task as prepared.
     held.status.state = Ready;
     rig.assign(held);
     while rig.take_report() {}
@@ -353,7 +353,7 @@ fn a_task_without_its_credentials_waits_for_a_manager_before_it_is_prepared() {
     assert!(rig.under_way.contains_key(&task_id(1)));
 }
 
-/// Why a running task has ended when the executor answers so, after `meanwhile`.
+/// Starts a task, calls `meanwhile`, delivers `outcome`, and returns the reason that results.
 fn reason_after(outcome: &CommandOutcome, meanwhile: fn(&mut Rig)) -> Option<types::TaskReason> {
     let (mut rig, id) = (connected(), task_id(1));
     rig.assign(task(id, &[]));

@@ -1,5 +1,5 @@
-//! A node around one worker: a scripted executor that outlives crashes, a database that may lose
-//! its latest writes, and a manager.
+//! A simulated node: a scripted executor that survives crashes, a database that may lose its latest
+//! writes, and a manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use types::{
 
 use crate::*;
 
-/// How far the executor got with a task.
+/// The state of a simulated container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Thing {
     Prepared,
@@ -30,24 +30,24 @@ pub(super) struct UnderWay {
 pub(super) struct Rig {
     pub worker: Worker,
     pub now: Timestamp,
-    /// What is on the node, whoever runs there.
+    /// The containers on the node, which survive agent restarts.
     pub things: BTreeMap<TaskId, Thing>,
-    /// How often each task was started, ever.
+    /// The total number of starts of each task.
     pub starts: BTreeMap<TaskId, u32>,
     pub under_way: BTreeMap<TaskId, UnderWay>,
     pub writes: Vec<Write>,
     pub reports: Vec<(u64, Vec<(TaskId, TaskStatus)>)>,
-    /// What the managers know, and what they assign.
+    /// The managers' copies of the assigned tasks.
     pub tasks: BTreeMap<TaskId, Arc<Task>>,
     /// Number of the last assignments message.
     pub sequence: u64,
     pub is_connected: bool,
     pub resyncs: u32,
-    /// Answers of abandoned commands, still to come.
+    /// Results of abandoned commands that have not been delivered yet.
     pub late: Vec<(TaskId, Attempt, CommandOutcome)>,
-    /// All commands ever, by name.
+    /// The log of all commands, by name.
     pub commands: Vec<(TaskId, &'static str)>,
-    /// Whether the worker is told which of the found tasks run.
+    /// Whether the worker receives [`Input::Adopted`] at startup.
     pub adopts: bool,
     /// For each command to start a task that had not started: the tasks that ran then.
     pub ran_at_start: Vec<(TaskId, Vec<TaskId>)>,
@@ -134,7 +134,7 @@ impl Rig {
         rig
     }
 
-    /// Starts the agent anew from what the database and the node kept.
+    /// Restarts the agent from the database and the existing containers.
     pub(super) fn boot(&mut self) {
         self.worker = Worker::new(stored(&self.writes));
         self.late.clear();
@@ -152,7 +152,7 @@ impl Rig {
         running.map(|(id, _)| *id).collect()
     }
 
-    /// The agent dies: commands under way took effect or not, the latest writes are lost.
+    /// Crashes the agent. `applied` is whether the commands in flight took effect.
     pub(super) fn crash(&mut self, lost_writes: usize, applied: bool) {
         for (id, doing) in std::mem::take(&mut self.under_way) {
             if applied {
@@ -204,7 +204,7 @@ impl Rig {
         }
     }
 
-    /// What a command does to the node, under the rules of executors.
+    /// Applies a command as a real executor would.
     fn execute(&mut self, id: TaskId, command: &Command) -> Option<CommandOutcome> {
         let thing = self.things.get(&id).copied();
         Some(match (command, thing) {
@@ -236,7 +236,7 @@ impl Rig {
         })
     }
 
-    /// Lets the command of a task finish; false if there is none or it waits.
+    /// Completes a task's command. Returns `false` if there is none or it is still waiting.
     pub(super) fn finish(&mut self, id: TaskId) -> bool {
         let Some(doing) = self.under_way.remove(&id) else {
             return false;
@@ -265,7 +265,7 @@ impl Rig {
         });
     }
 
-    /// A running task ends by itself.
+    /// Simulates the exit of a running container.
     pub(super) fn exit(&mut self, id: TaskId, code: i32) {
         if self.things.get(&id) == Some(&Thing::Running) {
             self.things.insert(id, Thing::Exited(code));
@@ -312,7 +312,7 @@ impl Rig {
         self.send(true, "", changes);
     }
 
-    /// Sends changes on top of what was sent, or nothing while there is no session.
+    /// Sends an incremental message, if there is a session.
     pub(super) fn increment(&mut self, changes: Vec<Change>) {
         if !self.is_connected {
             return;
@@ -355,7 +355,7 @@ impl Rig {
         }
     }
 
-    /// The manager takes the oldest report.
+    /// Delivers the oldest report to the manager.
     pub(super) fn take_report(&mut self) -> bool {
         if self.reports.is_empty() {
             return false;
@@ -379,7 +379,7 @@ impl Rig {
         true
     }
 
-    /// Everything goes well until nothing more happens.
+    /// Completes all commands and reports until the node is idle.
     pub(super) fn settle(&mut self) {
         for _ in 0..200 {
             let busy: Vec<_> = self.under_way.keys().copied().collect();
@@ -431,7 +431,7 @@ fn ended(code: i32) -> CommandOutcome {
     })
 }
 
-/// What a database that got these writes gives back.
+/// Replays database writes and returns the stored tasks.
 fn stored(writes: &[Write]) -> Vec<StoredTask> {
     let mut tasks: BTreeMap<TaskId, StoredTask> = BTreeMap::new();
     for write in writes {
