@@ -49,9 +49,9 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
         return root::show(client).await;
     }
     let given = api::CaConfig {
-        signing_ca_cert: root::file("ca-cert", args.ca_cert.as_deref())?,
-        signing_ca_key: root::file("ca-key", args.ca_key.as_deref())?,
-        external_cas: root::authorities(&args.external_ca)?,
+        signing_ca_cert: root::read_flag_file("ca-cert", args.ca_cert.as_deref())?,
+        signing_ca_key: root::read_flag_file("ca-key", args.ca_key.as_deref())?,
+        external_cas: root::external_cas(&args.external_ca)?,
         node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
         force_rotate: 0,
     };

@@ -280,8 +280,8 @@ impl Cli {
             }
             Command::Version(args) => version::run(connect().await, &args).await,
             Command::Compose(args) => Box::pin(compose::run(connect, args)).await,
-            Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
-                Box::pin(args.rehearse(connect().await)).await
+            Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
+                Box::pin(args.preview(connect().await)).await
             }
             command => command.run_with(connect().await?).await,
         }

@@ -35,12 +35,12 @@ pub(crate) async fn run(client: Result<Client>, is_local: bool, args: &DoctorArg
     let path = args.bundle.as_deref();
     let file = path.map(bundle::reserve).transpose()?;
     let evidence = collect::evidence(client, path.is_some()).await;
-    let report = checks::judge(&evidence);
+    let report = checks::evaluate(&evidence);
     if let Some((file, path)) = file.zip(path) {
         bundle::write(file, path, &evidence, &report, is_local).await?;
         announce(path);
     }
-    out::answer(&report, args.format.as_deref(), report::text, report::value)?;
+    out::print_formatted(&report, args.format.as_deref(), report::text, report::value)?;
     match report.passes(args.strict) {
         true => Ok(()),
         false => Err(CliError::Ended(EXIT_FAILED.into())),

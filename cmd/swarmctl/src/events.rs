@@ -18,7 +18,7 @@ use crate::service::logs::{Since, since};
 const ATTEMPT: &str = "read the events";
 
 /// How long the manager may be unreachable before the command stops following.
-const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TYPES: &str = "task, service, node, volume, backup, certificate, network, secret, config";
 
@@ -78,7 +78,7 @@ fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
             warnings_only: args.warnings,
         }),
         after: args.after,
-        since_ns: args.since.map_or(0, |since| since.moment().0),
+        since_ns: args.since.map_or(0, |since| since.timestamp().0),
         tail: args.tail.or((!has_start).then_some(100)),
         follow: args.follow,
     })
@@ -87,15 +87,15 @@ fn request(args: &EventsArgs) -> Result<WatchEventsRequest> {
 /// Prints events. When it follows them, it resumes where it was after the manager restarts.
 pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
     let mut request = request(args)?;
-    let mut troubled = None;
+    let mut failing_since = None;
     loop {
-        let error = match read(client, &mut request, args, &mut troubled).await {
+        let error = match read(client, &mut request, args, &mut failing_since).await {
             Ok(()) if !args.follow => return Ok(()),
             Ok(()) => CliError::Failed("the manager ended the stream of events".into()),
             Err(error) if args.follow && error.is_passing() => error,
             Err(error) => return Err(error),
         };
-        if troubled.get_or_insert_with(Instant::now).elapsed() > OUTAGE_MAX {
+        if failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_TIMEOUT {
             return Err(error);
         }
         sleep(Duration::from_millis(500)).await;
@@ -106,16 +106,16 @@ async fn read(
     client: &Client,
     request: &mut WatchEventsRequest,
     args: &EventsArgs,
-    troubled: &mut Option<Instant>,
+    failing_since: &mut Option<Instant>,
 ) -> Result<()> {
     let format = args.format.as_deref();
     let template = format.filter(|format| *format != "json");
     let template = template.map(|text| Template::parse(&out::listing::unescape(text)));
     let template = template.transpose()?;
     let mut stream = call(ATTEMPT, client.events().watch(request.clone())).await?;
-    let broke = |status| CliError::call(ATTEMPT, &lost(status));
-    while let Some(batch) = stream.message().await.map_err(broke)? {
-        *troubled = None;
+    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(batch) = stream.message().await.map_err(stream_error)? {
+        *failing_since = None;
         if batch.missed {
             out::note("warning: some events may be missing, because this manager lacks them");
         }

@@ -13,12 +13,12 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ExecCommand, ExecInput};
 
-use self::streams::{Feed, To, Writer};
-use self::terminal::Raw;
+use self::streams::{OutputStream, OutputWriter, StdinForwarder};
+use self::terminal::RawMode;
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::list;
-use crate::resolve::{self, Found, Named};
+use crate::resolve::{self, Named, ServiceOrTask};
 
 /// The capacity of the queue of outgoing messages.
 const QUEUE: usize = 32;
@@ -72,21 +72,23 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
         terminal: args.tty.then(terminal::size),
         takes_input: args.interactive,
     };
-    let (told, inputs) = mpsc::channel(QUEUE);
-    let _room = told.try_send(input(Input::Command(command)));
+    let (sender, inputs) = mpsc::channel(QUEUE);
+    let _never_full = sender.try_send(input(Input::Command(command)));
     let attempt = format!("run {} in {target}", words[0]);
     let mut exec = client.exec();
-    let mut said = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
+    let mut outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
     let _raw = (args.tty && args.interactive)
-        .then(Raw::begin)
+        .then(RawMode::start)
         .transpose()?;
-    let feed = args.interactive.then(|| Feed::begin(told.clone()));
-    let _sizes = args.tty.then(|| terminal::follow_size(told.clone()));
-    let writer = Writer::begin();
+    let forwarder = args
+        .interactive
+        .then(|| StdinForwarder::start(sender.clone()));
+    let _sizes = args.tty.then(|| terminal::follow_size(sender.clone()));
+    let writer = OutputWriter::start();
     let mut signals = terminal::signals()?;
     let ended = loop {
         let message = tokio::select! {
-            message = said.message() => message,
+            message = outputs.message() => message,
             // Exit immediately, without flushing output to a slow reader.
             signal = signals.recv() => {
                 return Err(CliError::Ended(128 + signal.unwrap_or_default()));
@@ -96,11 +98,11 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
             Ok(message) => message.and_then(|message| message.output),
             Err(status) => break Err(CliError::call(&attempt, &lost(status))),
         };
-        let goes_on = match output {
-            Some(Output::Stdout(data)) => writer.write(To::Stdout, data).await,
-            Some(Output::Stderr(data)) => writer.write(To::Stderr, data).await,
+        let is_open = match output {
+            Some(Output::Stdout(data)) => writer.write(OutputStream::Stdout, data).await,
+            Some(Output::Stderr(data)) => writer.write(OutputStream::Stderr, data).await,
             Some(Output::Taken(_)) => {
-                feed.iter().for_each(Feed::taken);
+                forwarder.iter().for_each(StdinForwarder::acknowledge);
                 true
             }
             Some(Output::ExitCode(0)) => break Ok(()),
@@ -113,7 +115,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
                 break Err(CliError::Failed(text));
             }
         };
-        if !goes_on {
+        if !is_open {
             break Ok(());
         }
     };
@@ -124,8 +126,8 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
 /// Resolves a task, or picks a running task of a service.
 async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     let service = match resolve::service_or_task(client, wanted).await? {
-        Found::Task(task) => return Ok(*task),
-        Found::Service(service) => service,
+        ServiceOrTask::Task(task) => return Ok(*task),
+        ServiceOrTask::Service(service) => service,
     };
     let slot_if_running = |task: &api::Task| {
         let runs = task.status.as_ref()?.state() == api::TaskState::Running;

@@ -107,7 +107,7 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
         ("compose", _) => {
             let (_, meant) = COMPOSE_COMMANDS
                 .iter()
-                .find(|(habit, _)| *habit == unknown)?;
+                .find(|(alias, _)| *alias == unknown)?;
             return Some(format!(
                 "there is no command '{unknown}': use `{meant}`, and name the service \
                  PROJECT_SERVICE"
@@ -117,16 +117,16 @@ fn command(root: &Command, words: &[String], unknown: &str) -> Option<String> {
         _ => return None,
     }
     let typed = typed.join(" ") + " ";
-    COMMANDS.iter().find_map(|(habits, meant)| {
-        let habit = habits
+    COMMANDS.iter().find_map(|(aliases, meant)| {
+        let alias = aliases
             .iter()
-            .find(|habit| typed.starts_with(&format!("{habit} ")))?;
-        Some(format!("there is no command '{habit}': use `{meant}`"))
+            .find(|alias| typed.starts_with(&format!("{alias} ")))?;
+        Some(format!("there is no command '{alias}': use `{meant}`"))
     })
 }
 
 fn flag(command: &Command, unknown: &str) -> Option<String> {
-    let known = FLAGS.iter().find(|(habits, _)| habits.contains(&unknown));
+    let known = FLAGS.iter().find(|(aliases, _)| aliases.contains(&unknown));
     let name = known.map_or(unknown.trim_start_matches('-'), |(_, name)| name);
     let forms = [
         name.trim_end_matches("-add").to_owned(),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn habits_are_answered_with_what_was_meant() {
+    fn suggests_equivalents_of_docker_commands() {
         for (line, meant) in [
             ("service update --publish 80:80 a", "use --publish-add"),
             ("service update -e A=b a", "use --env-add"),

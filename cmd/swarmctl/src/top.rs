@@ -67,7 +67,7 @@ pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
     }
     let mut shown = read(client, &scope, args.sort).await?;
     if args.no_stream || args.format.is_some() || !std::io::stdout().is_terminal() {
-        return out::answer(&shown, args.format.as_deref(), text, object);
+        return out::print_formatted(&shown, args.format.as_deref(), text, object);
     }
     let mut notice = String::new();
     loop {

@@ -12,7 +12,7 @@ use crate::out;
 
 /// The timeout for identifying the user. That needs a leader, but the console must open without
 /// one.
-const LOOKUP_MAX: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `console`.
 #[derive(Debug, Args)]
@@ -68,7 +68,7 @@ async fn serve(client: &Client, port: u16) -> Result<()> {
     let mut users = client.users();
     let user = call("look up the user", users.who_am_i(WhoAmIRequest {}));
     // For an unknown user, the console offers all actions. The manager still enforces permissions.
-    let user = tokio::time::timeout(LOOKUP_MAX, user).await.ok();
+    let user = tokio::time::timeout(LOOKUP_TIMEOUT, user).await.ok();
     let user = user.and_then(Result::ok).unwrap_or_default();
     let console = Local::bind(Visitor::new(client.clone(), user), port).await;
     let console = console.map_err(|error| {

@@ -17,7 +17,7 @@ use crate::{out, resolve};
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// How long the managers may be unavailable before a command stops waiting.
-const OUTAGE_MAX: Duration = Duration::from_secs(60);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `volume backup`.
 #[derive(Debug, Args)]
@@ -138,10 +138,10 @@ pub(crate) async fn perform(
     request: StartOperationRequest,
 ) -> Result<OperationStatus> {
     let mut status = call(attempt, client.backups().start(request)).await?;
-    let (mut told, mut heard) = (None::<String>, Instant::now());
+    let (mut last_line, mut last_contact) = (None::<String>, Instant::now());
     loop {
-        if let Some(line) = step(&status).filter(|line| told.as_ref() != Some(line)) {
-            out::note(told.insert(line));
+        if let Some(line) = step(&status).filter(|line| last_line.as_ref() != Some(line)) {
+            out::note(last_line.insert(line));
         }
         match status.phase() {
             OperationPhase::Done => return Ok(status),
@@ -152,8 +152,10 @@ pub(crate) async fn perform(
             _ => sleep(POLL_PERIOD).await,
         }
         match show::list_operations(client, &status.id).await {
-            Ok(mut found) => (status, heard) = (found.pop().unwrap_or(status), Instant::now()),
-            Err(error) if error.is_passing() && heard.elapsed() < OUTAGE_MAX => {}
+            Ok(mut found) => {
+                (status, last_contact) = (found.pop().unwrap_or(status), Instant::now())
+            }
+            Err(error) if error.is_passing() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) if error.is_passing() => {
                 let text = format!("{error}; operation {} continues", status.id);
                 return Err(CliError::NotConverged(text));

@@ -209,11 +209,11 @@ pub(crate) fn last_backup(all: &[BackupHealth], volume: &str, slots: &[u64]) -> 
 
 /// Prints the problems of backups.
 pub(crate) fn warn(all: &[BackupHealth]) {
-    let mut troubled = all.iter().filter(|health| !health.problem.is_empty());
-    for health in troubled.by_ref().take(PROBLEMS_MAX) {
+    let mut affected = all.iter().filter(|health| !health.problem.is_empty());
+    for health in affected.by_ref().take(PROBLEMS_MAX) {
         out::note_with_hints(&format!("warning: {}", health.message));
     }
-    if let more @ 1.. = troubled.count() {
+    if let more @ 1.. = affected.count() {
         out::note(&format!("warning: {more} more backups have problems"));
     }
 }

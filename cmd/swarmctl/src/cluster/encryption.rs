@@ -13,12 +13,12 @@ use crate::error::{CliError, Result};
 use crate::out;
 
 /// How long a command waits without seeing another node finish.
-const STALL_MAX: Duration = Duration::from_secs(45);
+const STALL_TIMEOUT: Duration = Duration::from_secs(45);
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
 /// Lists and the status of the cluster must not wait for a leader.
-const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of nodes that a message lists.
 const NAMED_MAX: usize = 10;
@@ -26,8 +26,14 @@ const NAMED_MAX: usize = 10;
 /// Returns the encryption status, or `None` if the leader is slow or older than 0.3.0.
 pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
     let mut networks = client.networks();
-    let asked = Box::pin(networks.get_encryption(GetEncryptionRequest {}));
-    Some(timeout(ASK_TIME_MAX, asked).await.ok()?.ok()?.into_inner())
+    let pending = Box::pin(networks.get_encryption(GetEncryptionRequest {}));
+    Some(
+        timeout(REQUEST_TIMEOUT, pending)
+            .await
+            .ok()?
+            .ok()?
+            .into_inner(),
+    )
 }
 
 /// Returns a node's WireGuard implementation, for `node ls`.
@@ -82,11 +88,11 @@ async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus
     let (mut fewest, mut deadline) = (usize::MAX, Instant::now());
     loop {
         let mut networks = client.networks();
-        let asked = networks.get_encryption(GetEncryptionRequest {});
-        let status = call("read the state of encryption", asked).await?;
+        let pending = networks.get_encryption(GetEncryptionRequest {});
+        let status = call("read the state of encryption", pending).await?;
         let left = waiting(&status, is_waiting).len();
         if left < fewest {
-            (fewest, deadline) = (left, Instant::now() + STALL_MAX);
+            (fewest, deadline) = (left, Instant::now() + STALL_TIMEOUT);
         }
         if left == 0 || Instant::now() >= deadline {
             return Ok(status);
@@ -120,8 +126,8 @@ pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
 /// `cluster rotate-traffic-keys`.
 pub(super) async fn rotate(client: &Client) -> Result<()> {
     let mut networks = client.networks();
-    let asked = networks.rotate_traffic_keys(RotateTrafficKeysRequest {});
-    call("rotate the traffic keys", asked).await?;
+    let pending = networks.rotate_traffic_keys(RotateTrafficKeysRequest {});
+    call("rotate the traffic keys", pending).await?;
     let is_due: IsWaiting = |_, node| node.is_key_due;
     let status = wait(client, is_due).await?;
     match waiting(&status, is_due) {

@@ -10,7 +10,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response};
 use wire::api;
 
-use super::lock::{AUTOLOCK_OFF, the_key};
+use super::lock::{AUTOLOCK_OFF, cluster_key};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -20,7 +20,7 @@ const READ_IT_NOW: &str = "the unlock key may have changed; run `swarmctl cluste
 
 /// The reason for a key change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum KeyChangeReason {
     /// Enable autolock, which needs a key unless the cluster has one.
     Autolock,
     /// Replace the existing key.
@@ -41,7 +41,7 @@ impl KeyChange {
     /// Fails if the request fails, there is no key to rotate, or the key cannot be printed.
     pub(super) async fn begin(
         client: &Client,
-        wanted: Wanted,
+        wanted: KeyChangeReason,
         text: &dyn Fn(&str) -> String,
     ) -> Result<Self> {
         let ask = async {
@@ -56,8 +56,10 @@ impl KeyChange {
             )))
         };
         match (wanted, call("read the unlock key", ask).await) {
-            (Wanted::Rotation, Ok((false, _))) => Err(CliError::Failed(AUTOLOCK_OFF.into())),
-            (Wanted::Autolock, Ok((true, _))) | (_, Ok((_, false))) => Ok(Self::default()),
+            (KeyChangeReason::Rotation, Ok((false, _))) => {
+                Err(CliError::Failed(AUTOLOCK_OFF.into()))
+            }
+            (KeyChangeReason::Autolock, Ok((true, _))) | (_, Ok((_, false))) => Ok(Self::default()),
             // A 0.1.0 leader gives a clearer error for the update itself.
             (_, Err(error)) if error.is_unimplemented() => Ok(Self::default()),
             (_, Err(error)) => Err(error),
@@ -94,7 +96,7 @@ impl KeyChange {
     ) -> Result<T> {
         let updated = updated.map_err(|error| self.explain(error))?;
         // The leader answers once the key is on its disk.
-        let key = the_key(client).await;
+        let key = cluster_key(client).await;
         let key = key.map_err(|error| CliError::Failed(format!("{error}; {READ_IT_NOW}")))?;
         match self.shown.as_ref().map(Key::expose_text) {
             Some(shown) if shown == key => return Ok(updated),

@@ -10,7 +10,7 @@ use wire::Refusal;
 use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 
-use super::key_change::{KeyChange, Wanted};
+use super::key_change::{KeyChange, KeyChangeReason};
 use super::{status, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
@@ -20,8 +20,8 @@ use crate::out;
 const INPUT_BYTES_MAX: u64 = 1024;
 
 /// How long an unlocked manager may take to load its log.
-const START_MAX: Duration = Duration::from_secs(60);
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 pub(super) const AUTOLOCK_OFF: &str =
     "there is no unlock key, since autolock is off; `swarmctl cluster update --autolock` makes one";
@@ -43,7 +43,7 @@ pub(crate) struct UnlockKeyArgs {
 /// Fails if the manager is not locked or the key is wrong.
 pub(super) async fn unlock(client: &Client) -> Result<()> {
     let failed = |why: &dyn std::fmt::Display| CliError::Failed(format!("cannot unlock: {why}"));
-    match status::ask(client).await {
+    match status::fetch(client).await {
         Ok(_) => return Err(failed(&"this manager is not locked")),
         Err(error) if error.is(Refusal::Locked) => {}
         Err(error) => return Err(error),
@@ -54,18 +54,20 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
     let started = async {
         // The socket closes briefly. A manager that was demoted restarts as a worker.
-        while status::ask(client)
+        while status::fetch(client)
             .await
             .is_err_and(|e| !e.is(Refusal::NoManager))
         {
-            tokio::time::sleep(LOOK_PERIOD).await;
+            tokio::time::sleep(POLL_PERIOD).await;
         }
     };
-    tokio::time::timeout(START_MAX, started).await.map_err(|_| {
-        let text = "the key is right, but the manager does not answer yet; see `swarmd status` \
+    tokio::time::timeout(START_TIMEOUT, started)
+        .await
+        .map_err(|_| {
+            let text = "the key is right, but the manager does not answer yet; see `swarmd status` \
                     and its log";
-        CliError::NotConverged(text.into())
-    })
+            CliError::NotConverged(text.into())
+        })
 }
 
 /// Reads the key from the terminal without echo, or from standard input.
@@ -86,17 +88,17 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
         if args.quiet {
             key.to_owned()
         } else {
-            advice(key)
+            instructions(key)
         }
     };
     if !args.rotate {
-        let key = match the_key(client).await {
+        let key = match cluster_key(client).await {
             Err(error) if error.is_passing() => own_key(client).await.ok_or(error)?,
             key => key?,
         };
         return out::print(&shown(&key));
     }
-    let change = KeyChange::begin(client, Wanted::Rotation, &shown).await?;
+    let change = KeyChange::begin(client, KeyChangeReason::Rotation, &shown).await?;
     let rotated = afresh(async || rotate(client, &change).await).await;
     change.finish(client, rotated, &shown).await?;
     match args.quiet {
@@ -109,7 +111,7 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
 }
 
 /// Returns the cluster's unlock key in text form.
-pub(super) async fn the_key(client: &Client) -> Result<String> {
+pub(super) async fn cluster_key(client: &Client) -> Result<String> {
     let request = api::GetUnlockKeyRequest {};
     let answer = call("read the unlock key", client.ca().get_unlock_key(request)).await?;
     let key = Key::from_slice(&answer.unlock_key).map(|key| key.expose_text());
@@ -129,7 +131,7 @@ async fn own_key(client: &Client) -> Option<String> {
 }
 
 /// Formats the key with instructions for the operator.
-pub(super) fn advice(key: &str) -> String {
+pub(super) fn instructions(key: &str) -> String {
     format!(
         "A manager that restarts is locked until `swarmctl cluster unlock` is given this \
          key:\n\n    {key}\n\nKeep it away from the managers. Without it, neither they nor a \

@@ -15,10 +15,10 @@ use crate::{out, resolve, show};
 
 const ATTEMPT: &str = "rebalance the cluster";
 
-const ASK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Managers may change their leader; after this long without any contact the wait fails.
-const CONTACT_LOST_MAX: Duration = Duration::from_secs(30);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Flags of `cluster rebalance`.
 #[derive(Debug, Args)]
@@ -54,15 +54,15 @@ pub(super) async fn run(client: &Client, args: &RebalanceArgs) -> Result<()> {
         service_id,
         stop: args.stop,
     };
-    let answer = call(ATTEMPT, client.cluster().rebalance(request.clone())).await?;
+    let response = call(ATTEMPT, client.cluster().rebalance(request.clone())).await?;
     if args.stop {
         return out::print("no more tasks are moved");
     }
-    print(&answer, args)?;
-    if args.plan || args.wait.detach || !answer.in_progress {
+    print(&response, args)?;
+    if args.plan || args.wait.detach || !response.in_progress {
         return Ok(());
     }
-    let all = answer.moves_left;
+    let all = response.moves_left;
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
     tokio::select! {
         ended = follow(client, request, all, &args.wait) => ended,
@@ -80,19 +80,19 @@ async fn follow(
     all: u32,
     wait: &WaitArgs,
 ) -> Result<()> {
-    let look = RebalanceRequest {
+    let poll = RebalanceRequest {
         plan_only: true,
         ..request
     };
     let (began, mut contact) = (Instant::now(), Instant::now());
     let mut shown = String::new();
     loop {
-        sleep(ASK_PERIOD).await;
-        let asked = async {
-            let client = client.again().await?;
-            call(ATTEMPT, client.cluster().rebalance(look.clone())).await
+        sleep(POLL_PERIOD).await;
+        let pending = async {
+            let client = client.reconnect().await?;
+            call(ATTEMPT, client.cluster().rebalance(poll.clone())).await
         };
-        match asked.await {
+        match pending.await {
             Ok(now) => {
                 contact = Instant::now();
                 let line = progress(&now, all);
@@ -101,12 +101,12 @@ async fn follow(
                 }
                 shown = line;
                 if !now.in_progress {
-                    return end(&now, look.moves_max > 0);
+                    return end(&now, poll.moves_max > 0);
                 }
             }
             Err(error) => {
-                let passing = error.is_passing() || matches!(error, CliError::Failed(_));
-                if !passing || contact.elapsed() > CONTACT_LOST_MAX {
+                let is_transient = error.is_passing() || matches!(error, CliError::Failed(_));
+                if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
                     return Err(error);
                 }
             }
@@ -136,40 +136,43 @@ fn end(now: &RebalanceResponse, bounded: bool) -> Result<()> {
 }
 
 fn progress(now: &RebalanceResponse, all: u32) -> String {
-    let made = all.saturating_sub(now.moves_left);
+    let moved = all.saturating_sub(now.moves_left);
     match (now.in_progress, now.settling.as_slice()) {
         (false, _) => "done".to_owned(),
-        (true, []) => format!("moved {made} of {all}"),
-        (true, settling) => format!("moved {made} of {all}, waiting for {}", settling.join(", ")),
+        (true, []) => format!("moved {moved} of {all}"),
+        (true, settling) => format!(
+            "moved {moved} of {all}, waiting for {}",
+            settling.join(", ")
+        ),
     }
 }
 
-fn print(answer: &RebalanceResponse, args: &RebalanceArgs) -> Result<()> {
+fn print(response: &RebalanceResponse, args: &RebalanceArgs) -> Result<()> {
     if args.format.is_none() && args.wait.quiet {
         return Ok(());
     }
-    out::answer(answer, args.format.as_deref(), text, value)
+    out::print_formatted(response, args.format.as_deref(), text, value)
 }
 
-fn text(answer: &RebalanceResponse) -> String {
+fn text(response: &RebalanceResponse) -> String {
     let mut text = String::new();
-    if answer.moves.is_empty() {
+    if response.moves.is_empty() {
         text.push_str("nothing to move: the services that are spread are level\n");
     }
     let row = |m: &TaskMove| {
         let task = format!("{}.{}", m.service_name, m.slot);
-        let way = format!("{} -> {}", m.from_hostname, m.to_hostname);
-        vec![task, way, m.reason.clone()]
+        let route = format!("{} -> {}", m.from_hostname, m.to_hostname);
+        vec![task, route, m.reason.clone()]
     };
     let mut rows = vec![["TASK", "MOVE", "REASON"].map(str::to_owned).to_vec()];
-    rows.extend(answer.moves.iter().map(row));
+    rows.extend(response.moves.iter().map(row));
     if rows.len() > 1 {
         text.push_str(&align(&rows));
     }
-    if answer.more {
+    if response.more {
         text.push_str("more tasks would move if more were asked for\n");
     }
-    for skipped in &answer.skipped {
+    for skipped in &response.skipped {
         let SkippedService {
             service_name,
             reason,
@@ -181,7 +184,7 @@ fn text(answer: &RebalanceResponse) -> String {
     text
 }
 
-fn value(answer: &RebalanceResponse) -> Value {
+fn value(response: &RebalanceResponse) -> Value {
     let step = |m: &TaskMove| {
         json!({
             "TaskID": m.task_id, "ServiceID": m.service_id, "ServiceName": m.service_name,
@@ -194,13 +197,13 @@ fn value(answer: &RebalanceResponse) -> Value {
         json!({"ServiceID": id, "ServiceName": name, "Reason": s.reason})
     };
     json!({
-        "Moves": show::each(&answer.moves, step),
-        "More": answer.more,
-        "Skipped": show::each(&answer.skipped, skipped),
-        "InProgress": answer.in_progress,
-        "MovesLeft": answer.moves_left,
-        "Settling": answer.settling,
-        "Version": {"Index": answer.version.map_or(0, |v| v.index)},
+        "Moves": show::each(&response.moves, step),
+        "More": response.more,
+        "Skipped": show::each(&response.skipped, skipped),
+        "InProgress": response.in_progress,
+        "MovesLeft": response.moves_left,
+        "Settling": response.settling,
+        "Version": {"Index": response.version.map_or(0, |v| v.index)},
     })
 }
 
@@ -208,7 +211,7 @@ fn value(answer: &RebalanceResponse) -> Value {
 mod tests {
     use super::*;
 
-    fn answer() -> RebalanceResponse {
+    fn response() -> RebalanceResponse {
         RebalanceResponse {
             moves: vec![TaskMove {
                 service_name: "web".into(),
@@ -234,7 +237,7 @@ TASK    MOVE               REASON
 web.3   node-3 -> node-5   node-3 runs 9 of 12 tasks of web, node-5, joined 2m ago, runs none
 batch is left as it is: its strategy is binpack
 ";
-        assert_eq!(text(&answer()), expected);
+        assert_eq!(text(&response()), expected);
     }
 
     #[test]
@@ -242,7 +245,7 @@ batch is left as it is: its strategy is binpack
         let mut now = RebalanceResponse {
             in_progress: true,
             moves_left: 2,
-            ..answer()
+            ..response()
         };
         assert_eq!(progress(&now, 5), "moved 3 of 5");
         now.settling = vec!["web.3: pulling its image".into()];
@@ -255,8 +258,8 @@ batch is left as it is: its strategy is binpack
     #[test]
     fn a_request_that_ended_with_moves_left_is_a_failure() {
         assert!(end(&RebalanceResponse::default(), false).is_ok());
-        assert!(end(&answer(), true).is_ok());
-        let error = end(&answer(), false).unwrap_err();
+        assert!(end(&response(), true).is_ok());
+        let error = end(&response(), false).unwrap_err();
         assert_eq!(error.exit_code(), crate::error::EXIT_FAILED);
     }
 }

@@ -12,7 +12,7 @@ use crate::out::table::align;
 use crate::out::{self, human};
 use crate::show;
 
-const WARN_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+const WARNING_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Flags of `cluster status`.
 #[derive(Debug, Args)]
@@ -24,8 +24,8 @@ pub(crate) struct StatusArgs {
 
 /// Prints the cluster status as the connected manager sees it.
 pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
-    let status = ask(client).await?;
-    out::answer(&status, args.format.as_deref(), text, value)?;
+    let status = fetch(client).await?;
+    out::print_formatted(&status, args.format.as_deref(), text, value)?;
     if status.has_quorum {
         crate::node::trouble::warn_of_all(client).await;
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
@@ -37,7 +37,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn ask(client: &Client) -> Result<StatusResponse> {
+pub(super) async fn fetch(client: &Client) -> Result<StatusResponse> {
     call(
         "ask for the status",
         client.cluster().status(StatusRequest {}),
@@ -73,7 +73,7 @@ fn text(s: &StatusResponse) -> String {
         },
         s.commit_index,
         s.applied_index,
-        tables(s),
+        state_consistency(s),
         s.disk.as_ref().map_or_else(|| "unknown".into(), disk),
         counts.nodes,
         counts.services,
@@ -101,24 +101,24 @@ fn text(s: &StatusResponse) -> String {
 }
 
 /// Returns how many more managers can fail without quorum loss. A 0.1.0 follower cannot tell.
-pub(crate) fn can_lose(s: &StatusResponse) -> Option<usize> {
+pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
     let is_silent = |m: &Member| m.version.is_empty();
     if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
         return None;
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
     // A follower knows that a peer is reachable only if the peer reported its version.
-    let is_there = |m: &&Member| match m.reachability() {
+    let is_reachable = |m: &&Member| match m.reachability() {
         Reachability::Unspecified => !is_silent(m),
         known => known == Reachability::Reachable,
     };
-    let there = voters().filter(is_there).count();
-    let spare = there.saturating_sub(voters().count() / 2 + 1);
+    let reachable = voters().filter(is_reachable).count();
+    let spare = reachable.saturating_sub(voters().count() / 2 + 1);
     Some(if s.has_quorum { spare } else { 0 })
 }
 
 fn margin(s: &StatusResponse) -> String {
-    match can_lose(s) {
+    match fault_tolerance(s) {
         None => "unknown".into(),
         Some(0) => "can lose no manager".into(),
         Some(1) => "can lose 1 manager".into(),
@@ -153,7 +153,7 @@ fn problems(s: &StatusResponse) -> impl Iterator<Item = String> {
 /// Warns of the problems of managers, beside the output of another command.
 pub(crate) async fn warn(client: &Client) {
     // A hung manager must not make the command wait for two full timeouts.
-    let status = tokio::time::timeout(WARN_TIME_MAX, ask(client)).await;
+    let status = tokio::time::timeout(WARNING_TIMEOUT, fetch(client)).await;
     for problem in status.iter().flatten().flat_map(problems) {
         out::note(&format!("warning: manager {problem}"));
     }
@@ -215,7 +215,7 @@ fn word(name: &str, unspecified: &str) -> String {
     }
 }
 
-fn tables(s: &StatusResponse) -> String {
+fn state_consistency(s: &StatusResponse) -> String {
     let own = s.members.iter().filter(|m| m.node_id == s.node_id);
     let has_diverged = own
         .flat_map(|m| &m.problems)
@@ -246,7 +246,7 @@ fn disk(disk: &DiskStatus) -> String {
     };
     let message = match disk.message.as_str() {
         "" => String::new(),
-        said => format!(" ({said})"),
+        detail => format!(" ({detail})"),
     };
     let free = match disk.free_bytes {
         0 => String::new(),
@@ -284,7 +284,7 @@ fn value(s: &StatusResponse) -> Value {
         "LeaderNodeID": s.leader_node_id,
         "Term": s.term,
         "HasQuorum": s.has_quorum,
-        "CanLose": can_lose(s),
+        "CanLose": fault_tolerance(s),
         "CommitIndex": s.commit_index,
         "AppliedIndex": s.applied_index,
         "FeatureLevel": s.feature_level,
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_margin_counts_voters_that_are_there() {
+    fn fault_tolerance_counts_reachable_voters() {
         let member = |letter| Member {
             role: if letter == 'l' {
                 Role::Learner
@@ -366,12 +366,12 @@ mod tests {
                 members: members.chars().map(member).collect(),
                 ..<_>::default()
             };
-            assert_eq!(can_lose(&status), Some(margin), "{members}");
+            assert_eq!(fault_tolerance(&status), Some(margin), "{members}");
         }
     }
 
     #[test]
-    fn tables_that_differ_are_told_with_what_to_do() {
+    fn diverged_state_is_reported_with_a_fix() {
         let mut status = StatusResponse {
             node_id: "a".into(),
             leader_node_id: "b".into(),

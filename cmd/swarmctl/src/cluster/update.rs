@@ -11,7 +11,7 @@ use wire::swarm::v1::{
     SetImagePolicyRequest, SetNodeRemovalRequest, SetVolumePolicyRequest, VolumePolicy,
 };
 
-use super::key_change::{KeyChange, Wanted};
+use super::key_change::{KeyChange, KeyChangeReason};
 use super::{lock, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
@@ -106,9 +106,9 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         let done = update(&KeyChange::default()).await?;
         return out::print(if has_new_policy { UPDATED } else { done });
     }
-    let key = KeyChange::begin(client, Wanted::Autolock, &lock::advice).await?;
+    let key = KeyChange::begin(client, KeyChangeReason::Autolock, &lock::instructions).await?;
     out::print(
-        key.finish(client, update(&key).await, &lock::advice)
+        key.finish(client, update(&key).await, &lock::instructions)
             .await?,
     )
 }
@@ -120,7 +120,7 @@ async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
         Some("pin") => VolumePolicy::Pin,
         Some(_) => VolumePolicy::Warn,
     };
-    let before = super::status::ask(client).await?.volume_policy();
+    let before = super::status::fetch(client).await?.volume_policy();
     let request = SetVolumePolicyRequest {
         policy: policy.into(),
     };
@@ -159,7 +159,7 @@ async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
 
 /// Rejects a feature level that is below the current one, or that no manager supports.
 async fn check_level(client: &Client, level: u32) -> Result<()> {
-    let status = super::status::ask(client).await?;
+    let status = super::status::fetch(client).await?;
     let known = status.members.iter().map(|m| m.feature_level_max).max();
     let why = match (status.feature_level, known.unwrap_or_default()) {
         (have, _) if level < have => format!("the cluster is at level {have}, which never falls"),
@@ -202,7 +202,8 @@ fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
         ca.node_cert_expiry = Some(scalar::wire_duration(expiry));
     }
     if !args.external_ca.is_empty() {
-        spec.ca_config.get_or_insert_default().external_cas = root::authorities(&args.external_ca)?;
+        spec.ca_config.get_or_insert_default().external_cas =
+            root::external_cas(&args.external_ca)?;
     }
     if let Some(period) = args.dispatcher_heartbeat {
         let dispatcher = spec.dispatcher.get_or_insert_default();

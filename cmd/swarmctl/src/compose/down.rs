@@ -41,7 +41,7 @@ pub(super) async fn run(
         .collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
     let volumes = match args.volumes {
-        true => volumes::doomed(client, &deployed, &owners(&deployed, args), &removed).await?,
+        true => volumes::to_delete(client, &deployed, &owners(&deployed, args), &removed).await?,
         false => Vec::new(),
     };
     if dry_run {

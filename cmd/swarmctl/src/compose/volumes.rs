@@ -10,7 +10,7 @@ use crate::{out, volume};
 
 /// Returns the existing volumes of `owners`, which are service names as the files write them.
 /// Skips, with a warning, any volume that a service outside `removed` mounts.
-pub(super) async fn doomed(
+pub(super) async fn to_delete(
     client: &Client,
     deployed: &Deployed,
     owners: &[&str],
@@ -20,7 +20,7 @@ pub(super) async fn doomed(
     for owner in owners {
         names.extend(names_of(deployed, owner)?);
     }
-    let mut doomed = Vec::new();
+    let mut to_delete = Vec::new();
     for volume in volume::list(client, ListLocalVolumesRequest::default()).await? {
         if volume.locations.is_empty() || !names.iter().any(|name| name.matches(&volume.name)) {
             continue;
@@ -30,10 +30,10 @@ pub(super) async fn doomed(
                 "warning: volume {} is kept, because service {user} uses it",
                 volume.name
             )),
-            None => doomed.push(volume.name),
+            None => to_delete.push(volume.name),
         }
     }
-    Ok(doomed)
+    Ok(to_delete)
 }
 
 /// The files decide if there are any, so that a volume which they now declare as external is safe.

@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::collect::Evidence;
-use super::report::{self, Report};
+use super::report::{self, DoctorReport};
 use crate::error::{CliError, Result};
 
 /// The only directory in the archive.
@@ -74,7 +74,7 @@ pub(super) async fn write(
     file: NamedTempFile,
     path: &Path,
     evidence: &Evidence,
-    report: &Report,
+    report: &DoctorReport,
     is_local: bool,
 ) -> Result<()> {
     let mut files = vec![
@@ -125,8 +125,8 @@ async fn output_of(line: &str) -> String {
 
 fn detached_log(evidence: &Evidence) -> io::Result<String> {
     let local = evidence.examined.get(&evidence.survey.node_id);
-    let told = local.and_then(|local| Some(local.state_disk.as_ref()?.path.clone()));
-    let dir = told.or_else(|| std::env::var("SWARMD_STATE_DIR").ok());
+    let reported = local.and_then(|local| Some(local.state_disk.as_ref()?.path.clone()));
+    let dir = reported.or_else(|| std::env::var("SWARMD_STATE_DIR").ok());
     let dir = Path::new(dir.as_deref().unwrap_or(STATE_DIR_DEFAULT));
     let mut file = File::open(dir.join("swarmd.log"))?;
     let start = file.metadata()?.len().saturating_sub(LOG_BYTES_MAX);

@@ -7,10 +7,10 @@ mod network;
 mod tests;
 
 use super::collect::Evidence;
-use super::report::{Check, Report};
+use super::report::{Check, DoctorReport};
 
-pub(super) fn judge(evidence: &Evidence) -> Report {
-    let mut report = Report::default();
+pub(super) fn evaluate(evidence: &Evidence) -> DoctorReport {
+    let mut report = DoctorReport::default();
     let mut daemon = report.check(Check::Daemon, "");
     if let Some(why) = &evidence.daemon_error {
         let fix = "start, unlock or upgrade the daemon; its log says why it stopped \
@@ -18,12 +18,12 @@ pub(super) fn judge(evidence: &Evidence) -> Report {
         daemon.fail(why.clone(), fix);
         return report;
     }
-    cluster::judge(evidence, &mut report);
-    network::judge_cluster(evidence, &mut report);
+    cluster::evaluate(evidence, &mut report);
+    network::evaluate_cluster(evidence, &mut report);
     for (id, examination) in &evidence.examined {
         let name = name_of(evidence, id);
-        machine::judge(evidence, id, examination, &mut report);
-        network::judge(evidence, name, examination, &mut report);
+        machine::evaluate(evidence, id, examination, &mut report);
+        network::evaluate(evidence, name, examination, &mut report);
         report.examined.push(name.to_owned());
     }
     report.examined.sort();

@@ -19,7 +19,7 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 
 /// Nodes that are examined at the same time. Each of them connects to every manager.
-const AT_ONCE: usize = 8;
+const CONCURRENCY_MAX: usize = 8;
 
 /// Other nodes that each node probes: all of them in a cluster of up to 65.
 const PEERS_MAX: usize = 64;
@@ -72,13 +72,13 @@ async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
         evidence.survey.manager_addrs = status.members.iter().map(|m| m.addr.clone()).collect();
         evidence.status = Some(status);
     }
-    let (mut running, turns) = (JoinSet::new(), Arc::new(Semaphore::new(AT_ONCE)));
+    let (mut running, permits) = (JoinSet::new(), Arc::new(Semaphore::new(CONCURRENCY_MAX)));
     for id in reachable(&evidence) {
-        let (client, turns) = (client.clone(), turns.clone());
+        let (client, permits) = (client.clone(), permits.clone());
         let request = request_for(&evidence.survey, &id);
         let is_local = id == evidence.survey.node_id;
         running.spawn(async move {
-            let _turn = turns.acquire().await;
+            let _permit = permits.acquire().await;
             let attempt = "examine the node";
             let answer = match is_local {
                 true => call(attempt, client.doctor().examine(request)).await,

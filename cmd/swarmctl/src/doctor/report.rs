@@ -68,7 +68,7 @@ pub(super) struct Finding {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct DoctorReport {
     /// The checks that had input. The others are shown as skipped, not as passed.
     pub(super) ran: BTreeSet<Check>,
     pub(super) findings: Vec<Finding>,
@@ -105,7 +105,7 @@ impl Recorder<'_> {
     }
 }
 
-impl Report {
+impl DoctorReport {
     /// Notes that a check runs for a node, or for the cluster if the name is empty.
     pub(super) fn check<'a>(&'a mut self, check: Check, node: &'a str) -> Recorder<'a> {
         self.ran.insert(check);
@@ -144,7 +144,7 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(super) fn text(report: &Report) -> String {
+pub(super) fn text(report: &DoctorReport) -> String {
     let mut lines = Vec::new();
     for check in Check::ALL {
         lines.push(format!("{:<14}{}", check.name(), report.outcome(check)));
@@ -168,7 +168,7 @@ pub(super) fn text(report: &Report) -> String {
     lines.collect()
 }
 
-pub(super) fn value(report: &Report) -> Value {
+pub(super) fn value(report: &DoctorReport) -> Value {
     let outcome = |check: &Check| (check.name(), report.outcome(*check));
     let finding = |finding: &Finding| {
         json!({

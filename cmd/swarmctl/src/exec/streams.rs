@@ -13,46 +13,46 @@ use wire::swarm::v1::exec_input::Input;
 const READ_BYTES_MAX: usize = 16 * 1024;
 
 /// The number of unacknowledged input chunks that `exec.proto` allows.
-const ON_THEIR_WAY_MAX: usize = 16;
+const INPUT_WINDOW: usize = 16;
 
 /// The number of output chunks to queue before applying backpressure.
-const UNWRITTEN_MAX: usize = 16;
+const OUTPUT_QUEUE: usize = 16;
 
 /// Forwards standard input to the remote command, with flow control.
-pub(super) struct Feed(mpsc::Sender<()>);
+pub(super) struct StdinForwarder(mpsc::Sender<()>);
 
-impl Feed {
+impl StdinForwarder {
     /// Starts the reader thread. It is never joined, because a blocking read cannot be cancelled.
-    pub(super) fn begin(told: mpsc::Sender<ExecInput>) -> Self {
-        let (taken, mut places) = mpsc::channel(ON_THEIR_WAY_MAX);
-        let feed = Self(taken);
-        (0..ON_THEIR_WAY_MAX).for_each(|_| feed.taken());
+    pub(super) fn start(sender: mpsc::Sender<ExecInput>) -> Self {
+        let (acks, mut permits) = mpsc::channel(INPUT_WINDOW);
+        let forwarder = Self(acks);
+        (0..INPUT_WINDOW).for_each(|_| forwarder.acknowledge());
         std::thread::spawn(move || {
             let mut buffer = vec![0; READ_BYTES_MAX];
-            while places.blocking_recv().is_some() {
+            while permits.blocking_recv().is_some() {
                 let next = match stdin().lock().read(&mut buffer) {
                     Ok(0) | Err(_) => Input::End(true),
                     Ok(length) => Input::Data(Bytes::copy_from_slice(&buffer[..length])),
                 };
                 let is_last = matches!(next, Input::End(_));
                 let next = ExecInput { input: Some(next) };
-                if told.blocking_send(next).is_err() || is_last {
+                if sender.blocking_send(next).is_err() || is_last {
                     return;
                 }
             }
         });
-        feed
+        forwarder
     }
 
     /// Records that the remote command has consumed a chunk.
-    pub(super) fn taken(&self) {
+    pub(super) fn acknowledge(&self) {
         let _never_full = self.0.try_send(());
     }
 }
 
 /// The destination of an output chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum To {
+pub(super) enum OutputStream {
     /// Standard output.
     Stdout,
     /// Standard error.
@@ -60,39 +60,39 @@ pub(super) enum To {
 }
 
 /// Writes the remote command's output.
-pub(super) struct Writer {
-    pieces: mpsc::Sender<(To, Bytes)>,
+pub(super) struct OutputWriter {
+    chunks: mpsc::Sender<(OutputStream, Bytes)>,
     thread: JoinHandle<io::Result<()>>,
 }
 
-impl Writer {
+impl OutputWriter {
     /// Starts the writer thread.
-    pub(super) fn begin() -> Self {
-        let (pieces, mut queue) = mpsc::channel(UNWRITTEN_MAX);
+    pub(super) fn start() -> Self {
+        let (chunks, mut queue) = mpsc::channel(OUTPUT_QUEUE);
         let thread = std::thread::spawn(move || {
             while let Some((to, data)) = queue.blocking_recv() {
                 let data: Bytes = data;
                 match to {
-                    To::Stdout => {
+                    OutputStream::Stdout => {
                         stdout().write_all(&data)?;
                         stdout().flush()?;
                     }
-                    To::Stderr => stderr().write_all(&data)?,
+                    OutputStream::Stderr => stderr().write_all(&data)?,
                 }
             }
             Ok(())
         });
-        Self { pieces, thread }
+        Self { chunks, thread }
     }
 
     /// Queues a chunk. Returns `false` if the writer has failed.
-    pub(super) async fn write(&self, to: To, data: Bytes) -> bool {
-        self.pieces.send((to, data)).await.is_ok()
+    pub(super) async fn write(&self, to: OutputStream, data: Bytes) -> bool {
+        self.chunks.send((to, data)).await.is_ok()
     }
 
     /// Waits for the queued output, and returns the first write error.
     pub(super) fn finish(self) -> io::Result<()> {
-        drop(self.pieces);
+        drop(self.chunks);
         let lost = |_| Err(io::Error::other("the thread that writes failed by a bug"));
         self.thread.join().unwrap_or_else(lost)
     }

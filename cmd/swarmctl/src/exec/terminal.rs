@@ -13,11 +13,11 @@ use wire::swarm::v1::{ExecInput, TerminalSize};
 use crate::error::Result;
 
 /// Keeps the terminal in raw mode, and restores its settings when dropped.
-pub(super) struct Raw(Termios);
+pub(super) struct RawMode(Termios);
 
-impl Raw {
+impl RawMode {
     /// Enables raw mode. Fails if standard input is not a terminal.
-    pub(super) fn begin() -> Result<Self> {
+    pub(super) fn start() -> Result<Self> {
         let before = tcgetattr(stdin()).map_err(std::io::Error::from)?;
         let mut raw = before.clone();
         cfmakeraw(&mut raw);
@@ -26,7 +26,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         // This fails only if the terminal was closed.
         let _gone = tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
@@ -36,17 +36,17 @@ impl Drop for Raw {
 /// Catches termination signals and returns their numbers, so that the terminal can be restored
 /// before exit.
 pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
-    let (came, signals) = mpsc::channel(1);
+    let (caught, signals) = mpsc::channel(1);
     let kinds = [
         SignalKind::hangup(),
         SignalKind::interrupt(),
         SignalKind::terminate(),
     ];
     for kind in kinds {
-        let (mut signal, came) = (signal(kind)?, came.clone());
+        let (mut signal, caught) = (signal(kind)?, caught.clone());
         tokio::spawn(async move {
             signal.recv().await;
-            let _another_came = came.try_send(kind.as_raw_value());
+            let _already_caught = caught.try_send(kind.as_raw_value());
         });
     }
     Ok(signals)
@@ -62,7 +62,7 @@ pub(super) fn size() -> TerminalSize {
 }
 
 /// Sends the terminal's size whenever it changes.
-pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
+pub(super) fn follow_size(sender: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else {
             return;
@@ -71,7 +71,7 @@ pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()
             let size = ExecInput {
                 input: Some(Input::Size(size())),
             };
-            if told.send(size).await.is_err() {
+            if sender.send(size).await.is_err() {
                 return;
             }
         }

@@ -155,7 +155,7 @@ fn row(node: &Node, own: &str) -> Row {
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());
     row.insert(
         "NetworkTrouble".into(),
-        trouble::of(node).unwrap_or_default().into(),
+        trouble::network_problem(node).unwrap_or_default().into(),
     );
     row
 }

@@ -13,10 +13,10 @@ use crate::resolve::Named;
 const LINES_MAX: usize = 10;
 
 /// The list needs a leader, and the status of a cluster must not wait for one.
-const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a node's network problem. Ignores the stale report of a node that is down.
-pub(crate) fn of(node: &Node) -> Option<&str> {
+pub(crate) fn network_problem(node: &Node) -> Option<&str> {
     let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
     let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
     Some(labels.get(TROUBLE_LABEL).filter(|_| is_up)?)
@@ -24,13 +24,13 @@ pub(crate) fn of(node: &Node) -> Option<&str> {
 
 /// Warns about the network problems of these nodes.
 pub(crate) fn warn(nodes: &[Node]) {
-    let mut troubled = nodes
+    let mut affected = nodes
         .iter()
-        .filter_map(|node| Some((node.name(), of(node)?)));
-    for (name, trouble) in troubled.by_ref().take(LINES_MAX) {
-        out::note(&format!("warning: node {name}: {trouble}"));
+        .filter_map(|node| Some((node.name(), network_problem(node)?)));
+    for (name, problem) in affected.by_ref().take(LINES_MAX) {
+        out::note(&format!("warning: node {name}: {problem}"));
     }
-    if let more @ 1.. = troubled.count() {
+    if let more @ 1.. = affected.count() {
         let all = "swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'";
         out::note(&format!("warning: and {more} more, see `{all}`"));
     }
@@ -60,7 +60,7 @@ pub(crate) async fn warn_of_all(client: &Client) {
     let request = api::ListNodesRequest {
         filters: Some(filters),
     };
-    let listed = tokio::time::timeout(ASK_TIME_MAX, client.control().list_nodes(request)).await;
+    let listed = tokio::time::timeout(REQUEST_TIMEOUT, client.control().list_nodes(request)).await;
     if let Ok(Ok(listed)) = listed {
         warn(&listed.into_inner().nodes);
     }

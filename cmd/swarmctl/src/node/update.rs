@@ -120,8 +120,8 @@ async fn role_one(client: &Client, name: &str, args: &RoleArgs, role: NodeRole) 
         return out::print(&format!("Node {name} is to become a {word}."));
     }
     let became = format!("Node {name} is now a {word}.");
-    let look = async |node: &Node| in_force(node, role);
-    match wait_for_node(client, &node.id, args.timeout, look).await {
+    let is_done = async |node: &Node| has_role(node, role);
+    match wait_for_node(client, &node.id, args.timeout, is_done).await {
         Ok(true) => out::print(&became),
         Ok(false) => {
             let timeout = human::go_duration(args.timeout);
@@ -206,7 +206,7 @@ async fn rotate_one(client: &Client, name: &str, args: &RoleArgs) -> Result<()> 
 }
 
 /// Returns whether both the node's role and its raft membership match `role`.
-fn in_force(node: &Node, role: NodeRole) -> bool {
+fn has_role(node: &Node, role: NodeRole) -> bool {
     node.role() == role && node.manager_status.is_some() == (role == NodeRole::Manager)
 }
 
@@ -230,7 +230,7 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
             ..WaitArgs::default()
         };
         let what = format!("node {}", args.node);
-        removed::gone(
+        removed::wait_until_stopped(
             client,
             &removed::Tasks::OnNodes(vec![node.id]),
             &what,
@@ -265,7 +265,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
         update(client, &drained).await?;
     }
     let what = format!("node {}", args.nodes.join(", "));
-    removed::gone(client, &removed::Tasks::OnNodes(ids), &what, &args.wait).await
+    removed::wait_until_stopped(client, &removed::Tasks::OnNodes(ids), &what, &args.wait).await
 }
 
 async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {

@@ -18,16 +18,16 @@ use crate::client::{CALL_TIMEOUT, Client, lost};
 use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::parse::scalar;
-use crate::resolve::{self, Found};
+use crate::resolve::{self, ServiceOrTask};
 
 /// How long `--follow` retries a broken stream. This is far longer than an election takes.
-const RESUME_MAX: Duration = Duration::from_secs(60);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay before resuming a broken stream.
-const RESUME_PAUSE: Duration = Duration::from_millis(200);
+const RESUME_DELAY: Duration = Duration::from_millis(200);
 
 /// After this time without output, `--follow` checks whether the tasks have ended.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The size of the buffer for sorting lines by time. Longer output is sorted in batches.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -106,14 +106,14 @@ fn tail(text: &str) -> std::result::Result<Tail, String> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Since {
-    Moment(Timestamp),
+    At(Timestamp),
     Ago(Duration),
 }
 
 impl Since {
-    pub(crate) fn moment(self) -> Timestamp {
+    pub(crate) fn timestamp(self) -> Timestamp {
         match self {
-            Self::Moment(moment) => moment,
+            Self::At(moment) => moment,
             Self::Ago(length) => human::now().minus(length),
         }
     }
@@ -122,13 +122,13 @@ impl Since {
 pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
     // As in Docker, 0 is the epoch and not a duration.
     if text == "0" {
-        return Ok(Since::Moment(Timestamp::ZERO));
+        return Ok(Since::At(Timestamp::ZERO));
     }
     if let Ok(length) = scalar::duration(text) {
         return Ok(Since::Ago(length));
     }
     if let Ok(seconds) = text.parse::<u64>() {
-        return Ok(Since::Moment(Timestamp::from_secs(seconds)));
+        return Ok(Since::At(Timestamp::from_secs(seconds)));
     }
     let moment = text.parse::<prost_types::Timestamp>();
     let moment = moment.map_err(|_| "expected 2026-01-02T13:23:37Z, seconds or a duration ago")?;
@@ -138,7 +138,7 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
                    as +02:00 instead of Z";
         return Err(why.into());
     }
-    Ok(Since::Moment(human::moment(Some(&moment))))
+    Ok(Since::At(human::moment(Some(&moment))))
 }
 
 const ATTEMPT: &str = "read the logs";
@@ -166,7 +166,7 @@ impl ProjectLogsArgs {
             common: CommonArgs {
                 follow: true,
                 tail: Tail::All,
-                since: Some(Since::Moment(since)),
+                since: Some(Since::At(since)),
                 timestamps: false,
             },
             no_log_prefix: false,
@@ -194,7 +194,7 @@ impl ProjectLogsArgs {
 }
 
 async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
-    let mut reading = Reading {
+    let mut reading = LogReader {
         follows: args.common.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
         selector,
@@ -211,38 +211,40 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
         seen: Seen::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
     };
-    let ended = reading.until_over().await;
+    let ended = reading.read_to_end().await;
     for line in std::mem::take(&mut reading.assembler).finish() {
         reading.printer.take(line).await?;
     }
     reading.printer.flush().await?;
     match ended {
-        Err(End::Status(status)) if Refusal::of(&status) == Some(Refusal::IncompleteLogs) => {
+        Err(StreamError::Status(status))
+            if Refusal::of(&status) == Some(Refusal::IncompleteLogs) =>
+        {
             out::note(status.message());
             Ok(())
         }
-        Err(End::Status(status)) => Err(CliError::call(ATTEMPT, &status)),
-        Err(End::Failed(error)) => Err(error),
+        Err(StreamError::Status(status)) => Err(CliError::call(ATTEMPT, &status)),
+        Err(StreamError::Failed(error)) => Err(error),
         Ok(()) => Ok(()),
     }
 }
 
 /// The reason why a log stream ended early.
-enum End {
+enum StreamError {
     /// The manager or the transport returned an error.
     Status(Status),
     /// A local error occurred.
     Failed(CliError),
 }
 
-impl From<CliError> for End {
+impl From<CliError> for StreamError {
     fn from(error: CliError) -> Self {
         Self::Failed(error)
     }
 }
 
 /// The state of one log request, which can span several streams.
-struct Reading<'a> {
+struct LogReader<'a> {
     client: Client,
     selector: api::LogSelector,
     args: &'a LogsArgs,
@@ -254,10 +256,10 @@ struct Reading<'a> {
     follows: bool,
 }
 
-impl Reading<'_> {
+impl LogReader<'_> {
     /// Reads to the end. With `--follow`, resumes a broken stream where it ended.
-    async fn until_over(&mut self) -> Result<(), End> {
-        let mut troubled: Option<Instant> = None;
+    async fn read_to_end(&mut self) -> Result<(), StreamError> {
+        let mut failing_since: Option<Instant> = None;
         loop {
             let lines = self.seen.count();
             let followed = self.follows;
@@ -269,47 +271,54 @@ impl Reading<'_> {
                 continue;
             }
             if self.seen.count() > lines {
-                troubled = None;
+                failing_since = None;
             }
             let why = match ended {
-                Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
+                Err(StreamError::Status(status))
+                    if self.args.common.follow && is_transient(&status) =>
+                {
+                    status
+                }
                 // The service or task was removed, so the final stream cannot find it.
-                Err(End::Status(status)) if is_last && status.code() == Code::NotFound => {
+                Err(StreamError::Status(status)) if is_last && status.code() == Code::NotFound => {
                     return Ok(());
                 }
                 ended => return ended,
             };
-            let since = *troubled.get_or_insert_with(Instant::now);
-            if since.elapsed() > RESUME_MAX {
-                return Err(End::Status(why));
+            let since = *failing_since.get_or_insert_with(Instant::now);
+            if since.elapsed() > RESUME_TIMEOUT {
+                return Err(StreamError::Status(why));
             }
             self.seen.interrupted();
-            tokio::time::sleep(RESUME_PAUSE).await;
+            tokio::time::sleep(RESUME_DELAY).await;
             // The daemon on this machine may have been restarted.
-            if let Ok(client) = self.client.again().await {
+            if let Ok(client) = self.client.reconnect().await {
                 self.client = client;
             }
         }
     }
 
-    async fn one_stream(&mut self) -> Result<(), End> {
+    async fn one_stream(&mut self) -> Result<(), StreamError> {
         let request = self.request();
         let mut logs = self.client.logs();
         let asked = tokio::time::timeout(CALL_TIMEOUT, logs.subscribe_logs(request));
         let answer = asked
             .await
             .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
-        let mut stream = answer.map_err(|e| End::Status(lost(e)))?.into_inner();
+        let mut stream = answer
+            .map_err(|e| StreamError::Status(lost(e)))?
+            .into_inner();
         self.is_first = false;
         loop {
-            let Ok(batch) = tokio::time::timeout(SILENCE, stream.message()).await else {
+            let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.message()).await
+            else {
                 if self.follows && end::is_reached(&self.client, &self.selector).await {
                     self.follows = false;
                     return Ok(());
                 }
                 continue;
             };
-            let batch = batch.map_err(|e| End::Status(lost(e)))?;
+            let batch = batch.map_err(|e| StreamError::Status(lost(e)))?;
             let Some(batch) = batch else { return Ok(()) };
             for message in batch.messages {
                 if !self.seen.is_new(&message) {
@@ -324,7 +333,7 @@ impl Reading<'_> {
 
     fn request(&self) -> api::SubscribeLogsRequest {
         let (tail, since) = if self.is_first {
-            let since = self.args.common.since.map(Since::moment);
+            let since = self.args.common.since.map(Since::timestamp);
             (self.args.common.tail.number(), since)
         } else {
             (Tail::All.number(), Some(self.seen.resume_from()))
@@ -342,18 +351,18 @@ impl Reading<'_> {
 }
 
 /// Returns whether the stream failed because the leader or the connection was lost.
-fn may_go_on(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
 }
 
 async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
     let mut selector = api::LogSelector::default();
     let spec = match resolve::service_or_task(client, target).await? {
-        Found::Service(service) => {
+        ServiceOrTask::Service(service) => {
             selector.service_ids.push(service.id);
             service.spec.and_then(|spec| spec.task)
         }
-        Found::Task(task) => {
+        ServiceOrTask::Task(task) => {
             selector.task_ids.push(task.id);
             task.spec
         }
@@ -445,20 +454,20 @@ mod tests {
     }
 
     #[test]
-    fn times_are_moments_or_lengths() {
+    fn since_accepts_timestamps_and_durations() {
         assert_eq!(since("42m"), Ok(Since::Ago(Duration::from_secs(2520))));
-        assert_eq!(since("1000"), Ok(Since::Moment(Timestamp::from_secs(1000))));
+        assert_eq!(since("1000"), Ok(Since::At(Timestamp::from_secs(1000))));
         let moment = Timestamp::from_secs(1_767_360_217);
-        assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::Moment(moment)));
+        assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::At(moment)));
         assert!(since("yesterday").is_err());
     }
 
     #[test]
     fn a_time_needs_its_zone_and_0_is_the_beginning() {
-        assert_eq!(since("0"), Ok(Since::Moment(Timestamp::ZERO)));
+        assert_eq!(since("0"), Ok(Since::At(Timestamp::ZERO)));
         let moment = Timestamp::from_secs(1_767_360_217);
         let offset = since("2026-01-02T15:23:37+02:00");
-        assert_eq!(offset, Ok(Since::Moment(moment)));
+        assert_eq!(offset, Ok(Since::At(moment)));
         for local in ["2026-01-02T13:23:37", "2026-01-02 13:23:37", "2026-01-02"] {
             let error = since(local).unwrap_err();
             assert!(error.contains("no zone"), "{local}: {error}");

@@ -44,7 +44,7 @@ pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let mut services = Vec::new();
     let take = |service: Service| {
         if modes.is_empty() || modes.iter().any(|m| m == mode_name(&service)) {
-            services.push(Listed::of(&service, args.list.no_trunc, now));
+            services.push(ServiceRow::of(&service, args.list.no_trunc, now));
         }
     };
     list::each_service(client, wanted, take).await?;
@@ -76,12 +76,12 @@ fn mode_name(service: &Service) -> &'static str {
 }
 
 /// The listed fields of a service. All rows are buffered for sorting, and whole services are large.
-struct Listed {
+struct ServiceRow {
     id: String,
     name: String,
     mode: Option<Mode>,
     /// The maximum number of tasks per node, or 0 for no limit.
-    most: u64,
+    max_per_node: u64,
     next_run: Option<Timestamp>,
     image: String,
     ports: String,
@@ -89,7 +89,7 @@ struct Listed {
     is_paused: bool,
 }
 
-impl Listed {
+impl ServiceRow {
     fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
         let spec = service.spec.as_ref();
         let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
@@ -104,7 +104,7 @@ impl Listed {
             id: service.id.clone(),
             name: service.name().to_owned(),
             mode: spec.and_then(|s| s.mode),
-            most: placement.map_or(0, |p| p.max_replicas),
+            max_per_node: placement.map_or(0, |p| p.max_replicas),
             next_run: options::next_run(service, now),
             image: image(service, no_trunc),
             ports: ports.join(", "),
@@ -115,13 +115,13 @@ impl Listed {
 }
 
 fn render(
-    services: Vec<Listed>,
+    services: Vec<ServiceRow>,
     counts: &BTreeMap<String, ServiceStatus>,
     args: &ListArgs,
     now: Timestamp,
 ) -> Result<String> {
     let none = ServiceStatus::default();
-    let row = |service: Listed| {
+    let row = |service: ServiceRow| {
         let status = counts.get(&service.id).unwrap_or(&none);
         let replicas = with_next_run(replicas(&service, status), service.next_run, now);
         let id = if args.no_trunc {
@@ -156,9 +156,9 @@ fn render(
     Ok(listing.render_rows(services.into_iter().map(row), args)?)
 }
 
-fn replicas(service: &Listed, status: &ServiceStatus) -> String {
+fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
     let (running, desired) = (status.running_tasks, status.desired_tasks);
-    let most = service.most;
+    let max_per_node = service.max_per_node;
     match &service.mode {
         Some(Mode::ReplicatedJob(job)) => {
             let (completed, total) = (status.completed_tasks, job.total_completions);
@@ -168,8 +168,8 @@ fn replicas(service: &Listed, status: &ServiceStatus) -> String {
             let (completed, total) = (status.completed_tasks, desired + status.completed_tasks);
             format!("{running}/{desired} ({completed}/{total} completed)")
         }
-        Some(Mode::Replicated(_)) if most > 0 => {
-            format!("{running}/{desired} (max {most} per node)")
+        Some(Mode::Replicated(_)) if max_per_node > 0 => {
+            format!("{running}/{desired} (max {max_per_node} per node)")
         }
         _ => format!("{running}/{desired}"),
     }
@@ -254,7 +254,7 @@ mod tests {
             },
         )];
         let now = Timestamp::ZERO;
-        let listed = vec![Listed::of(&services[0], false, now)];
+        let listed = vec![ServiceRow::of(&services[0], false, now)];
         let text = render(listed, &counts.into(), &ListArgs::default(), now);
         assert_eq!(
             text.unwrap(),
@@ -288,7 +288,7 @@ mod tests {
             ..<_>::default()
         };
         let job = service("job", Mode::ReplicatedJob(job));
-        let text = replicas(&Listed::of(&job, false, Timestamp::ZERO), &status);
+        let text = replicas(&ServiceRow::of(&job, false, Timestamp::ZERO), &status);
         assert_eq!(text, "1/2 (3/5 completed)");
     }
 }

@@ -75,7 +75,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create::run(client, *args).await,
         Command::Update(args) => update::run(client, &args).await,
-        Command::Plan(args) => update::run(client, &args.rehearsed()).await,
+        Command::Plan(args) => update::run(client, &args.with_dry_run()).await,
         Command::Scale(args) => change::scale(client, &args).await,
         Command::Rollback(args) => change::rollback(client, &args).await,
         Command::Promote(args) => scaling::promote(client, &args).await,
@@ -87,14 +87,14 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Inspect { services, args } => {
             let mut found = Vec::new();
             for name in &services {
-                found.push(look_at(client, name).await);
+                found.push(inspect_one(client, name).await);
             }
             inspect::print(found, &args)
         }
     }
 }
 
-async fn look_at(client: &Client, name: &str) -> Result<Value> {
+async fn inspect_one(client: &Client, name: &str) -> Result<Value> {
     let request = GetServiceRequest {
         service_id: resolve::service(client, name).await?.id,
         insert_defaults: true,

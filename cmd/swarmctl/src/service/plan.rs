@@ -52,7 +52,7 @@ pub(super) async fn show(
     format: Option<&str>,
 ) -> Result<()> {
     let plan = call(attempt, client.cluster().plan_service(request)).await?;
-    out::answer(&plan, format, text, value)
+    out::print_formatted(&plan, format, text, value)
 }
 
 /// Fails if the service's version differs from `--check-version`.
@@ -384,7 +384,7 @@ Warnings:
     }
 
     #[test]
-    fn a_version_that_is_not_the_rehearsed_one_is_refused() {
+    fn check_version_rejects_a_changed_service() {
         let meta = Some(api::Meta {
             version: Some(Version { index: 43 }),
             ..<_>::default()

@@ -21,7 +21,7 @@ use crate::wait::WaitArgs;
 use crate::{out, resolve};
 
 /// The arguments that `--rollback` allows. It restores the whole previous spec.
-const BESIDE_ROLLBACK: [&str; 8] = [
+const ALLOWED_WITH_ROLLBACK: [&str; 8] = [
     "rollback",
     "service",
     "detach",
@@ -33,7 +33,7 @@ const BESIDE_ROLLBACK: [&str; 8] = [
 ];
 
 fn unless_rollback(arg: Arg) -> Arg {
-    if BESIDE_ROLLBACK.contains(&arg.get_id().as_str()) {
+    if ALLOWED_WITH_ROLLBACK.contains(&arg.get_id().as_str()) {
         return arg;
     }
     arg.conflicts_with("rollback")
@@ -140,7 +140,7 @@ pub(crate) fn image_of(spec: Option<&ServiceSpec>) -> &str {
 impl UpdateArgs {
     /// Returns the same flags with `--dry-run` set.
     #[must_use]
-    pub(crate) fn rehearsed(mut self) -> Self {
+    pub(crate) fn with_dry_run(mut self) -> Self {
         self.plan.dry_run = true;
         self
     }

@@ -47,7 +47,7 @@ pub(crate) struct DeployArgs {
 
 impl DeployArgs {
     /// Returns whether this is a dry run, which works without a cluster.
-    pub(crate) fn is_rehearsal(&self) -> bool {
+    pub(crate) fn is_dry_run(&self) -> bool {
         self.dry_run
     }
 
@@ -56,7 +56,7 @@ impl DeployArgs {
     ///
     /// # Errors
     /// Fails if a file is invalid, or the cluster would reject an object.
-    pub(crate) async fn rehearse(&self, client: Result<Client>) -> Result<()> {
+    pub(crate) async fn preview(&self, client: Result<Client>) -> Result<()> {
         let stack = read(self)?;
         let switches = [
             (self.with_registry_auth, "--with-registry-auth"),

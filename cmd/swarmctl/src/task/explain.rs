@@ -15,7 +15,7 @@ use crate::error::{CliError, Result};
 use crate::out::escape::line;
 use crate::out::table::align;
 use crate::out::{self, human};
-use crate::resolve::{self, Found, Named};
+use crate::resolve::{self, Named, ServiceOrTask};
 use crate::show::rows::short;
 use crate::{list, show};
 
@@ -36,12 +36,12 @@ pub(crate) struct ExplainArgs {
 /// Explains a task.
 pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let task = match resolve::service_or_task(client, &args.task).await? {
-        Found::Task(task) => *task,
-        Found::Service(service) => {
+        ServiceOrTask::Task(task) => *task,
+        ServiceOrTask::Service(service) => {
             if let Some(warning) = paused_update(&service) {
                 out::note(&warning);
             }
-            most_telling(client, &service).await?
+            most_relevant_task(client, &service).await?
         }
     };
     let request = ExplainRequest {
@@ -51,7 +51,7 @@ pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let attempt = format!("explain task {}", args.task);
     let explained = call(&attempt, client.cluster().explain(request)).await?;
     let text = |explained: &ExplainResponse| text(explained, human::now());
-    out::answer(&explained, args.format.as_deref(), text, value)
+    out::print_formatted(&explained, args.format.as_deref(), text, value)
 }
 
 /// After a failed start-first update every slot still runs its old task, which explains nothing.
@@ -62,7 +62,7 @@ fn paused_update(service: &Service) -> Option<String> {
 }
 
 /// Picks the task to explain: a waiting one, else a running one, else the last that ended.
-async fn most_telling(client: &Client, service: &Service) -> Result<Task> {
+async fn most_relevant_task(client: &Client, service: &Service) -> Result<Task> {
     let rank = |task: &Task| {
         let state = task.status.as_ref()?.state();
         let is_over = task.desired_state() > TaskState::Complete || state > TaskState::Running;

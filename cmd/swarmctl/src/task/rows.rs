@@ -100,7 +100,7 @@ impl<'a> Rows<'a> {
 
     async fn show(&mut self, mut tasks: Vec<Listed>) -> Result<()> {
         if self.reads_services() {
-            self.learn_services(&tasks).await?;
+            self.load_services(&tasks).await?;
         }
         if !self.names.is_empty() {
             let begins = |name: String| self.names.iter().any(|prefix| name.starts_with(prefix));
@@ -115,7 +115,7 @@ impl<'a> Rows<'a> {
             };
             return Ok(nameless.show(&tasks, &mut self.printer)?);
         }
-        self.learn_nodes(&tasks).await?;
+        self.load_nodes(&tasks).await?;
         let is_on_down_node = |task: &&mut Listed| self.down_nodes.contains(&task.node_id);
         let unsure = tasks.iter_mut().filter(is_on_down_node);
         unsure.for_each(Listed::note_node_down);
@@ -123,7 +123,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Reads the services of these tasks that are not known yet.
-    async fn learn_services(&mut self, tasks: &[Listed]) -> Result<()> {
+    async fn load_services(&mut self, tasks: &[Listed]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.service_id);
         let unknown = unknown(ids, &self.view.services, &self.gone);
         if unknown.is_empty() {
@@ -146,7 +146,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Reads the nodes of these tasks that are not known yet.
-    async fn learn_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
+    async fn load_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.node_id);
         let unknown = unknown(ids, &self.view.nodes, &self.gone);
         if unknown.is_empty() {

@@ -13,7 +13,7 @@ use wire::swarm::v1::{
     StreamTasksRequest, StreamTasksResponse, TaskOrder, WatchServiceRequest,
 };
 
-use crate::fake::{Outcome, Script, ended, open, run, run_at, run_unread};
+use crate::fake::{CommandOutput, Script, ended, open, run, run_at, run_unread};
 
 const CREATE: &str = "/docker.swarmkit.v1.Control/CreateService";
 const UPDATE: &str = "/docker.swarmkit.v1.Control/UpdateService";
@@ -109,7 +109,7 @@ async fn create_waits_until_the_service_is_stable() {
             progress(Phase::Converged, 2),
         ])
     });
-    let Outcome {
+    let CommandOutput {
         code,
         stdout,
         stderr,
@@ -157,7 +157,7 @@ fn sent(spec: &ServiceSpec) -> String {
 }
 
 #[tokio::test]
-async fn an_image_is_pinned_to_what_its_tag_means_now() {
+async fn pins_an_image_to_its_current_digest() {
     let create = ["service", "create", "-d", "--name", "web"];
     let update = ["service", "update", "-d", "--image"];
     let script = || {
@@ -169,7 +169,7 @@ async fn an_image_is_pinned_to_what_its_tag_means_now() {
         });
         with_registry(updates)
     };
-    for (line, told) in [
+    for (line, message) in [
         ([&create[..], &["app:1"]].concat(), "app:1@sha256:00 for 1"),
         ([&create[..], &["app"]].concat(), "app for 0"),
         (
@@ -183,18 +183,18 @@ async fn an_image_is_pinned_to_what_its_tag_means_now() {
     ] {
         let outcome = run(script(), &line).await;
         assert!(
-            outcome.stderr.ends_with(&format!("{told}\n")),
+            outcome.stderr.ends_with(&format!("{message}\n")),
             "{outcome:?}"
         );
         let warned = outcome
             .stderr
             .contains("warning: cannot look up image app: manifest unknown");
-        assert_eq!(warned, told == "app for 0", "{outcome:?}");
+        assert_eq!(warned, message == "app for 0", "{outcome:?}");
     }
 }
 
 #[tokio::test]
-async fn a_service_keeps_its_image_when_the_registry_does_not_tell_what_the_tag_means() {
+async fn keeps_the_digest_when_the_lookup_fails() {
     let script = Script::default().unary(LIST, |_: ListServicesRequest| {
         let mut web = web();
         let task = web.spec.as_mut().unwrap().task.as_mut().unwrap();
@@ -210,8 +210,8 @@ async fn a_service_keeps_its_image_when_the_registry_does_not_tell_what_the_tag_
         Err::<UpdateServiceResponse, _>(Status::aborted(sent(&request.spec.unwrap())))
     });
     let outcome = run(script, &["service", "update", "--image", "app", "web"]).await;
-    let told = "app:latest@sha256:aa for 0\n";
-    assert!(outcome.stderr.ends_with(told), "{outcome:?}");
+    let message = "app:latest@sha256:aa for 0\n";
+    assert!(outcome.stderr.ends_with(message), "{outcome:?}");
     assert!(
         outcome.stderr.contains("keeps the one it has"),
         "{outcome:?}"
@@ -219,7 +219,7 @@ async fn a_service_keeps_its_image_when_the_registry_does_not_tell_what_the_tag_
 }
 
 #[tokio::test]
-async fn a_change_is_made_again_when_somebody_else_was_faster() {
+async fn retries_an_update_after_a_version_conflict() {
     let calls = Arc::new(AtomicUsize::new(0));
     let script = with_web(Script::default()).unary(UPDATE, move |request: UpdateServiceRequest| {
         if calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
@@ -448,7 +448,7 @@ pub(crate) fn line(task: &str, secs: i64, data: &str) -> LogMessage {
 }
 
 #[tokio::test]
-async fn a_follower_takes_a_broken_stream_up_again_and_repeats_nothing() {
+async fn follow_resumes_a_broken_stream_without_duplicates() {
     let script =
         with_web(Script::default()).stream(LOGS, move |request: SubscribeLogsRequest, call| {
             let options = request.options.unwrap();
@@ -482,7 +482,7 @@ async fn a_follower_takes_a_broken_stream_up_again_and_repeats_nothing() {
 }
 
 #[tokio::test]
-async fn a_command_whose_output_nobody_reads_ends_silently() {
+async fn exits_silently_on_a_closed_pipe() {
     let logs = with_web(Script::default()).stream(LOGS, move |_: SubscribeLogsRequest, _| {
         let messages = vec![line("a", 1, "1\n"), line("a", 2, "2\n")];
         open(vec![SubscribeLogsMessage { messages }; 3])
@@ -540,9 +540,9 @@ async fn a_wait_that_ends_early_gives_the_cause_of_a_paused_update() {
         });
     let line = "service scale --timeout 3s web=5 web=6";
     let outcome = run(script, &line.split(' ').collect::<Vec<_>>()).await;
-    let said = &outcome.stderr;
-    assert_eq!(said.matches("task x failed").count(), 1, "{said}");
-    assert!(said.contains("not converged within 3s"), "{said}");
+    let stderr = &outcome.stderr;
+    assert_eq!(stderr.matches("task x failed").count(), 1, "{stderr}");
+    assert!(stderr.contains("not converged within 3s"), "{stderr}");
 }
 
 #[tokio::test]
@@ -577,7 +577,7 @@ async fn networks_of_the_node_are_taken_by_name() {
 }
 
 #[tokio::test]
-async fn a_rollback_is_asked_for_alone() {
+async fn rollback_conflicts_with_other_flags() {
     for flag in [
         "--replicas=10",
         "--env-add=A=1",
@@ -639,7 +639,7 @@ fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Scrip
 }
 
 #[tokio::test]
-async fn tasks_are_written_as_they_come_where_they_come_in_order() {
+async fn streams_tasks_only_if_the_manager_sorts_them() {
     let line = ["service", "ps", "-q", "web"];
     let in_order = |breaks| with_pages(&[&[1, 2], &[2, 3], &[4]], TaskOrder::ServiceId, breaks);
     let whole = run(in_order(false), &line).await;
@@ -652,7 +652,7 @@ async fn tasks_are_written_as_they_come_where_they_come_in_order() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_gone_is_asked_for_once_and_not_with_each_page() {
+async fn looks_up_a_removed_node_only_once() {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
     let script = with_pages(&[&[1, 2], &[3], &[4]], TaskOrder::ServiceName, false);
@@ -666,7 +666,7 @@ async fn a_node_that_is_gone_is_asked_for_once_and_not_with_each_page() {
 }
 
 #[tokio::test]
-async fn ids_alone_are_whole_and_filtered_by_name_too() {
+async fn quiet_prints_full_ids_and_applies_the_name_filter() {
     let tasks = vec![task("first", 1), task("second-longer-than-12", 2)];
     let line = ["service", "ps", "-q", "-f", "name=web.2", "web"];
     let script = with_tasks(Script::default(), tasks);
@@ -684,7 +684,7 @@ async fn ids_alone_are_whole_and_filtered_by_name_too() {
 }
 
 #[tokio::test]
-async fn a_slot_is_asked_for_alone_by_number_or_node() {
+async fn requests_only_the_tasks_of_the_named_slot() {
     for (slot, prefix) in [("2", "web.2."), ("w1id", "web.w1id")] {
         let name = format!("web.{slot}");
         let script = with_web(Script::default());
@@ -726,12 +726,12 @@ async fn removing_does_not_wait_for_nodes_that_are_down() {
     });
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    let told = "stopping: 1 task may still run on w1, which is down or disconnected\n";
-    assert_eq!(outcome.stderr, told);
+    let message = "stopping: 1 task may still run on w1, which is down or disconnected\n";
+    assert_eq!(outcome.stderr, message);
 }
 
 #[tokio::test]
-async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() {
+async fn rm_follows_progress_across_a_leader_change() {
     use wire::swarm::v1::{RemovalProgress, WatchRemovalRequest};
     let left = |tasks_running, tasks_unknown| RemovalProgress {
         tasks_running,
@@ -742,32 +742,32 @@ async fn removing_follows_what_the_leader_counts_also_when_another_takes_over() 
     let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
         Ok(RemoveServiceResponse {})
     });
-    let news = move |request: WatchRemovalRequest, call| {
+    let updates = move |request: WatchRemovalRequest, call| {
         assert_eq!(request.service_ids, [ID]);
         match call {
             0 => ended(Vec::new(), Status::unavailable("no manager leads")),
             _ => open(vec![left(3, 0), left(3, 0), left(1, 2), left(0, 2)]),
         }
     };
-    let script = script.stream("/swarm.v1.Cluster/WatchRemoval", news);
+    let script = script.stream("/swarm.v1.Cluster/WatchRemoval", updates);
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
-    let told: Vec<_> = outcome.stderr.lines().collect();
-    assert!(told[0].contains("no manager leads"), "{outcome:?}");
+    let message: Vec<_> = outcome.stderr.lines().collect();
+    assert!(message[0].contains("no manager leads"), "{outcome:?}");
     let counted = [
         "stopping: 3 tasks still run",
         "stopping: 1 task still runs; 2 tasks may still run on w1, which is down or disconnected",
         "stopping: 2 tasks may still run on w1, which is down or disconnected",
     ];
-    assert_eq!(told[1..], counted);
+    assert_eq!(message[1..], counted);
 }
 
 #[tokio::test]
-async fn a_drain_follows_what_the_leader_counts_and_counts_itself_if_that_knows_no_nodes() {
+async fn drain_follows_progress_or_polls_an_older_leader() {
     use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
     let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n\
                 node w1id: all tasks have stopped\n";
-    for (counts_nodes, told) in [(true, kept), (false, "")] {
+    for (counts_nodes, message) in [(true, kept), (false, "")] {
         let nodes = |_: ListNodesRequest| {
             let node = Node {
                 id: "w1id".into(),
@@ -775,7 +775,7 @@ async fn a_drain_follows_what_the_leader_counts_and_counts_itself_if_that_knows_
             };
             Ok(ListNodesResponse { nodes: vec![node] })
         };
-        let news = move |request: WatchRemovalRequest, _| {
+        let updates = move |request: WatchRemovalRequest, _| {
             assert_eq!(request.node_ids, ["w1id"]);
             let left = |tasks_running| RemovalProgress {
                 tasks_running,
@@ -795,14 +795,14 @@ async fn a_drain_follows_what_the_leader_counts_and_counts_itself_if_that_knows_
                 "/docker.swarmkit.v1.Control/UpdateNode",
                 |_: UpdateNodeRequest| Ok(UpdateNodeResponse::default()),
             )
-            .stream("/swarm.v1.Cluster/WatchRemoval", news);
+            .stream("/swarm.v1.Cluster/WatchRemoval", updates);
         let outcome = run(script, &["node", "drain", "w1id"]).await;
-        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, told));
+        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, message));
     }
 }
 
 #[tokio::test]
-async fn a_wait_without_leader_says_so_and_goes_on() {
+async fn wait_reports_a_missing_leader_and_continues() {
     let script = with_web(Script::default()).unary(REMOVE, |_: RemoveServiceRequest| {
         Ok(RemoveServiceResponse {})
     });
@@ -850,7 +850,7 @@ async fn removing_does_not_compare_each_task_with_every_other() {
 }
 
 #[tokio::test]
-async fn a_change_whose_connection_breaks_is_not_called_undone() {
+async fn broken_connection_reports_an_unknown_result() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = tokio::net::UnixListener::bind(&socket).unwrap();
@@ -859,8 +859,8 @@ async fn a_change_whose_connection_breaks_is_not_called_undone() {
             stream.readable().await.unwrap();
         }
     });
-    let said = run_at(&socket, &["network", "create", "a"]).await.stderr;
-    assert!(said.contains("may or may not have been done"), "{said}");
+    let stderr = run_at(&socket, &["network", "create", "a"]).await.stderr;
+    assert!(stderr.contains("may or may not have been done"), "{stderr}");
 }
 
 const CREATE_SECRET: &str = "/docker.swarmkit.v1.Control/CreateSecret";
@@ -920,8 +920,11 @@ async fn a_manager_that_cannot_be_reached_comes_with_a_hint() {
             .env("SWARMCTL_TOKEN", &token)
             .env_remove("SWARMCTL_TOKEN_FILE")
             .output();
-        let said = String::from_utf8(output.await.unwrap().stderr).unwrap();
-        let last = said.lines().last().unwrap();
-        assert!(last.starts_with("hint: ") && last.contains(hint), "{said}");
+        let stderr = String::from_utf8(output.await.unwrap().stderr).unwrap();
+        let last = stderr.lines().last().unwrap();
+        assert!(
+            last.starts_with("hint: ") && last.contains(hint),
+            "{stderr}"
+        );
     }
 }

@@ -96,14 +96,14 @@ pub(crate) fn ended<T: Send + 'static>(messages: Vec<T>, status: Status) -> Sent
 
 /// How a command ended.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct CommandOutput {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
 /// Runs the program against a manager with this script.
-pub(crate) async fn run(script: Script, line: &[&str]) -> Outcome {
+pub(crate) async fn run(script: Script, line: &[&str]) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -114,7 +114,7 @@ pub(crate) async fn run(script: Script, line: &[&str]) -> Outcome {
 }
 
 /// Runs the program against a manager with this script; its output is closed from the start.
-pub(crate) async fn run_unread(script: Script, line: &[&str]) -> Outcome {
+pub(crate) async fn run_unread(script: Script, line: &[&str]) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -134,7 +134,7 @@ pub(crate) async fn run_unread(script: Script, line: &[&str]) -> Outcome {
         .expect("the command ends")
         .unwrap();
     server.abort();
-    Outcome {
+    CommandOutput {
         code: output.status.code().unwrap(),
         stdout: String::new(),
         stderr: String::from_utf8(output.stderr).unwrap(),
@@ -142,7 +142,7 @@ pub(crate) async fn run_unread(script: Script, line: &[&str]) -> Outcome {
 }
 
 /// Runs the program with a socket that may not be there.
-pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> Outcome {
+pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> CommandOutput {
     let output = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
         .args(line)
         .env("SWARM_SOCKET", socket)
@@ -154,7 +154,7 @@ pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> Outcome {
         .expect("the command ends")
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    Outcome {
+    CommandOutput {
         code: output.status.code().unwrap(),
         stdout: text(output.stdout),
         stderr: text(output.stderr),

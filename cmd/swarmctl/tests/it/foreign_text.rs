@@ -60,7 +60,7 @@ fn script() -> Script {
 }
 
 #[tokio::test]
-async fn every_command_shows_it_as_text() {
+async fn every_command_escapes_untrusted_text() {
     for command in [
         "node ls",
         "node ls --format json",
@@ -77,11 +77,11 @@ async fn every_command_shows_it_as_text() {
         "logs web",
     ] {
         let outcome = run(script(), &command.split(' ').collect::<Vec<_>>()).await;
-        let said = outcome.stdout + &outcome.stderr;
+        let text = outcome.stdout + &outcome.stderr;
         let steers = |c: char| (c.is_control() && c != '\n') || c == '\u{202e}';
-        assert!(said.contains(r"w1\u001b]0;"), "{command}: {said:?}");
-        assert!(!said.contains(steers), "{command}: {said:?}");
-        assert!(!said.contains("\nFORGED"), "{command}: {said:?}");
+        assert!(text.contains(r"w1\u001b]0;"), "{command}: {text:?}");
+        assert!(!text.contains(steers), "{command}: {text:?}");
+        assert!(!text.contains("\nFORGED"), "{command}: {text:?}");
     }
 }
 
@@ -90,9 +90,9 @@ async fn scripts_get_the_value_and_templates_keep_their_own_colours() {
     let json = run(script(), &["node", "ls", "--format", "{{json .Hostname}}"]).await;
     assert_eq!(serde_json::from_str::<String>(&json.stdout).unwrap(), TEXT);
     let red = "\x1b[31m{{.Description.Hostname}}";
-    let said = run(script(), &["node", "inspect", "-f", red, "w1id"])
+    let text = run(script(), &["node", "inspect", "-f", red, "w1id"])
         .await
         .stdout;
-    assert!(said.starts_with("\x1b[31mw1\\u001b"), "{said:?}");
-    assert!(said.ends_with("\nFORGED\n"), "{said:?}");
+    assert!(text.starts_with("\x1b[31mw1\\u001b"), "{text:?}");
+    assert!(text.ends_with("\nFORGED\n"), "{text:?}");
 }

@@ -63,17 +63,17 @@ async fn services_that_share_an_image_cost_one_lookup() {
 }
 
 #[tokio::test]
-async fn managers_that_cannot_check_are_sent_nothing_of_a_bad_stack() {
+async fn validates_locally_for_older_managers() {
     let script = empty_cluster();
     let file = tempfile::NamedTempFile::new().unwrap();
-    for (port, said) in [
+    for (port, text) in [
         ("80", "nothing was changed: service s_b"),
         ("81", "cannot create network"),
     ] {
         std::fs::write(&file, FILE.replace("81", port)).unwrap();
         let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
         let outcome = run(script.clone(), &line).await;
-        assert!(outcome.stderr.contains(said), "{outcome:?}");
+        assert!(outcome.stderr.contains(text), "{outcome:?}");
     }
 }
 
@@ -94,11 +94,11 @@ fn credentials_in_the_environment_are_read_for_the_registry_of_the_image() {
             .current_dir(&dir)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&done.stderr);
+        let text = String::from_utf8_lossy(&done.stderr);
         assert_eq!(
-            said.contains("DOCKER_AUTH_CONFIG: the entry"),
+            text.contains("DOCKER_AUTH_CONFIG: the entry"),
             is_read,
-            "{said}"
+            "{text}"
         );
     }
 }

@@ -93,7 +93,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the login fails or the manager is unreachable.
-    pub async fn connect_over_ssh(remote: Remote) -> Result<Self> {
+    pub async fn connect_remote(remote: Remote) -> Result<Self> {
         let url = remote.url.clone();
         if let Some(address) = https::address(&url) {
             return Box::pin(Self::connect_as_user(&url, address)).await;
@@ -142,7 +142,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the manager is unreachable.
-    pub async fn again(&self) -> Result<Self> {
+    pub async fn reconnect(&self) -> Result<Self> {
         match &self.socket {
             Some(socket) => Self::connect(socket).await,
             // Reuse the channel, because a login may prompt for a password. It reconnects if it
@@ -259,15 +259,17 @@ impl Client {
 /// Fails if the call is rejected or times out.
 pub fn call<'a, T: 'a>(
     attempt: &'a str,
-    answer: impl Future<Output = Result<Response<T>, Status>> + 'a,
+    response: impl Future<Output = Result<Response<T>, Status>> + 'a,
 ) -> impl Future<Output = Result<T>> + 'a {
     // Requests are large and travel inside the future; a box keeps the callers' futures small.
-    let answer = Box::pin(answer);
+    let response = Box::pin(response);
     async move {
-        match tokio::time::timeout(CALL_TIMEOUT, answer).await {
+        match tokio::time::timeout(CALL_TIMEOUT, response).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) if is_broken(&status) => {
-                let text = format!("{BROKE}; what the call changes may or may not have been done");
+                let text = format!(
+                    "{CONNECTION_LOST}; what the call changes may or may not have been done"
+                );
                 Err(CliError::call(attempt, &Status::unavailable(text)))
             }
             Ok(Err(status)) => Err(CliError::call(attempt, &status)),
@@ -287,6 +289,7 @@ pub fn call<'a, T: 'a>(
 ///
 /// # Errors
 /// Fails on any other error, or if every attempt conflicts.
+// RENAME: retry_on_conflict
 pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 1..CHANGE_ATTEMPTS_MAX {
         match change().await {
@@ -297,12 +300,13 @@ pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
     change().await
 }
 
-const BROKE: &str = "the connection to swarmd broke";
+const CONNECTION_LOST: &str = "the connection to swarmd broke";
 
 /// Replaces a stream's transport error with a message that users understand.
+// RENAME: map_transport_error
 pub fn lost(status: Status) -> Status {
     match is_broken(&status) {
-        true => Status::unavailable(BROKE),
+        true => Status::unavailable(CONNECTION_LOST),
         false => status,
     }
 }

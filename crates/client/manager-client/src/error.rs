@@ -138,6 +138,7 @@ impl CliError {
     }
 
     /// Whether the same call may succeed a little later.
+    // RENAME: is_transient
     pub fn is_passing(&self) -> bool {
         let Self::Call { code, .. } = self else {
             return false;
@@ -154,24 +155,24 @@ const UNKNOWN_METHOD: &str = "is not offered by this manager";
 
 /// Returns the message of a failed call, with a hint where one helps.
 fn reason(status: &Status) -> String {
-    let said = match status.message() {
+    let message = match status.message() {
         "" => status.code().description(),
-        said => said,
+        message => message,
     };
     // Some managers already include the recovery hint.
-    let lacks_way_out =
-        Refusal::of(status) == Some(Refusal::NoQuorum) && !said.contains("--force-new-cluster");
+    let needs_recovery_hint =
+        Refusal::of(status) == Some(Refusal::NoQuorum) && !message.contains("--force-new-cluster");
     match status.code() {
-        Code::Unavailable if lacks_way_out => format!(
-            "{said} (`swarmctl cluster status` shows the managers; if a majority of them is lost \
+        Code::Unavailable if needs_recovery_hint => format!(
+            "{message} (`swarmctl cluster status` shows the managers; if a majority of them is lost \
              for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),
-        Code::Unavailable => format!("{said} (`swarmctl cluster status` shows the managers)"),
-        Code::Unimplemented if said.ends_with(UNKNOWN_METHOD) => format!(
-            "{said}\nhint: this command needs a newer version of swarmd; upgrade all managers"
+        Code::Unavailable => format!("{message} (`swarmctl cluster status` shows the managers)"),
+        Code::Unimplemented if message.ends_with(UNKNOWN_METHOD) => format!(
+            "{message}\nhint: this command needs a newer version of swarmd; upgrade all managers"
         ),
-        Code::Internal => format!("unexpected answer: {said}"),
-        _ => said.to_owned(),
+        Code::Internal => format!("unexpected answer: {message}"),
+        _ => message.to_owned(),
     }
 }
 
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_majority_is_told_the_way_out() {
+    fn quorum_loss_error_has_a_recovery_hint() {
         let status = Status::unavailable("no leader: a majority of the managers must be running");
         assert!(reason(&status).ends_with("`swarmd run --force-new-cluster`)"));
     }

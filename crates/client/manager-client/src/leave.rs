@@ -14,7 +14,7 @@ use crate::error::{CliError, Result};
 use crate::out;
 
 /// How long a node that was just demoted may take to become a worker.
-const ROLE_CHANGE_MAX: Duration = Duration::from_secs(20);
+const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
 
 /// Flags of `leave`.
@@ -35,13 +35,13 @@ pub struct LeaveArgs {
 /// Fails without changing anything if the daemon is not running, or is a manager and `--force` is
 /// absent. Also fails if `swarmd` does, which prints its own error.
 pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
-    let deadline = Instant::now() + ROLE_CHANGE_MAX;
-    let mut has_told = false;
+    let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
+    let mut has_notified = false;
     while let Some(obstacle) = check(socket, args).await? {
         if Instant::now() >= deadline || !is_running(&args.state_dir) {
             return Err(obstacle);
         }
-        if !std::mem::replace(&mut has_told, true) {
+        if !std::mem::replace(&mut has_notified, true) {
             out::note("waiting for the daemon, which may be changing its role");
         }
         sleep(POLL).await;

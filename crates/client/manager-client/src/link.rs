@@ -38,8 +38,8 @@ impl Service<Request<Body>> for Link {
         match self {
             Self::Connection(channel) => Box::pin(channel.call(request)),
             Self::Direct(services) => {
-                let answer = services.call(request);
-                Box::pin(async move { answer.await.map_err(|never| match never {}) })
+                let response = services.call(request);
+                Box::pin(async move { response.await.map_err(|never| match never {}) })
             }
         }
     }

@@ -56,8 +56,8 @@ impl TaskPages {
     /// # Errors
     /// Fails if the stream is interrupted.
     pub async fn next(&mut self) -> Result<Option<StreamTasksResponse>> {
-        let broke = |status| CliError::call(Self::ATTEMPT, &lost(status));
-        self.0.message().await.map_err(broke)
+        let stream_error = |status| CliError::call(Self::ATTEMPT, &lost(status));
+        self.0.message().await.map_err(stream_error)
     }
 }
 
@@ -155,8 +155,8 @@ pub async fn each_service(
         }
         stream => stream?,
     };
-    let broke = |status| CliError::call(ATTEMPT, &lost(status));
-    while let Some(service) = stream.message().await.map_err(broke)? {
+    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(service) = stream.message().await.map_err(stream_error)? {
         take(service);
     }
     Ok(())
@@ -199,8 +199,8 @@ pub async fn configs(
         stream => stream?,
     };
     let mut configs = Vec::new();
-    let broke = |status| CliError::call(ATTEMPT, &lost(status));
-    while let Some(config) = stream.message().await.map_err(broke)? {
+    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(config) = stream.message().await.map_err(stream_error)? {
         configs.push(config);
     }
     Ok(configs)

@@ -11,6 +11,7 @@ use crate::{out, resolve};
 ///
 /// # Errors
 /// If the cluster refuses.
+// RENAME: create
 pub async fn make(client: &Client, spec: api::NetworkSpec) -> Result<String> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     let attempt = format!("create network {name}");

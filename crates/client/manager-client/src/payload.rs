@@ -27,6 +27,7 @@ pub enum Kind {
 
 /// The spec of a new secret or config.
 #[derive(Default)]
+// RENAME: NewEntry
 pub struct New {
     /// Name.
     pub name: String,
@@ -132,9 +133,9 @@ fn driver(name: String) -> api::Driver {
 
 impl Entry {
     /// Renders the object as JSON. `is_pretty` shows a config's value as text instead of base64.
-    pub fn shown(&self, for_people: bool) -> Value {
+    pub fn shown(&self, is_pretty: bool) -> Value {
         let mut spec = self.spec.clone();
-        if for_people
+        if is_pretty
             && let Some(Value::String(data)) = spec.get_mut("Data")
             && let Ok(bytes) = STANDARD.decode(&*data)
         {
@@ -313,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_read_the_text_of_a_config() {
+    fn pretty_output_decodes_a_config() {
         let spec = api::ConfigSpec {
             data: b"a=1\n".to_vec().into(),
             ..<_>::default()

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_does_not_change_what_an_image_is_called() {
+    fn is_pinned_compares_names_without_the_digest() {
         assert!(is_pinned("app:1@sha256:00", "app:1"));
         assert!(is_pinned("host:5000/app:latest@sha256:00", "host:5000/app"));
         assert!(!is_pinned("app:1@sha256:00", "app"));

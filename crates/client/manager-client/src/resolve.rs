@@ -119,7 +119,7 @@ lookup!(
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    other_node, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
+    node_by_name, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
 );
 
 /// Finds a node by host name or ID. `self` means the connected manager.
@@ -128,7 +128,7 @@ lookup!(
 /// Fails unless exactly one matches.
 pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
     if wanted != "self" {
-        return other_node(client, wanted).await;
+        return node_by_name(client, wanted).await;
     }
     let request = wire::swarm::v1::StatusRequest {};
     let status = call(
@@ -136,7 +136,7 @@ pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
         client.cluster().status(request),
     )
     .await?;
-    other_node(client, &status.node_id).await
+    node_by_name(client, &status.node_id).await
 }
 
 /// Finds a task by ID or ID prefix, or the newest task of `SERVICE.SLOT`. The slots of global
@@ -159,7 +159,7 @@ pub async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
 }
 
 /// The result of [`service_or_task`].
-pub enum Found {
+pub enum ServiceOrTask {
     /// A service.
     Service(Box<api::Service>),
     /// A task.
@@ -170,17 +170,17 @@ pub enum Found {
 ///
 /// # Errors
 /// Fails if neither exists or the reference is ambiguous.
-pub async fn service_or_task(client: &Client, wanted: &str) -> Result<Found> {
+pub async fn service_or_task(client: &Client, wanted: &str) -> Result<ServiceOrTask> {
     match service(client, wanted).await {
         Err(CliError::NoSuch { .. }) => {}
-        found => return Ok(Found::Service(Box::new(found?))),
+        found => return Ok(ServiceOrTask::Service(Box::new(found?))),
     }
     match task(client, wanted).await {
         Err(CliError::NoSuch { .. }) => Err(CliError::NoSuch {
             kind: "service or task",
             wanted: wanted.to_owned(),
         }),
-        found => Ok(Found::Task(Box::new(found?))),
+        found => Ok(ServiceOrTask::Task(Box::new(found?))),
     }
 }
 
@@ -215,6 +215,7 @@ async fn tasks(client: &Client, wanted: &str, filters: TaskFilters) -> Result<Ve
 ///
 /// # Errors
 /// Fails if the request fails.
+// RENAME: current_cluster
 pub async fn the_cluster(client: &Client) -> Result<api::Cluster> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the settings", client.control().list_clusters(request)).await?;
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_come_before_names_and_names_before_beginnings_of_ids() {
+    fn prefers_id_then_name_then_id_prefix() {
         let all = [("abc1", "web"), ("abc2", "abc1"), ("web9", "db")];
         assert_eq!(choose("abc1", services(&all)).unwrap().name(), "web");
         assert_eq!(choose("web", services(&all)).unwrap().id(), "abc1");

@@ -22,13 +22,13 @@ const PERIOD: Duration = Duration::from_millis(200);
 const NAMED_MAX: usize = 10;
 
 /// How long the cluster may be unavailable before the wait fails.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the file that a flag names. Returns no bytes if the flag is absent.
 ///
 /// # Errors
 /// If it cannot be read or is empty, which would mean the same as no flag.
-pub fn file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
+pub fn read_flag_file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
     let Some(path) = path else {
         return Ok(Vec::new());
     };
@@ -43,7 +43,7 @@ pub fn file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
 ///
 /// # Errors
 /// Fails if a value is invalid.
-pub fn authorities(specs: &[String]) -> Result<Vec<api::ExternalCa>> {
+pub fn external_cas(specs: &[String]) -> Result<Vec<api::ExternalCa>> {
     let given = specs.iter().filter(|spec| !spec.is_empty());
     given.map(|spec| authority(spec)).collect()
 }
@@ -56,7 +56,7 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
             "protocol" if value.eq_ignore_ascii_case("cfssl") => {}
             "protocol" => return Err(refuse("the only protocol is cfssl")),
             "url" => authority.url = value,
-            "cacert" => authority.ca_cert = file("external-ca", Some(Path::new(&value)))?,
+            "cacert" => authority.ca_cert = read_flag_file("external-ca", Some(Path::new(&value)))?,
             _ => drop(authority.options.insert(key, value)),
         }
     }
@@ -67,7 +67,7 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
 }
 
 /// Returns the trusted root certificate, and a progress report if a rotation is in progress.
-async fn look(client: &Client) -> Result<(String, Option<String>)> {
+async fn poll(client: &Client) -> Result<(String, Option<String>)> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the root", client.control().list_clusters(request)).await?;
     let roots = listed
@@ -128,7 +128,7 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
 /// # Errors
 /// Fails if a request fails.
 pub async fn show(client: &Client) -> Result<()> {
-    let (root, progress) = look(client).await?;
+    let (root, progress) = poll(client).await?;
     if let Some(progress) = progress {
         format!("A rotation is under way: {progress}")
             .lines()
@@ -142,10 +142,10 @@ pub async fn show(client: &Client) -> Result<()> {
 /// # Errors
 /// Fails if the rotation is rolled back to `outgoing`, the timeout expires, or a request fails.
 pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -> Result<()> {
-    let (start, mut heard, mut last) = (Instant::now(), Instant::now(), String::new());
+    let (start, mut last_contact, mut last) = (Instant::now(), Instant::now(), String::new());
     loop {
-        let asked = Instant::now();
-        match look(client).await {
+        let polled_at = Instant::now();
+        match poll(client).await {
             Ok((root, None)) if outgoing.is_some_and(|old| old.trim_ascii() == root.as_bytes()) => {
                 return Err(CliError::Failed("the rotation was taken back".into()));
             }
@@ -155,9 +155,9 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
                 if progress != last && !args.quiet {
                     progress.lines().for_each(out::note);
                 }
-                (heard, last) = (Instant::now(), progress);
+                (last_contact, last) = (Instant::now(), progress);
             }
-            Err(error) if error.is_passing() && heard.elapsed() < SILENCE_MAX => {}
+            Err(error) if error.is_passing() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(error),
         }
         if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
@@ -167,6 +167,6 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
             )));
         }
         // Poll a large cluster less often.
-        sleep(PERIOD.max(asked.elapsed() * 4).min(PERIOD * 25)).await;
+        sleep(PERIOD.max(polled_at.elapsed() * 4).min(PERIOD * 25)).await;
     }
 }

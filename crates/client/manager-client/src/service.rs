@@ -53,7 +53,11 @@ pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> R
     }
     if !ids.is_empty() {
         let tasks = removed::Tasks::OfServices(ids);
-        errors.extend(removed::gone(client, &tasks, "stopping", wait).await.err());
+        errors.extend(
+            removed::wait_until_stopped(client, &tasks, "stopping", wait)
+                .await
+                .err(),
+        );
     }
     all_of(errors)
 }

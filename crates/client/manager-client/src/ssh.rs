@@ -84,9 +84,9 @@ impl Remote {
         let failed = || io::Error::other("ssh must log in there and find swarmctl in the path");
         let (from, to) = ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(failed)?;
         let mut from = BufReader::new(from).take(NOISE_BYTES_MAX);
-        let mut said = Vec::new();
-        while !said.ends_with(GREETING.as_bytes()) {
-            if from.read_until(b'\n', &mut said).await? == 0 {
+        let mut output = Vec::new();
+        while !output.ends_with(GREETING.as_bytes()) {
+            if from.read_until(b'\n', &mut output).await? == 0 {
                 return Err(failed());
             }
         }
@@ -106,14 +106,14 @@ pub async fn serve(socket: &Path) -> Result<()> {
     // Use an OS thread, because a blocked read of standard input would keep the runtime from
     // exiting.
     std::thread::spawn(move || {
-        let _closed = pass_on(&mut io::stdin(), &mut to_daemon);
+        let _closed = forward(&mut io::stdin(), &mut to_daemon);
         to_daemon.shutdown(std::net::Shutdown::Both)
     });
-    Ok(pass_on(&mut &stream, &mut io::stdout())?)
+    Ok(forward(&mut &stream, &mut io::stdout())?)
 }
 
 /// Unlike `io::copy` it flushes: standard output would hold bytes back until a line feed.
-fn pass_on(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
+fn forward(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = from.read(&mut buffer)? {
         to.write_all(&buffer[..count])?;

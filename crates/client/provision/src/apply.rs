@@ -6,7 +6,7 @@ use manager_client::out;
 use crate::facts::Facts;
 use crate::failed;
 use crate::login::Login;
-use crate::plan::{self, Goal, Refusal, Step};
+use crate::plan::{self, Goal, PlanError, Step};
 use crate::session::Session;
 use crate::source::{Blob, Source, checksum};
 
@@ -55,29 +55,29 @@ impl Machine {
     }
 
     /// The error for a refusal.
-    pub(crate) fn refused(&self, refusal: &Refusal) -> CliError {
+    pub(crate) fn refused(&self, refusal: &PlanError) -> CliError {
         failed(format!("{}: {}", self.login, refusal.cause), refusal.hint)
     }
 
     /// Reports progress. A closed output must not stop the work halfway.
-    pub(crate) fn say(&self, text: impl std::fmt::Display) {
+    pub(crate) fn report(&self, text: impl std::fmt::Display) {
         let _unread = out::print(&format!("{}: {text}", self.login));
     }
 
     /// Prints the steps of a dry run.
     pub(crate) fn preview(&self, steps: &[Step<'_>]) {
         if steps.is_empty() {
-            self.say("nothing to do");
+            self.report("nothing to do");
         }
         for step in steps {
-            self.say(format_args!("would {step}"));
+            self.report(format_args!("would {step}"));
         }
     }
 
     /// Announces a step and carries it out. The caller checks the ports.
     pub(crate) async fn apply(&self, step: &Step<'_>, values: &Values<'_>) -> Result<()> {
         let attempt = step.to_string();
-        self.say(&attempt);
+        self.report(&attempt);
         let run = async |words: &[&str]| self.session.run(&attempt, words).await.map(drop);
         let downgrade = flag(!values.keeps_newer_version);
         match step {

@@ -15,7 +15,7 @@ use crate::config::{Access, Config};
 use crate::failed;
 
 /// How long the cluster may take to show a change that a machine has made.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
 
 /// The status, as the connected manager sees it.
@@ -64,10 +64,13 @@ pub(crate) async fn named(client: &Client, names: &[String]) -> Result<Vec<Node>
 }
 
 /// Polls until there is a result. Managers restart and elect leaders meanwhile.
-pub(crate) async fn until<T>(what: &str, look: impl AsyncFn() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + SETTLE_TIME_MAX;
+pub(crate) async fn poll_until<T>(
+    what: &str,
+    poll: impl AsyncFn() -> Result<Option<T>>,
+) -> Result<T> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
-        let last = match look().await {
+        let last = match poll().await {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => String::new(),
             Err(error) if error.is_passing() => format!(": {error}"),
@@ -82,24 +85,24 @@ pub(crate) async fn until<T>(what: &str, look: impl AsyncFn() -> Result<Option<T
 }
 
 /// Waits until a node satisfies `is_wanted`.
-pub(crate) async fn until_node(
+pub(crate) async fn wait_for_node(
     client: &Client,
     id: &str,
     what: &str,
     is_wanted: impl Fn(&Node) -> bool,
 ) -> Result<Node> {
-    let look = async || Ok(Some(resolve::node(client, id).await?).filter(&is_wanted));
-    until(&format!("node {id} to be {what}"), look).await
+    let poll = async || Ok(Some(resolve::node(client, id).await?).filter(&is_wanted));
+    poll_until(&format!("node {id} to be {what}"), poll).await
 }
 
 /// Waits until a node takes tasks and, if it is a manager, counts toward the quorum.
-pub(crate) async fn until_ready(client: &Client, id: &str) -> Result<Node> {
+pub(crate) async fn wait_until_ready(client: &Client, id: &str) -> Result<Node> {
     let is_ready = |node: &Node| {
         let reachable = api::raft_member_status::Reachability::Reachable;
         let manager = node.manager_status.as_ref();
         state(node) == State::Ready && manager.is_none_or(|m| m.reachability() == reachable)
     };
-    until_node(client, id, "ready", is_ready).await
+    wait_for_node(client, id, "ready", is_ready).await
 }
 
 /// Changes the spec of a node. `verb` names the change in errors.

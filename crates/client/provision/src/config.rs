@@ -80,7 +80,7 @@ impl Config {
     }
 
     /// The other recorded managers of the cluster that has a manager at this URL.
-    pub(crate) fn fellow_managers(&self, url: &str) -> Vec<&Access> {
+    pub(crate) fn peer_managers(&self, url: &str) -> Vec<&Access> {
         let managers = self.machines.values().filter(|m| m.manager_of.is_some());
         let (own, mut others): (Vec<_>, Vec<_>) = managers.partition(|m| m.login.url() == url);
         others.retain(|other| own.iter().any(|own| own.manager_of == other.manager_of));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_managers_of_the_same_cluster_stand_in_for_each_other() {
+    fn falls_back_only_to_managers_of_the_same_cluster() {
         let mut config = Config::default();
         let mut record = |id: &str, login: &str, cluster: Option<&str>| {
             let access = Access {
@@ -179,13 +179,13 @@ mod tests {
         record("4", "m3", Some("new"));
         record("5", "w1", None);
         record("6", "w2", None);
-        let fellows = |url| -> Vec<_> {
-            let fellows = config.fellow_managers(url).into_iter();
-            fellows.map(|access| access.login.url()).collect()
+        let peers = |url| -> Vec<_> {
+            let peers = config.peer_managers(url).into_iter();
+            peers.map(|access| access.login.url()).collect()
         };
-        assert_eq!(fellows("ssh://m1"), ["ssh://m3"]);
+        assert_eq!(peers("ssh://m1"), ["ssh://m3"]);
         for alone in ["ssh://m2", "ssh://w1", "ssh://unknown"] {
-            assert!(fellows(alone).is_empty(), "{alone}");
+            assert!(peers(alone).is_empty(), "{alone}");
         }
     }
 

@@ -39,7 +39,7 @@ impl Endpoint {
     pub(crate) async fn connect(&self) -> Result<Client> {
         match self {
             Self::Local(socket) => Client::connect(socket).await,
-            Self::Remote(remote) => Client::connect_over_ssh(remote.clone()).await,
+            Self::Remote(remote) => Client::connect_remote(remote.clone()).await,
         }
     }
 }
@@ -65,8 +65,8 @@ impl Selection {
         let Some(Context { host, .. }) = config.contexts.get(name) else {
             return Err(error);
         };
-        for other in config.fellow_managers(host) {
-            if let Some(reached) = Box::pin(stand_in(other)).await {
+        for other in config.peer_managers(host) {
+            if let Some(reached) = Box::pin(connect_fallback(other)).await {
                 let url = other.login.url();
                 out::note(&format!("warning: {host} is unreachable; using {url}"));
                 return Ok(reached);
@@ -112,7 +112,7 @@ impl Selection {
 }
 
 /// Connects to a recorded manager, unless it has since joined another cluster or been demoted.
-async fn stand_in(access: &Access) -> Option<(Endpoint, Client)> {
+async fn connect_fallback(access: &Access) -> Option<(Endpoint, Client)> {
     let endpoint = Endpoint::Remote(access.login.remote(access.sudo).ok()?);
     let client = endpoint.connect().await.ok()?;
     let cluster = cluster::status(&client).await.ok()?.cluster_id;

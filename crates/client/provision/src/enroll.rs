@@ -94,7 +94,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     // Check that the context can be saved before creating the cluster.
     Config::update(|_| Ok(()))?;
     if let Some(id) = &machine.facts.cluster {
-        machine.say(format_args!("is already in cluster {id}"));
+        machine.report(format_args!("is already in cluster {id}"));
     }
     for step in &steps {
         let advertise_addr = match (step, &args.common.advertise_addr) {
@@ -111,7 +111,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     }
     let id = machine.wait(&Values::default()).await?.node;
     let access = access(&machine);
-    let client = Client::connect_over_ssh(access.login.remote(access.sudo)?).await?;
+    let client = Client::connect_remote(access.login.remote(access.sudo)?).await?;
     finish(&client, &machine, &id, &args.common).await?;
     Config::update(|config| {
         config.current = Some(name.clone());
@@ -148,7 +148,7 @@ async fn choose_address(machine: &mut Machine, is_encrypted: bool) -> Result<Str
         let cause = format!("{}: the machine has no IPv4 address", machine.login);
         return Err(failed(cause, "name its address with --advertise-addr"));
     };
-    machine.say(format_args!(
+    machine.report(format_args!(
         "advertise {} ({})",
         choice.ip, choice.interface
     ));
@@ -183,7 +183,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
     };
     // First, so that a node that never becomes ready can be removed.
     record(None)?;
-    let node = cluster::until_ready(client, id).await?;
+    let node = cluster::wait_until_ready(client, id).await?;
     if node.role() == NodeRole::Manager {
         record(Some(cluster::status(client).await?.cluster_id))?;
     }
@@ -195,7 +195,7 @@ async fn finish(client: &Client, machine: &Machine, id: &str, args: &Common) -> 
         cluster::change(client, id, "label", add).await?;
     }
     let role = docker_cli::show::node::role(node.role());
-    machine.say(format_args!("node {} is ready as a {role}", node.name()));
+    machine.report(format_args!("node {} is ready as a {role}", node.name()));
     Ok(node)
 }
 

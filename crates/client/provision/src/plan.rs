@@ -60,14 +60,14 @@ pub(crate) enum Step<'a> {
 
 /// The reason why a machine cannot be provisioned.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct PlanError {
     pub cause: String,
     pub hint: &'static str,
 }
 
-fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, Refusal> {
+fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, PlanError> {
     let cause = cause.into();
-    Err(Refusal { cause, hint })
+    Err(PlanError { cause, hint })
 }
 
 /// Returns the steps that a machine still needs to reach `goal`.
@@ -75,7 +75,7 @@ pub(crate) fn plan<'a>(
     facts: &Facts,
     source: &'a Source,
     goal: Goal<'_>,
-) -> Result<Vec<Step<'a>>, Refusal> {
+) -> Result<Vec<Step<'a>>, PlanError> {
     if facts.system != "Linux" {
         let cause = format!("the machine runs {}", facts.system);
         return refuse(cause, "use a machine that runs Linux");
@@ -100,7 +100,7 @@ pub(crate) fn plan<'a>(
     Ok(steps)
 }
 
-fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, Refusal> {
+fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, PlanError> {
     const LEAVE: &str = "to give up that membership and stop its tasks, run `swarmd stop` and \
                          `swarmd leave --force` on the machine; on a manager, this deletes its \
                          copy of the cluster state";
@@ -120,7 +120,7 @@ fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, Refusal> 
     }
 }
 
-fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), Refusal> {
+fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), PlanError> {
     if facts.daemon.is_some() {
         let hint = "stop the daemon, or use the docker CLI on the machine to create or join a \
                     cluster";
@@ -142,7 +142,7 @@ fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), Refusal> {
     check_space("/var/lib/swarmd", facts.free_state_bytes, FREE_BYTES_MIN)
 }
 
-fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
+fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), PlanError> {
     if free >= needed {
         return Ok(());
     }
@@ -151,7 +151,7 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
     refuse(cause, "free up space on that disk")
 }
 
-fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
+fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
     // Only encryption needs WireGuard, and only volume moves need rsync. The daemon reports if
     // either is missing.
@@ -181,7 +181,7 @@ fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
     Ok(steps)
 }
 
-fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), Refusal> {
+fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), PlanError> {
     let own = &facts.architecture;
     match program.architecture() {
         Some(built) if built == own => Ok(()),
@@ -193,7 +193,7 @@ fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), R
     }
 }
 
-fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, Refusal> {
+fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, PlanError> {
     let Source::Programs {
         swarmd, swarmctl, ..
     } = source
@@ -221,7 +221,7 @@ fn files<'a>(facts: &Facts) -> Vec<Step<'a>> {
     needed.map(Step::InstallFile).collect()
 }
 
-fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, Refusal> {
+fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, PlanError> {
     match facts.has("apt-get") {
         true => Ok(Step::InstallPackage(package)),
         false => refuse(
@@ -231,7 +231,7 @@ fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, Ref
     }
 }
 
-fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Refusal> {
+fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, PlanError> {
     if facts.has("restic") {
         return Ok(None);
     }
@@ -245,7 +245,7 @@ fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Ref
     Ok(Some(Step::InstallRestic(Some(own))))
 }
 
-fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, Refusal> {
+fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, PlanError> {
     check_identity(facts, node)?;
     if let Some(path) = facts.daemon.as_ref().filter(|p| !p.starts_with(SWARMD)) {
         let cause = format!("the daemon runs from {path}, not from {SWARMD}");
@@ -276,7 +276,7 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
 }
 
 /// Refuses a machine that is not this node, as after a host name was given to another machine.
-pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), Refusal> {
+pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), PlanError> {
     match facts.node.as_deref() == Some(node) {
         true => Ok(()),
         false => refuse(

@@ -66,7 +66,7 @@ pub(crate) async fn check(machine: &Machine, seed: &Seed, is_manager: bool) -> R
         connect(machine, addr, None).await?;
     }
     if let Some((own, _)) = route {
-        machine.say(format_args!("reaches the managers from {own}"));
+        machine.report(format_args!("reaches the managers from {own}"));
         if !seed.is_encrypted {
             warn_if_public(machine, own, seed.vxlan_port);
         }

@@ -95,7 +95,7 @@ async fn staying_manager(client: Client, config: &Config, leaving: &[String]) ->
     let next = up.find_map(|member| config.machines.get(&member.node_id));
     let client = match next {
         _ if !leaving.contains(&status.node_id) => client,
-        Some(next) => Client::connect_over_ssh(next.login.remote(next.sudo)?).await?,
+        Some(next) => Client::connect_remote(next.login.remote(next.sudo)?).await?,
         None => {
             let cause = "cannot remove the manager that this command is connected to";
             return Err(failed(cause, "connect to another manager with --host"));
@@ -125,26 +125,26 @@ async fn remove(
 ) -> Result<()> {
     let (id, name) = (node.id.as_str(), node.name());
     // A closed output must not stop the work halfway.
-    let say = |text: &str| drop(out::print(&format!("{name}: {text}")));
-    say("drain");
+    let report = |text: &str| drop(out::print(&format!("{name}: {text}")));
+    report("drain");
     let drain = |spec: &mut NodeSpec| spec.set_availability(Availability::Drain);
     cluster::change(client, id, "drain", drain).await?;
     let wait = WaitArgs {
         timeout: Some(args.timeout),
         ..WaitArgs::default()
     };
-    removed::gone(client, &Tasks::OnNodes(vec![id.to_owned()]), name, &wait).await?;
+    removed::wait_until_stopped(client, &Tasks::OnNodes(vec![id.to_owned()]), name, &wait).await?;
     // A task may have created a volume since the first check.
     check_volumes(client, node, leaving, args).await?;
     if node.role() == NodeRole::Manager || node.manager_status.is_some() {
-        say("demote");
+        report("demote");
     }
     let demote = |spec: &mut NodeSpec| spec.set_desired_role(NodeRole::Worker);
     cluster::change(client, id, "demote", demote).await?;
     let is_worker = |node: &Node| node.role() == NodeRole::Worker && node.manager_status.is_none();
-    cluster::until_node(client, id, "a worker", is_worker).await?;
+    cluster::wait_for_node(client, id, "a worker", is_worker).await?;
     if let Some(machine) = machine {
-        say("leave the cluster");
+        report("leave the cluster");
         machine.session.run("leave the cluster", &["leave"]).await?;
     }
     let request = RemoveNodeRequest {
@@ -153,7 +153,7 @@ async fn remove(
     };
     let (attempt, mut control) = (format!("remove node {name}"), client.control());
     call(&attempt, control.remove_node(request)).await?;
-    say("removed");
+    report("removed");
     Config::update(|config| {
         config.machines.remove(id);
         Ok(())

@@ -101,7 +101,7 @@ async fn upgrade(
             check_quorum(client, node).await?;
         }
         let read = async || cluster::unlock_key(client).await.map(Some);
-        unlock_key = cluster::until("a leader", read).await?;
+        unlock_key = cluster::poll_until("a leader", read).await?;
     }
     let values = Values {
         unlock_key: &unlock_key,
@@ -112,8 +112,8 @@ async fn upgrade(
         machine.apply(step, &values).await?;
     }
     let version = machine.wait(&values).await?.version;
-    cluster::until_ready(client, &node.id).await?;
-    machine.say(format_args!(
+    cluster::wait_until_ready(client, &node.id).await?;
+    machine.report(format_args!(
         "node {} is ready with version {version}",
         node.name()
     ));
@@ -123,11 +123,11 @@ async fn upgrade(
 /// A manager that has just restarted needs a moment to hear from the others.
 async fn check_quorum(client: &Client, node: &Node) -> Result<()> {
     const TIME_MAX: Duration = Duration::from_secs(15);
-    let look = async || {
+    let poll = async || {
         let members = cluster::status(client).await?.members;
         Ok(can_restart(&members, &node.id).then_some(()))
     };
-    let waited = tokio::time::timeout(TIME_MAX, cluster::until("the managers", look)).await;
+    let waited = tokio::time::timeout(TIME_MAX, cluster::poll_until("the managers", poll)).await;
     waited.unwrap_or_else(|_| {
         Err(failed(
             format!("restarting manager {} would lose the quorum", node.name()),

@@ -93,7 +93,7 @@ impl Action {
     pub(crate) async fn form(
         self,
         client: &Client,
-        seen: &Snapshot,
+        snapshot: &Snapshot,
         query: &Fields,
     ) -> Result<Page> {
         let ([button, verb, text], id) = (self.words(), query.get("id"));
@@ -104,7 +104,7 @@ impl Action {
         };
         let (section, name, object) = match self {
             Self::Scale | Self::Restart | Self::RollBack | Self::Promote => {
-                let service = seen.service(id).ok_or_else(|| no_such("service", id))?;
+                let service = snapshot.service(id).ok_or_else(|| no_such("service", id))?;
                 form.hidden = vec![("id", service.id.clone())];
                 form.hidden.push(("version", service.version.to_string()));
                 form.back = path("service", &service.id);
@@ -117,12 +117,12 @@ impl Action {
                 )
             }
             Self::Drain | Self::Activate => {
-                let node = seen.node(id).ok_or_else(|| no_such("node", id))?;
+                let node = snapshot.node(id).ok_or_else(|| no_such("node", id))?;
                 form.hidden = vec![("id", node.id.clone())];
                 form.hidden.push(("version", node.version.to_string()));
                 form.back = path("node", &node.id);
                 if self == Self::Drain {
-                    let warnings = optional(seen, drain_warnings(client, &node.id)).await;
+                    let warnings = optional(snapshot, drain_warnings(client, &node.id)).await;
                     form.warnings = warnings.unwrap_or_default();
                 }
                 let word = if is_plain(&node.name) {

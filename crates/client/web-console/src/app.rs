@@ -123,12 +123,12 @@ pub(crate) async fn all<T>(
 
 /// Fetches optional data from the leader. Returns `None` on an error, a timeout or quorum loss.
 pub(crate) fn optional<T>(
-    seen: &Snapshot,
-    asked: impl Future<Output = Result<T>>,
+    snapshot: &Snapshot,
+    request: impl Future<Output = Result<T>>,
 ) -> impl Future<Output = Option<T>> {
-    let asked = seen.status.has_quorum.then(|| Box::pin(asked));
+    let request = snapshot.status.has_quorum.then(|| Box::pin(request));
     async move {
-        tokio::time::timeout(OPTIONAL_TIMEOUT, asked?)
+        tokio::time::timeout(OPTIONAL_TIMEOUT, request?)
             .await
             .ok()?
             .ok()
@@ -143,19 +143,19 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
         "/logs/task" => selector.task_ids.push(id.into()),
         "/logs/service" => selector.service_ids.push(id.into()),
         _ => {
-            let mut seen = Box::pin(snapshot(client, path, id)).await?;
-            seen.account = visitor.account.clone();
+            let mut snapshot = Box::pin(fetch_snapshot(client, path, id)).await?;
+            snapshot.account = visitor.account.clone();
             let mut page = match Action::at(path) {
-                Some(action) => Box::pin(action.form(client, &seen, query)).await?,
-                None => Box::pin(page(client, &mut seen, path, id)).await?,
+                Some(action) => Box::pin(action.form(client, &snapshot, query)).await?,
+                None => Box::pin(page(client, &mut snapshot, path, id)).await?,
             };
-            if !seen.status.has_quorum {
+            if !snapshot.status.has_quorum {
                 page.banner = NO_QUORUM.into();
                 page.buttons.retain(|_| path == "/events");
             }
-            page.account = seen.account;
+            page.account = snapshot.account;
             let rest: String = form_urlencoded::byte_serialize(id.as_bytes()).collect();
-            page.turn_to(
+            page.paginate(
                 query.get("page").parse().unwrap_or(1),
                 &format!("id={rest}"),
             );
@@ -166,7 +166,7 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
 }
 
 /// Fetches the connected manager's overview, with the tasks that the page shows.
-async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
+async fn fetch_snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
     let mut request = pb::GetOverviewRequest {
         tasks_max: TASKS_MAX,
         with_ended: matches!(path, "/service" | "/task"),
@@ -185,26 +185,31 @@ async fn snapshot(client: &Client, path: &str, id: &str) -> Result<Snapshot> {
         call(READ, cluster.status(pb::StatusRequest {})),
         call(READ, summaries.get(request.clone())),
     )?;
-    let mut seen = Snapshot {
+    let mut snapshot = Snapshot {
         now: human::now(),
         status,
         overview,
         ..<_>::default()
     };
     // Some links have only the name of a node.
-    let named = seen.node(id).filter(|n| path == "/node" && n.id != id);
+    let named = snapshot.node(id).filter(|n| path == "/node" && n.id != id);
     if let Some(node) = named {
         request.node_id.clone_from(&node.id);
-        seen.overview = call(READ, summaries.get(request)).await?;
+        snapshot.overview = call(READ, summaries.get(request)).await?;
     }
-    Ok(seen)
+    Ok(snapshot)
 }
 
 /// Adds the resource usage and the events of the page's object.
-async fn complete(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Result<()> {
+async fn add_usage_and_events(
+    client: &Client,
+    snapshot: &mut Snapshot,
+    path: &str,
+    id: &str,
+) -> Result<()> {
     let (mut usage, mut filter) = (pb::GetUsageRequest::default(), pb::EventFilter::default());
     let mut tail = 10;
-    match (path, seen.service(id), seen.node(id)) {
+    match (path, snapshot.service(id), snapshot.node(id)) {
         ("/service", Some(service), _) => {
             (usage.service_id, usage.tasks_max) = (service.id.clone(), TASKS_MAX);
             filter.services.push(service.name.clone());
@@ -229,42 +234,50 @@ async fn complete(client: &Client, seen: &mut Snapshot, path: &str, id: &str) ->
         ..<_>::default()
     };
     let batches = all(client.events().watch(events)).await?;
-    seen.events = batches.into_iter().flat_map(|batch| batch.events).collect();
-    let used = optional(seen, async { call(READ, client.usage().get(usage)).await }).await;
+    snapshot.events = batches.into_iter().flat_map(|batch| batch.events).collect();
+    let used = optional(snapshot, async {
+        call(READ, client.usage().get(usage)).await
+    })
+    .await;
     let used = used.unwrap_or_default();
     let readings = used
         .nodes
         .into_iter()
         .chain(used.services)
         .chain(used.tasks);
-    seen.usage = readings.map(|one| (one.id.clone(), one)).collect();
-    seen.history = used.history;
+    snapshot.usage = readings.map(|one| (one.id.clone(), one)).collect();
+    snapshot.history = used.history;
     Ok(())
 }
 
-async fn page(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Result<Page> {
-    Box::pin(complete(client, seen, path, id)).await?;
-    let seen = &*seen;
+async fn page(client: &Client, snapshot: &mut Snapshot, path: &str, id: &str) -> Result<Page> {
+    Box::pin(add_usage_and_events(client, snapshot, path, id)).await?;
+    let snapshot = &*snapshot;
     Ok(match path {
-        "/" | "/overview" => cluster::overview(seen, Box::pin(problems::list(client, seen)).await?),
-        "/nodes" => cluster::nodes(seen),
-        "/node" => cluster::node(seen, seen.node(id).ok_or_else(|| no_such("node", id))?),
-        "/events" => cluster::events(seen, id),
-        "/stacks" => workloads::stacks(seen),
-        "/stack" if !id.is_empty() => workloads::stack(seen, id),
-        "/services" => workloads::services(seen),
-        "/service" => Box::pin(service(client, seen, id)).await?,
+        "/" | "/overview" => {
+            cluster::overview(snapshot, Box::pin(problems::list(client, snapshot)).await?)
+        }
+        "/nodes" => cluster::nodes(snapshot),
+        "/node" => cluster::node(
+            snapshot,
+            snapshot.node(id).ok_or_else(|| no_such("node", id))?,
+        ),
+        "/events" => cluster::events(snapshot, id),
+        "/stacks" => workloads::stacks(snapshot),
+        "/stack" if !id.is_empty() => workloads::stack(snapshot, id),
+        "/services" => workloads::services(snapshot),
+        "/service" => Box::pin(service(client, snapshot, id)).await?,
         "/task" => {
-            let task = seen.overview.tasks.iter().find(|task| task.id == id);
+            let task = snapshot.overview.tasks.iter().find(|task| task.id == id);
             let task = task.ok_or_else(|| no_such("task", id))?;
             let request = pb::ExplainRequest {
                 task_id: id.into(),
                 examples_max: 20,
             };
             let explained = async { call(READ, client.cluster().explain(request)).await };
-            workloads::task(seen, task, optional(seen, explained).await)
+            workloads::task(snapshot, task, optional(snapshot, explained).await)
         }
-        "/networks" | "/volumes" | "/routes" if !seen.status.has_quorum => {
+        "/networks" | "/volumes" | "/routes" if !snapshot.status.has_quorum => {
             let text = "This list comes from the leader. It returns with the quorum.";
             let mut page = Page::notice("none", "No leader", text);
             page.is_live = true;
@@ -272,7 +285,7 @@ async fn page(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Res
         }
         "/networks" => {
             let networks = manager_client::list::networks(client, <_>::default());
-            resources::networks(seen, Box::pin(networks).await?)
+            resources::networks(snapshot, Box::pin(networks).await?)
         }
         "/volumes" => {
             let volumes = all(client
@@ -282,11 +295,11 @@ async fn page(client: &Client, seen: &mut Snapshot, path: &str, id: &str) -> Res
             let mut backups = client.backups();
             let health = all(backups.list_health(pb::ListBackupHealthRequest {})).await?;
             let work = all(backups.list_operations(pb::ListOperationsRequest::default())).await?;
-            resources::volumes(seen, &volumes, &health, work)
+            resources::volumes(snapshot, &volumes, &health, work)
         }
         "/routes" => {
             let ingress = call(READ, client.ingress().get(pb::GetIngressRequest {})).await?;
-            resources::routes(seen, &ingress, &routes(client).await?)
+            resources::routes(snapshot, &ingress, &routes(client).await?)
         }
         _ => return Err(no_such("page", path)),
     })
@@ -296,24 +309,27 @@ async fn routes(client: &Client) -> Result<Vec<pb::RouteStatus>> {
     all(client.ingress().list_routes(pb::ListRoutesRequest {})).await
 }
 
-async fn service(client: &Client, seen: &Snapshot, id: &str) -> Result<Page> {
-    let service = seen.service(id).ok_or_else(|| no_such("service", id))?;
+async fn service(client: &Client, snapshot: &Snapshot, id: &str) -> Result<Page> {
+    let service = snapshot.service(id).ok_or_else(|| no_such("service", id))?;
     let request = pb::WatchServiceRequest {
         service_id: service.id.clone(),
         tasks_max: 1,
         until_settled: false,
     };
     let progress = async {
-        if !seen.account.seems_to_own(&service.name) {
+        if !snapshot.account.seems_to_own(&service.name) {
             return Ok(None);
         }
         let mut stream = call(READ, client.cluster().watch_service(request)).await?;
         stream.message().await.map_err(|e| CliError::call(READ, &e))
     };
-    let (progress, routes) = tokio::join!(optional(seen, progress), optional(seen, routes(client)));
+    let (progress, routes) = tokio::join!(
+        optional(snapshot, progress),
+        optional(snapshot, routes(client))
+    );
     let routes = routes.unwrap_or_default();
     Ok(workloads::service(
-        seen,
+        snapshot,
         service,
         progress.flatten(),
         &routes,

@@ -13,13 +13,14 @@ use tokio::task::JoinSet;
 
 use crate::login::{self, Login};
 use crate::reply::{self, Fields, Reply};
-use crate::server::{ACCEPT_RETRY, converse};
+use crate::server::{ACCEPT_RETRY, serve_connection};
 use crate::view::Page;
 use crate::{Visitor, app};
 
 const CONNECTIONS_MAX: usize = 128;
 
 /// A console that listens on loopback. Its login ends with it.
+// RENAME: LocalConsole
 pub struct Local {
     v4: TcpListener,
     v6: Option<TcpListener>,
@@ -74,9 +75,9 @@ impl Local {
             };
             match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    let (shared, _only_slower) = (self.shared.clone(), stream.set_nodelay(true));
+                    let (shared, _best_effort) = (self.shared.clone(), stream.set_nodelay(true));
                     let answer = move |request| shared.clone().answer(request);
-                    connections.spawn(converse(stream, answer));
+                    connections.spawn(serve_connection(stream, answer));
                 }
                 Ok(_) => {}
                 Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
@@ -91,7 +92,10 @@ impl Shared {
     }
 
     async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Reply {
-        if !self.login().is_own(request.method(), request.headers()) {
+        if !self
+            .login()
+            .is_same_origin(request.method(), request.headers())
+        {
             let text = "wrong host or origin; open the link that `swarmctl console` printed\n";
             return reply::text(StatusCode::FORBIDDEN, text);
         }
@@ -110,7 +114,7 @@ impl Shared {
     async fn log_in(&self, request: Request<Incoming>) -> Option<Reply> {
         if request.method() == Method::POST {
             let fields = Fields::read(request.into_body()).await?;
-            let cookie = self.login().spend(fields.get("token"), Instant::now())?;
+            let cookie = self.login().redeem(fields.get("token"), Instant::now())?;
             return Some(reply::with_cookie(reply::redirect("/"), &cookie));
         }
         let query = Fields::parse(request.uri().query()?.as_bytes());

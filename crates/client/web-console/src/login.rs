@@ -39,7 +39,11 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 }
 
 /// Checks the `Host` and `Origin` headers against the console's own origin.
-pub(crate) fn is_own((scheme, own): (&str, &str), method: &Method, headers: &HeaderMap) -> bool {
+pub(crate) fn is_same_origin(
+    (scheme, own): (&str, &str),
+    method: &Method,
+    headers: &HeaderMap,
+) -> bool {
     // The port may differ behind a tunnel or a load balancer.
     let host = header(headers, "host").unwrap_or_default();
     let name = host.split_once(':').map_or(host, |(name, _)| name);
@@ -80,8 +84,8 @@ impl Login {
         })
     }
 
-    pub(crate) fn is_own(&self, method: &Method, headers: &HeaderMap) -> bool {
-        is_own(("http://", &self.host), method, headers)
+    pub(crate) fn is_same_origin(&self, method: &Method, headers: &HeaderMap) -> bool {
+        is_same_origin(("http://", &self.host), method, headers)
     }
 
     pub(crate) fn has_cookie(&self, headers: &HeaderMap) -> bool {
@@ -93,7 +97,7 @@ impl Login {
     }
 
     /// Redeems the link, and returns the value for `Set-Cookie`.
-    pub(crate) fn spend(&mut self, token: &str, now: Instant) -> Option<String> {
+    pub(crate) fn redeem(&mut self, token: &str, now: Instant) -> Option<String> {
         self.is_valid(token, now).then(|| {
             self.link_ends = None;
             format!("{COOKIE}{}; HttpOnly; SameSite=Strict; Path=/", self.cookie)

@@ -8,14 +8,14 @@ use crate::pages::Snapshot;
 use crate::view::{Cell, Problem, path, tone};
 
 /// Lists the problems, critical ones first.
-pub(crate) async fn list(client: &Client, seen: &Snapshot) -> Result<Vec<Problem>> {
+pub(crate) async fn list(client: &Client, snapshot: &Snapshot) -> Result<Vec<Problem>> {
     let request = pb::ListProblemsRequest {};
     let listed = call("list the problems", client.alerts().list_problems(request)).await?;
     let problems = listed.problems.into_iter();
-    Ok(problems.map(|problem| shown(seen, problem)).collect())
+    Ok(problems.map(|problem| shown(snapshot, problem)).collect())
 }
 
-fn shown(seen: &Snapshot, problem: pb::Problem) -> Problem {
+fn shown(snapshot: &Snapshot, problem: pb::Problem) -> Problem {
     let (kind, name) = (problem.object_kind.as_str(), problem.object_name.as_str());
     let href = match kind {
         "service" | "node" => path(kind, name),
@@ -26,7 +26,7 @@ fn shown(seen: &Snapshot, problem: pb::Problem) -> Problem {
     let explains = |task: &&pb::TaskSummary| {
         kind == "service" && task.service == name && !task.error.is_empty()
     };
-    let cause = seen.overview.tasks.iter().find(explains);
+    let cause = snapshot.overview.tasks.iter().find(explains);
     let tone = match problem.critical {
         true => tone::BAD,
         false => tone::WARN,

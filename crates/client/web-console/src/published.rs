@@ -18,7 +18,7 @@ use wire::swarm::v1 as pb;
 
 use crate::login::{self, header};
 use crate::reply::{self, Fields, Reply};
-use crate::server::{ACCEPT_RETRY, converse};
+use crate::server::{ACCEPT_RETRY, serve_connection};
 use crate::view::Page;
 use crate::{Visitor, app};
 
@@ -62,15 +62,15 @@ pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> Infalli
         if connections.len() < CONNECTIONS_MAX {
             let manager = manager.clone();
             let answer = move |request| answer(manager.clone(), request);
-            connections.spawn(converse(stream, answer));
+            connections.spawn(serve_connection(stream, answer));
         }
     }
 }
 
 async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply {
     let (method, headers) = (request.method(), request.headers());
-    let is_own = |host: String| login::is_own(("https://", &host), method, headers);
-    if !manager.host().is_some_and(is_own) {
+    let is_same_origin = |host: String| login::is_same_origin(("https://", &host), method, headers);
+    if !manager.host().is_some_and(is_same_origin) {
         return reply::text(StatusCode::FORBIDDEN, "wrong host or origin\n");
     }
     if let Some(asset) = reply::asset(request.uri().path()) {
@@ -158,5 +158,5 @@ async fn catch_up(is_done: impl Fn() -> bool) {
             sleep(CATCH_UP_PERIOD).await;
         }
     };
-    let _the_next_request_tells = timeout(CATCH_UP_MAX, wait).await;
+    let _timed_out = timeout(CATCH_UP_MAX, wait).await;
 }

@@ -16,7 +16,7 @@ const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Pause after a connection could not be accepted.
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-pub(crate) async fn converse<F: Future<Output = Reply>>(
+pub(crate) async fn serve_connection<F: Future<Output = Reply>>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     answer: impl Fn(Request<Incoming>) -> F,
 ) {

@@ -12,10 +12,10 @@ use crate::view::Page;
 use crate::visitor::Account;
 
 /// A cluster in which everything that users can name is called `name`.
-fn snapshot(name: &str) -> Snapshot {
+fn sample(name: &str) -> Snapshot {
     let text = || name.to_owned();
-    let mut seen = Snapshot::default();
-    seen.overview.nodes.push(pb::NodeSummary {
+    let mut snapshot = Snapshot::default();
+    snapshot.overview.nodes.push(pb::NodeSummary {
         id: "n".into(),
         name: text(),
         state: "down".into(),
@@ -23,14 +23,14 @@ fn snapshot(name: &str) -> Snapshot {
         labels: [(text(), text())].into(),
         ..<_>::default()
     });
-    seen.overview.services.push(pb::ServiceSummary {
+    snapshot.overview.services.push(pb::ServiceSummary {
         name: text(),
         stack: text(),
         image: text(),
         desired: 2,
         ..<_>::default()
     });
-    seen.overview.tasks.push(pb::TaskSummary {
+    snapshot.overview.tasks.push(pb::TaskSummary {
         id: "t".into(),
         name: text(),
         service: text(),
@@ -38,7 +38,7 @@ fn snapshot(name: &str) -> Snapshot {
         error: text(),
         ..<_>::default()
     });
-    seen.events.push(pb::Event {
+    snapshot.events.push(pb::Event {
         name: text(),
         message: text(),
         ..<_>::default()
@@ -48,26 +48,26 @@ fn snapshot(name: &str) -> Snapshot {
         nano_cpus: 500_000_000,
         memory_bytes: 1 << 30,
     };
-    seen.history = [5, 4, 1].map(point).into();
-    seen
+    snapshot.history = [5, 4, 1].map(point).into();
+    snapshot
 }
 
-fn pages(seen: &Snapshot) -> [Page; 7] {
-    let all = &seen.overview;
+fn pages(snapshot: &Snapshot) -> [Page; 7] {
+    let all = &snapshot.overview;
     [
-        cluster::overview(seen, Vec::new()),
-        cluster::nodes(seen),
-        cluster::node(seen, &all.nodes[0]),
-        workloads::stacks(seen),
-        workloads::stack(seen, &all.services[0].stack),
-        workloads::service(seen, &all.services[0], None, &[]),
-        workloads::task(seen, &all.tasks[0], None),
+        cluster::overview(snapshot, Vec::new()),
+        cluster::nodes(snapshot),
+        cluster::node(snapshot, &all.nodes[0]),
+        workloads::stacks(snapshot),
+        workloads::stack(snapshot, &all.services[0].stack),
+        workloads::service(snapshot, &all.services[0], None, &[]),
+        workloads::task(snapshot, &all.tasks[0], None),
     ]
 }
 
 #[test]
 fn pages_are_rendered_as_recorded() {
-    let [overview, .., service, _] = pages(&snapshot("web"));
+    let [overview, .., service, _] = pages(&sample("web"));
     for (name, page) in [("overview", overview), ("service", service)] {
         let path = format!("{}/recorded/{name}.html", env!("CARGO_MANIFEST_DIR"));
         let html = page.render().unwrap();
@@ -80,7 +80,7 @@ fn pages_are_rendered_as_recorded() {
 
 #[test]
 fn names_errors_and_log_lines_stay_text() {
-    for page in pages(&snapshot("\"x='<blink>")) {
+    for page in pages(&sample("\"x='<blink>")) {
         let html = page.render().unwrap();
         assert!(html.contains("blink"), "{html}");
         assert!(!html.contains("<blink") && !html.contains("\"x="), "{html}");
@@ -100,15 +100,15 @@ fn a_page_offers_only_what_its_visitor_may_use() {
         ("deployer", Some("shop"), 2, true),
         ("admin", None, 2, true),
     ] {
-        let mut seen = snapshot("shop_web");
-        seen.overview.services[0].can_promote = true;
-        seen.account = Account::of(pb::UserSummary {
+        let mut snapshot = sample("shop_web");
+        snapshot.overview.services[0].can_promote = true;
+        snapshot.account = Account::of(pb::UserSummary {
             name: "alice".into(),
             role: role.into(),
             stacks: stack.map(String::from).into_iter().collect(),
             ..<_>::default()
         });
-        let [_, _, node, .., service, _] = pages(&seen);
+        let [_, _, node, .., service, _] = pages(&snapshot);
         assert_eq!(node.buttons.len(), usize::from(role == "admin"), "{role}");
         assert_eq!(service.buttons.len(), buttons, "{role}");
         assert_eq!(service.render().unwrap().contains("data-logs"), has_logs);
@@ -117,10 +117,10 @@ fn a_page_offers_only_what_its_visitor_may_use() {
 
 #[test]
 fn long_lists_come_in_pages() {
-    let mut seen = snapshot("web");
-    seen.events = vec![seen.events[0].clone(); 250];
-    let mut page = cluster::events(&seen, "");
-    page.turn_to(usize::MAX, "id=");
+    let mut snapshot = sample("web");
+    snapshot.events = vec![snapshot.events[0].clone(); 250];
+    let mut page = cluster::events(&snapshot, "");
+    page.paginate(usize::MAX, "id=");
     let html = page.render().unwrap();
     assert!(html.contains("201–250 of 250") && !html.contains("Next"));
 }
@@ -130,10 +130,10 @@ fn a_link_works_once_and_within_its_time() {
     let start = Instant::now();
     let mut login = Login::new(start).unwrap();
     let (token, late) = (login.token.clone(), start + Duration::from_secs(901));
-    assert_eq!(login.spend("", start), None);
-    assert_eq!(login.spend(&token, late), None);
-    let cookie = login.spend(&token, start).unwrap();
-    assert_eq!(login.spend(&token, start), None);
+    assert_eq!(login.redeem("", start), None);
+    assert_eq!(login.redeem(&token, late), None);
+    let cookie = login.redeem(&token, start).unwrap();
+    assert_eq!(login.redeem(&token, start), None);
     let mut headers = HeaderMap::new();
     assert!(!login.has_cookie(&headers));
     headers.insert("cookie", cookie.parse().unwrap());
@@ -145,16 +145,22 @@ fn a_link_works_once_and_within_its_time() {
 fn other_hosts_and_origins_are_refused() {
     let login = Login::new(Instant::now()).unwrap();
     let own = format!("{}:80", login.host);
-    let is_own = |method, host: &str, origin: Option<&str>| {
+    let is_same_origin = |method, host: &str, origin: Option<&str>| {
         let mut headers = HeaderMap::new();
         headers.insert("host", host.parse().unwrap());
         if let Some(origin) = origin {
             headers.insert("origin", format!("http://{origin}").parse().unwrap());
         }
-        login.is_own(&method, &headers)
+        login.is_same_origin(&method, &headers)
     };
-    assert!(is_own(Method::GET, &own, None) && is_own(Method::POST, &own, Some(&own)));
-    assert!(!is_own(Method::GET, "localhost:80", None));
-    assert!(!is_own(Method::POST, &own, None));
-    assert!(!is_own(Method::POST, &own, Some(&format!("{own}80"))));
+    assert!(
+        is_same_origin(Method::GET, &own, None) && is_same_origin(Method::POST, &own, Some(&own))
+    );
+    assert!(!is_same_origin(Method::GET, "localhost:80", None));
+    assert!(!is_same_origin(Method::POST, &own, None));
+    assert!(!is_same_origin(
+        Method::POST,
+        &own,
+        Some(&format!("{own}80"))
+    ));
 }

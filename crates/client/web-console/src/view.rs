@@ -79,10 +79,10 @@ impl Page {
     }
 
     /// Cuts long tables to one page, counted from 1. `query` is the rest of the query string.
-    pub(crate) fn turn_to(&mut self, number: usize, query: &str) {
+    pub(crate) fn paginate(&mut self, number: usize, query: &str) {
         for part in &mut self.parts {
             if let Part::Table(table) = part {
-                table.turn_to(number, query);
+                table.paginate(number, query);
             }
         }
     }
@@ -186,7 +186,7 @@ impl Table {
         }
     }
 
-    fn turn_to(&mut self, number: usize, query: &str) {
+    fn paginate(&mut self, number: usize, query: &str) {
         let (count, last) = (self.rows.len(), self.rows.len().div_ceil(PAGE_ROWS));
         if last < 2 {
             return;

@@ -74,7 +74,7 @@ fn of_slot<'a>(state: &'a State, wanted: &str) -> Option<&'a Arc<Task>> {
 }
 
 /// Returns whether `wanted` is the container's full ID or name.
-pub fn is_whole(task: &Task, wanted: &str) -> bool {
+pub fn is_exact_match(task: &Task, wanted: &str) -> bool {
     id(task) == wanted || task_name(task) == wanted
 }
 
@@ -114,16 +114,16 @@ pub fn choose<'a>(
 ///
 /// # Errors
 /// If the cluster would undo the operation, or not finish it.
-pub fn operation<'a>(task: &Task, method: &Method, asked: &'a str) -> Result<&'a str> {
+pub fn operation<'a>(task: &Task, method: &Method, requested: &'a str) -> Result<&'a str> {
     let policy = task.spec().restart.as_ref();
     let is_replaced = policy.is_none_or(|policy| policy.condition == RestartCondition::Any);
-    let why = match (method.as_str(), asked) {
-        _ if task.is_standalone() => return Ok(asked),
+    let why = match (method.as_str(), requested) {
+        _ if task.is_standalone() => return Ok(requested),
         ("DELETE", "") if task.is_runnable() => "; scale or remove that",
         ("POST", "start" | "restart") if !task.is_runnable() => " that has ended for good",
         ("POST", "restart") if is_replaced => return Ok("stop"),
         ("POST", "restart") => ", which may not replace it; use `docker service update --force`",
-        _ => return Ok(asked),
+        _ => return Ok(requested),
     };
     let service = &task.service_annotations().name;
     Err(ApiError::new(
@@ -160,8 +160,8 @@ fn node<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Node>> {
 
 /// Returns the ID that clients see for a remote exec: the engine's exec ID followed by the
 /// container's ID. Any manager can route it without keeping state.
-pub fn exec_id(of_engine: &str, task: &Task) -> String {
-    format!("{of_engine}{}", id(task))
+pub fn exec_id(engine_id: &str, task: &Task) -> String {
+    format!("{engine_id}{}", id(task))
 }
 
 /// Splits an ID from [`exec_id`] into the exec's ID and the container's ID.

@@ -48,10 +48,10 @@ impl ApiError {
     }
 
     /// Creates an error from an engine's error response.
-    pub fn of_engine(status: StatusCode, answer: &serde_json::Value) -> Self {
+    pub fn from_engine(status: StatusCode, response: &serde_json::Value) -> Self {
         Self::new(
             status,
-            answer["message"].as_str().unwrap_or("the engine refused"),
+            response["message"].as_str().unwrap_or("the engine refused"),
         )
     }
 

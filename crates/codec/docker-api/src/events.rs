@@ -25,14 +25,14 @@ const ENGINE_TYPES: [&str; 6] = [
 ];
 
 /// The container events that can be derived from a task, in order.
-const CONTAINER_LIFE: [&str; 4] = ["create", "start", "die", "destroy"];
+const CONTAINER_ACTIONS: [&str; 4] = ["create", "start", "die", "destroy"];
 
 /// The attributes whose changes an update event reports, as `NAME.old` and `NAME.new`.
 type Watched = Vec<(&'static str, String)>;
 
 /// The time range and the filters of an event stream.
 #[derive(Debug, Clone)]
-pub struct Selection {
+pub struct EventFilter {
     since: Option<Timestamp>,
     /// When the stream ends.
     pub until: Option<Timestamp>,
@@ -48,13 +48,13 @@ struct Tasks {
     except_on: Option<NodeId>,
 }
 
-impl Selection {
+impl EventFilter {
     /// Parses the query parameters. `hides_secrets` omits the events of secrets and configs.
     ///
     /// # Errors
     /// Fails if a parameter is invalid.
     pub fn new(query: &Query, hides_secrets: bool) -> Result<Self> {
-        let (since, until) = (query.moment("since")?, query.moment("until")?);
+        let (since, until) = (query.timestamp("since")?, query.timestamp("until")?);
         if until.is_some() && since > until {
             return Err(ApiError::invalid("since cannot be after until"));
         }
@@ -96,7 +96,7 @@ impl Selection {
     }
 
     /// Returns the remote nodes to subscribe to for the events of standalone containers.
-    pub fn others(&self, state: &State) -> BTreeSet<NodeId> {
+    pub fn remote_nodes(&self, state: &State) -> BTreeSet<NodeId> {
         let Some(tasks) = self.tasks else {
             return BTreeSet::new();
         };
@@ -110,21 +110,21 @@ impl Selection {
     }
 
     /// Returns the time from which remote engines replay events.
-    pub fn start(&self, asked: Timestamp) -> Timestamp {
-        let usual = if self.until.is_some() {
+    pub fn start(&self, requested_at: Timestamp) -> Timestamp {
+        let default_start = if self.until.is_some() {
             Timestamp(1)
         } else {
-            asked
+            requested_at
         };
-        self.since.unwrap_or(usual)
+        self.since.unwrap_or(default_start)
     }
 
     /// Returns the path to request from a remote engine.
     pub fn engine_path(&self, since: Timestamp) -> String {
-        let moment = |at: Timestamp| format!("{}.{:09}", at.secs(), at.subsec_nanos());
+        let timestamp = |at: Timestamp| format!("{}.{:09}", at.secs(), at.subsec_nanos());
         let query = form_urlencoded::Serializer::new(String::new())
-            .append_pair("since", &moment(since))
-            .append_pair("until", &self.until.map(moment).unwrap_or_default())
+            .append_pair("since", &timestamp(since))
+            .append_pair("until", &self.until.map(timestamp).unwrap_or_default())
             .append_pair(
                 "filters",
                 &self.filters.of_standalone().text_without("node"),
@@ -141,15 +141,15 @@ impl Selection {
             return String::new();
         }
         let events = commit.changes.iter().filter_map(|change| match change {
-            Change::Node(diff) => self.event(diff, at, of_node),
-            Change::Service(diff) => self.event(diff, at, of_service),
+            Change::Node(diff) => self.event(diff, at, node_attributes),
+            Change::Service(diff) => self.event(diff, at, service_attributes),
             Change::Network(diff) => self.event(diff, at, |_| Vec::new()),
             Change::Secret(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
             Change::Config(diff) if !self.hides_secrets => self.event(diff, at, |_| Vec::new()),
             _ => None,
         });
         let of_tasks = commit.changes.iter().flat_map(|change| match change {
-            Change::Task(diff) => self.of_container(diff, at, state),
+            Change::Task(diff) => self.container_events(diff, at, state),
             _ => Vec::new(),
         });
         let all = events.chain(of_tasks);
@@ -157,7 +157,7 @@ impl Selection {
     }
 
     /// A task that ends before its start was reported yields three events at once.
-    fn of_container(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
+    fn container_events(&self, diff: &Diff<Task>, at: Timestamp, state: &State) -> Vec<Value> {
         let task = diff.latest();
         let (id, filters) = (containers::id(task), &self.filters);
         if id.is_empty()
@@ -171,7 +171,7 @@ impl Selection {
             _ => 2 + usize::from(task.status.state.is_terminal()),
         };
         let before = diff.old.as_deref().map_or(0, done);
-        let after = diff.new.as_deref().map_or(CONTAINER_LIFE.len(), done);
+        let after = diff.new.as_deref().map_or(CONTAINER_ACTIONS.len(), done);
         let (name, image) = (task_name(task), containers::image(task));
         let event = |action: &&str| {
             let mut attributes = containers::labels(state, task);
@@ -197,7 +197,7 @@ impl Selection {
                 })
             })
         };
-        let actions = CONTAINER_LIFE.iter().take(after).skip(before);
+        let actions = CONTAINER_ACTIONS.iter().take(after).skip(before);
         actions.filter_map(event).collect()
     }
 
@@ -244,7 +244,7 @@ fn differences(old: Watched, new: Watched) -> impl Iterator<Item = (String, Stri
         .filter(|(_, value)| !value.is_empty())
 }
 
-fn of_node(node: &Node) -> Watched {
+fn node_attributes(node: &Node) -> Watched {
     vec![
         ("availability", node.spec.availability.name().to_owned()),
         ("role", node.role.name().to_owned()),
@@ -252,7 +252,7 @@ fn of_node(node: &Node) -> Watched {
     ]
 }
 
-fn of_service(service: &Service) -> Watched {
+fn service_attributes(service: &Service) -> Watched {
     let image = service.spec.task.container().map(|c| c.image.clone());
     let replicas = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.to_string(),

@@ -96,7 +96,7 @@ impl Filters {
             .collect()
     }
 
-    pub(crate) fn switches(&self, key: &str) -> Result<Vec<bool>> {
+    pub(crate) fn booleans(&self, key: &str) -> Result<Vec<bool>> {
         self.parsed(key, |word| match word {
             "1" | "true" => Some(true),
             "0" | "false" => Some(false),
@@ -119,7 +119,7 @@ impl Filters {
     }
 
     /// Parses each value of a key as a protobuf enum.
-    pub(crate) fn words<E: Into<i32>>(
+    pub(crate) fn enums<E: Into<i32>>(
         &self,
         key: &str,
         by_proto_name: fn(&str) -> Option<E>,

@@ -40,7 +40,7 @@ pub fn merged(lists: impl IntoIterator<Item = Value>) -> Value {
         for row in rows.filter(|row| row.is_object()) {
             let id = row["Id"].to_string();
             let id = listed_as.entry(id.clone()).or_insert_with(|| {
-                let twin = by_id.iter().find(|(_, known)| are_twins(known, row));
+                let twin = by_id.iter().find(|(_, known)| is_same_row(known, row));
                 twin.map_or(id, |(twin, _)| twin.clone())
             });
             let known = by_id.entry(id.clone()).or_insert_with(|| row.clone());
@@ -98,7 +98,7 @@ fn is_same(one: &Value, other: &Value) -> bool {
 
 /// Returns whether two rows are the same image in different stores. Lists have no layers, so this
 /// compares the creation time, labels and tags. Only containerd's store uses the ID as a digest.
-fn are_twins(one: &Value, other: &Value) -> bool {
+fn is_same_row(one: &Value, other: &Value) -> bool {
     let is_of_containerd = |row: &Value| {
         let id = row["Id"].as_str().unwrap_or_default();
         texts(&row["RepoDigests"]).any(|digest| digest.ends_with(id))
@@ -148,14 +148,14 @@ pub fn summary(failures: &[(String, String)]) -> String {
     for (node, why) in failures {
         nodes.entry(why).or_default().push(node);
     }
-    let told = nodes
+    let messages = nodes
         .into_iter()
         .take(3)
         .map(|(why, nodes)| match nodes[..] {
             [node] => format!("{why} (on {node})"),
             _ => format!("{why} (on {} nodes)", nodes.len()),
         });
-    told.collect::<Vec<_>>().join("; ")
+    messages.collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn only_another_image_that_the_node_can_run_takes_the_place_of_its_own() {
+    fn copies_only_a_different_image_of_the_same_architecture() {
         let mut described = NodeDescription::default();
         described.platform.architecture = "x86_64".into();
         let node = Node {

@@ -21,7 +21,7 @@ enum Channel {
 }
 
 /// The state of one log request, which can span several subscriptions.
-pub struct Reader {
+pub struct LogReader {
     selector: api::LogSelector,
     options: api::LogSubscriptionOptions,
     tty: bool,
@@ -31,7 +31,7 @@ pub struct Reader {
     seen: Seen,
 }
 
-impl Reader {
+impl LogReader {
     /// Creates a reader for a task if `kind` is [`Kind::Task`], and otherwise for a service.
     ///
     /// # Errors
@@ -176,7 +176,7 @@ fn options(query: &Query) -> Result<api::LogSubscriptionOptions> {
         follow: query.flag("follow"),
         // On the wire 0 is all lines, -1 none, -2 the last one.
         tail: -1 - lines.clamp(-1, u32::MAX.into()),
-        since: query.moment("since")?.and_then(wire::convert::timestamp),
+        since: query.timestamp("since")?.and_then(wire::convert::timestamp),
     })
 }
 

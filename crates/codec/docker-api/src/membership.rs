@@ -78,7 +78,7 @@ pub fn init(body: &Value) -> Result<Command> {
         ))
     })?;
     Ok(Command::Init {
-        sets_root: rehearse_settings(body)?,
+        sets_root: validate_settings(body)?,
         node: node_options(&json)?,
         force_new_cluster: json.get("ForceNewCluster")?,
         address_pool: json.get("DefaultAddrPool")?,
@@ -107,13 +107,13 @@ pub fn join(body: &Value) -> Result<Command> {
 /// Fails if the settings are invalid.
 pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
     let cluster = control::cluster::shown(find::cluster(state)?);
-    let (json, present) = (Json::new(init), cluster.spec.unwrap_or_default());
+    let (json, current) = (Json::new(init), cluster.spec.unwrap_or_default());
     // Clients send `false` by default, which must not disable autolock.
-    let is_locked = present
+    let is_locked = current
         .encryption_config
         .is_some_and(|e| e.auto_lock_managers);
-    let usual = present.task_defaults.clone();
-    let mut spec = read::cluster_spec(&json.field("Spec")?, present)?;
+    let initial = current.task_defaults.clone();
+    let mut spec = read::cluster_spec(&json.field("Spec")?, current)?;
     if let Some(ca) = &mut spec.ca_config
         && let Some(root) = external_root(&json, &cluster.root_ca.unwrap_or_default().ca_cert)?
         && ca.signing_ca_cert.is_empty()
@@ -122,7 +122,7 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     }
     // Likewise they send empty `TaskDefaults`, which must not turn off the rotation of logs.
     let given = spec.task_defaults.take();
-    spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(usual);
+    spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(initial);
     let encryption = spec.encryption_config.get_or_insert_default();
     encryption.auto_lock_managers |= is_locked || json.get::<bool>("AutoLockManagers")?;
     Ok(api::UpdateClusterRequest {
@@ -134,38 +134,38 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
 }
 
 /// The root that the external CAs of an `init` sign for, unless one signs for the present root.
-fn external_root(init: &Json<'_>, present: &[u8]) -> Result<Option<Vec<u8>>> {
+fn external_root(init: &Json<'_>, current: &[u8]) -> Result<Option<Vec<u8>>> {
     let config = init.field("Spec")?.field("CAConfig")?;
     let given: Vec<api::ExternalCa> = config.get("ExternalCAs")?;
     let mut roots: Vec<_> = given.into_iter().map(|ca| ca.ca_cert).collect();
     roots.retain(|root| !root.is_empty());
-    let is_present = |root: &Vec<u8>| root.trim_ascii() == present.trim_ascii();
+    let is_present = |root: &Vec<u8>| root.trim_ascii() == current.trim_ascii();
     let is_new = !roots.iter().any(is_present);
     Ok(roots.into_iter().next().filter(|_| is_new))
 }
 
 /// Applies [`settings`] in a dry run, so that invalid settings never create a cluster. Returns
 /// whether they change the root CA, which only a running cluster can validate.
-fn rehearse_settings(init: &Value) -> Result<bool> {
+fn validate_settings(init: &Value) -> Result<bool> {
     let refused = |error| match error {
         ControlError::Unsupported(why) => ApiError::unsupported(why),
         other => ApiError::invalid(other),
     };
-    let usual = ClusterSpec {
+    let initial = ClusterSpec {
         annotations: Annotations::named(CLUSTER_NAME),
         raft: defaults::RAFT,
         ..ClusterSpec::default()
     };
     let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
-    let made = crud::create(
+    let created = crud::create(
         &mut draft,
         Cluster {
             feature_level: types::level::NEWEST,
-            ..Cluster::new(ClusterId::MAX, usual)
+            ..Cluster::new(ClusterId::MAX, initial)
         },
         State::clusters,
     );
-    let version = made.map_err(refused)?.meta.version;
+    let version = created.map_err(refused)?.meta.version;
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
     let sets_root = control::rotation::is_concerned(&Default::default(), &spec.ca);
     if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listen_address_is_an_interface_only_if_it_is_no_ip_address() {
+    fn distinguishes_interfaces_from_ip_addresses() {
         assert_eq!(interface("eth0").unwrap(), "eth0:2377");
         assert_eq!(interface("eth0.5:99").unwrap(), "eth0.5:99");
         for given in ["", "10.0.0.1:99", "fd00::1", "[fd00::1]:99", "eth0:x"] {

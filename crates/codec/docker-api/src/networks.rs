@@ -50,7 +50,7 @@ fn select<'a>(
     filters.parsed("type", |word| {
         ["custom", "builtin"].contains(&word).then_some(())
     })?;
-    let dangling = filters.switches("dangling")?;
+    let dangling = filters.booleans("dangling")?;
     let passes = |network: &&Arc<Network>| {
         filters.allows("scope", "swarm")
             && filters.allows("type", "custom")
@@ -76,13 +76,18 @@ pub fn to_prune(state: &State, query: &Query) -> Result<Vec<Arc<Network>>> {
         return Ok(Vec::new());
     }
     let (with, without) = (filters.labels("label"), filters.labels("label!"));
-    let goes = |network: &&Arc<Network>| {
+    let is_prunable = |network: &&Arc<Network>| {
         let labels = &network.spec.annotations.labels;
         is_unused(state, network)
             && has_labels(labels, &with)
             && (without.is_empty() || !has_labels(labels, &without))
     };
-    Ok(state.networks().iter().filter(goes).cloned().collect())
+    Ok(state
+        .networks()
+        .iter()
+        .filter(is_prunable)
+        .cloned()
+        .collect())
 }
 
 fn is_unused(state: &State, network: &Network) -> bool {
@@ -192,7 +197,7 @@ pub fn of_worker(network: &Network, local: &[Value]) -> Value {
 }
 
 /// Renders a network with the containers on `local_node`. `verbose` adds the tasks of all nodes.
-pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) -> Value {
+pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bool) -> Value {
     let running = state
         .tasks()
         .iter()
@@ -208,7 +213,7 @@ pub fn inspect(state: &State, network: &Network, here: NodeId, verbose: bool) ->
         peers.insert(node.id, json!({"Name": node.hostname(), "IP": ip}));
         let of_task = || Some(task.status.container.as_ref()?.container_id.clone());
         let container = Attachment::of(task).map(|a| a.container).or_else(of_task);
-        if let Some(container) = container.filter(|_| node.id == here) {
+        if let Some(container) = container.filter(|_| node.id == local_node) {
             let ipv6 = || network.dual_stack()?.cidr_of(plain_address(address)?);
             let endpoint = json!({
                 "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,

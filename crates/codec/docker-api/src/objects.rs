@@ -135,8 +135,8 @@ fn nodes(state: &State, filters: Filters) -> Result<Vec<&Arc<Node>>> {
         id_prefixes: filters.get("id").to_vec(),
         labels: filters.labels("label"),
         node_labels: filters.labels("node.label"),
-        roles: filters.words("role", api::NodeRole::from_str_name)?,
-        memberships: filters.words("membership", api::node_spec::Membership::from_str_name)?,
+        roles: filters.enums("role", api::NodeRole::from_str_name)?,
+        memberships: filters.enums("membership", api::node_spec::Membership::from_str_name)?,
     };
     Ok(control::node::list(state, &filters))
 }
@@ -169,7 +169,7 @@ fn task_filter(state: &State, filters: Filters) -> Result<TaskFilter> {
         labels: filters.labels("label"),
         service_ids: ids(state.services(), filters.get("service"))?,
         node_ids: ids(state.nodes(), filters.get("node"))?,
-        desired_states: filters.words("desired-state", api::TaskState::from_str_name)?,
+        desired_states: filters.enums("desired-state", api::TaskState::from_str_name)?,
         up_to_date: !filters.get("_up-to-date").is_empty(),
         runtimes: runtimes(&filters),
     }))
@@ -235,7 +235,7 @@ fn as_sent(spec: &api::ServiceSpec) -> Option<Value> {
 }
 
 /// Removes the output of health checks from a task or a service, for a read-only socket.
-pub fn without_output(mut object: Value) -> Value {
+pub fn redact_health_output(mut object: Value) -> Value {
     const FAILED: &str = "its health check failed";
     for path in ["/Status/Err", "/Status/Message", "/UpdateStatus/Message"] {
         if let Some(Value::String(text)) = object.pointer_mut(path)

@@ -45,7 +45,7 @@ impl Query {
     }
 
     /// Parses a parameter as a Unix timestamp with an optional fraction.
-    pub(crate) fn moment(&self, name: &str) -> Result<Option<Timestamp>> {
+    pub(crate) fn timestamp(&self, name: &str) -> Result<Option<Timestamp>> {
         let given = self.text(name);
         if given.is_empty() {
             return Ok(None);

@@ -95,8 +95,8 @@ pub enum Change {
 
 /// An endpoint that a manager's cluster view serves from several engines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "`ViewRoute::parse` has the path of each")]
-pub enum ViewRoute {
+#[expect(missing_docs, reason = "`ClusterViewRoute::parse` has the paths")]
+pub enum ClusterViewRoute {
     CreateContainer,
     CreateNetwork,
     /// Holds the network, and `connect` or `disconnect`.
@@ -112,7 +112,7 @@ pub enum ViewRoute {
     RemoveVolume(String),
 }
 
-impl ViewRoute {
+impl ClusterViewRoute {
     /// The route of a request, if it is one of these.
     pub fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
         let path = percent_decode_str(path).decode_utf8_lossy();

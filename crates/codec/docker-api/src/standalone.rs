@@ -38,13 +38,13 @@ const COMPOSE_IDENTITY: [&str; 4] = [
 
 /// A container to create, and its placement requirements.
 #[derive(Debug, Clone)]
-pub struct Demand {
+pub struct PlacementRequest {
     /// Its name, which is generated if the client gave none.
     pub name: String,
     /// Its image.
     pub image: String,
     /// Containers that must be on its node.
-    pub beside: Vec<String>,
+    pub colocate_with: Vec<String>,
     /// Volumes that it mounts by name.
     pub volumes: Vec<String>,
     /// Its networks that are not cluster networks, and must therefore exist on its engine.
@@ -57,11 +57,11 @@ pub struct Demand {
     labels: Labels,
     spec: ServiceSpec,
     /// Descriptions of all requirements, for the error if no node fits.
-    asked: Vec<String>,
+    requirements: Vec<String>,
     body: Value,
 }
 
-impl Demand {
+impl PlacementRequest {
     /// Parses a request. The engine validates the fields that do not affect placement.
     ///
     /// # Errors
@@ -76,26 +76,26 @@ impl Demand {
             "" => names::made_up(&image, now),
             given => given.strip_prefix('/').unwrap_or(given).to_owned(),
         };
-        let mut demand = Self {
+        let mut placement = Self {
             name,
-            beside: Vec::new(),
+            colocate_with: Vec::new(),
             volumes: Vec::new(),
             engine_networks: Vec::new(),
             image_affinities: Vec::new(),
             paths: Vec::new(),
             labels: json.get("Labels")?,
             spec: ServiceSpec::default(),
-            asked: Vec::new(),
+            requirements: Vec::new(),
             body: Value::Null,
             image,
         };
-        demand.spec.task.runtime = standalone::runtime(&demand.image);
-        let env = expressions::read(&mut demand, state, json.get("Env")?)?;
-        host::read(&mut demand, &json)?;
-        demand.read_networks(state, &json)?;
-        demand.body = body;
-        set(&mut demand.body, "Env", json!(env));
-        Ok(demand)
+        placement.spec.task.runtime = standalone::runtime(&placement.image);
+        let env = expressions::read(&mut placement, state, json.get("Env")?)?;
+        host::read(&mut placement, &json)?;
+        placement.read_networks(state, &json)?;
+        placement.body = body;
+        set(&mut placement.body, "Env", json!(env));
+        Ok(placement)
     }
 
     fn read_networks(&mut self, state: &State, json: &Json<'_>) -> Result<()> {
@@ -109,7 +109,7 @@ impl Demand {
             .chain([mode])
             .collect::<BTreeSet<_>>()
         {
-            if is_everywhere(&target) || target.starts_with(host::OF_CONTAINER) {
+            if is_everywhere(&target) || target.starts_with(host::CONTAINER_MODE_PREFIX) {
                 continue;
             }
             // The node refuses one that is not attachable.
@@ -130,9 +130,9 @@ impl Demand {
     }
 
     /// Restricts placement to `nodes`. `what` names the reason in error messages.
-    pub fn keep_to(&mut self, state: &State, nodes: &BTreeSet<NodeId>, what: &str) {
+    pub fn restrict_to(&mut self, state: &State, nodes: &BTreeSet<NodeId>, what: &str) {
         self.constraints().extend(only(state, nodes, ""));
-        self.asked.push(match nodes.len() {
+        self.requirements.push(match nodes.len() {
             0 => format!("{what} (on no node)"),
             1..=3 => {
                 let names: Vec<_> = nodes.iter().map(|id| state.node_name(*id)).collect();
@@ -185,10 +185,13 @@ impl Demand {
 
     /// Returns the error for an unschedulable container: the scheduler's reason and the
     /// requirements.
-    pub fn refusal(&self, reason: &str) -> ApiError {
-        ApiError::unavailable(match self.asked.is_empty() {
+    pub fn unschedulable(&self, reason: &str) -> ApiError {
+        ApiError::unavailable(match self.requirements.is_empty() {
             true => reason.to_owned(),
-            false => format!("{reason}; the container needs {}", self.asked.join(", ")),
+            false => format!(
+                "{reason}; the container needs {}",
+                self.requirements.join(", ")
+            ),
         })
     }
 }
@@ -199,8 +202,8 @@ fn only(state: &State, nodes: &BTreeSet<NodeId>, strength: &str) -> Vec<String> 
         return vec![format!("node.id=={strength}{node}")];
     }
     let others = engines(state).filter(|node| !nodes.contains(&node.id));
-    let shun = |node: &Arc<Node>| format!("node.id!={strength}{}", node.id);
-    others.map(shun).collect()
+    let exclude = |node: &Arc<Node>| format!("node.id!={strength}{}", node.id);
+    others.map(exclude).collect()
 }
 
 /// Sets a field, replacing any key that differs only in case.
@@ -243,7 +246,7 @@ pub fn is_up(state: &State, node: NodeId) -> bool {
 ///
 /// # Errors
 /// If the body cannot be read.
-pub fn span_cluster(network: &mut Value) -> Result<()> {
+pub fn default_to_overlay(network: &mut Value) -> Result<()> {
     if Json::new(network).get::<String>("Driver")?.is_empty() {
         set(network, "Driver", types::network::OVERLAY.into());
         set(network, "Attachable", true.into());

@@ -12,7 +12,7 @@ use crate::{Result, find};
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The facts that any node knows locally.
-pub struct Member {
+pub struct NodeInfo {
     /// Its id.
     pub id: NodeId,
     /// Its advertised address, as `HOST:PORT`.
@@ -66,16 +66,16 @@ pub fn info_without_cluster(node_state: &str, error: &str) -> Value {
 }
 
 /// Returns the `Swarm` section of `/info`. `state` is `None` on a worker.
-pub fn info(member: &Member, tables: Option<&State>) -> Value {
-    let host = member.addr.rsplit_once(':').map_or("", |(host, _)| host);
+pub fn info(node_info: &NodeInfo, state: Option<&State>) -> Value {
+    let host = node_info.addr.rsplit_once(':').map_or("", |(host, _)| host);
     let mut shown = info_without_cluster("active", "");
-    shown["NodeID"] = member.id.to_string().into();
+    shown["NodeID"] = node_info.id.to_string().into();
     shown["NodeAddr"] = host.trim_matches(['[', ']']).into();
-    shown["RemoteManagers"] = show::each(&member.managers, |(id, addr)| {
+    shown["RemoteManagers"] = show::each(&node_info.managers, |(id, addr)| {
         let id = id.map(|id| id.to_string()).unwrap_or_default();
         json!({"NodeID": id, "Addr": addr})
     });
-    if let Some(state) = tables
+    if let Some(state) = state
         && let Some(found) = state.cluster()
     {
         let managers = state.nodes().iter().filter(|n| n.role == NodeRole::Manager);

@@ -64,12 +64,12 @@ fn written_back(query: &str, registry_auth: &str) -> Result<ServiceSpec> {
 }
 
 #[test]
-fn a_spec_that_is_written_back_keeps_what_json_cannot_say() {
+fn json_round_trip_preserves_the_spec() {
     assert_eq!(written_back("version=1", ""), Ok(with_credentials("login")));
 }
 
 #[test]
-fn networks_that_are_stored_in_the_old_place_survive_a_client_that_has_lost_it() {
+fn legacy_networks_survive_an_update_from_a_new_client() {
     let mut spec = with_credentials("login");
     spec.networks = vec![types::network::NetworkAttachmentConfig {
         target: "host".to_owned(),
@@ -116,7 +116,7 @@ fn credentials_are_never_shown_and_come_from_the_header_or_the_named_spec() {
 }
 
 #[test]
-fn no_spelling_of_a_path_of_the_cluster_is_passed_to_the_engine() {
+fn never_forwards_an_encoded_cluster_path() {
     for path in [
         "/swarm/init",
         "/v1.41.0/%73warm/init",
@@ -147,8 +147,8 @@ fn filters_are_read_in_both_forms() {
 }
 
 #[test]
-fn moments_are_read_with_any_number_of_places() {
-    let read = |text: &str| Query::parse(&format!("since={text}")).moment("since");
+fn parses_timestamps_of_any_precision() {
+    let read = |text: &str| Query::parse(&format!("since={text}")).timestamp("since");
     let mut entropy = SeededEntropy::new(1);
     for _ in 0..500 {
         let unit = 10_u64.pow((entropy.next_u64() % 10) as u32);

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_has_its_own_name_unless_several_nodes_have_that() {
+    fn qualifies_only_duplicate_volume_names() {
         let list = |names: &[&str]| {
             let volumes: Vec<_> = names.iter().map(|name| json!({"Name": name})).collect();
             json!({"Volumes": volumes})

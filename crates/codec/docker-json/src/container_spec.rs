@@ -52,7 +52,7 @@ fields! {
     dns_config "DNSConfig": nonempty(), maybe(dns_config.as_ref().map(dns));
     secrets "Secrets": get(), unless_empty(each(secrets, secret));
     configs "Configs": get(), unless_empty(each(configs, config));
-    isolation "Isolation": word(Isolation::Default, |i| word(*i)), with(isolated(*isolation));
+    isolation "Isolation": enum_value(Isolation::Default, |i| isolation_name(*i)), with(isolated(*isolation));
     init "Init": get(), maybe(init.map(Value::from));
     sysctls "Sysctls": get(), unless_empty(texts(sysctls));
     capability_add "CapabilityAdd": get(), unless_empty(capability_add.clone());
@@ -61,10 +61,10 @@ fields! {
     oom_score_adj "OomScoreAdj": get(), unless_empty(*oom_score_adj);
 }
 
-fn word(isolation: Isolation) -> &'static str {
+fn isolation_name(isolation: Isolation) -> &'static str {
     isolation.as_str_name().trim_start_matches("ISOLATION_")
 }
 
 fn isolated(number: i32) -> String {
-    word(Isolation::try_from(number).unwrap_or_default()).to_lowercase()
+    isolation_name(Isolation::try_from(number).unwrap_or_default()).to_lowercase()
 }

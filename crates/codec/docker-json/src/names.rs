@@ -53,6 +53,7 @@ pub fn choose<T>(
 
 /// Generates a name from the image's base name and the clock. In the rare case of a collision, the
 /// cluster rejects the second service.
+// RENAME: generate_name
 pub fn made_up(image: &str, now: Timestamp) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     let base: String = last
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_made_up_name_comes_from_the_image() {
+    fn generates_a_name_from_the_image() {
         assert!(made_up("ghcr.io/a/nginx:1.27", Timestamp::ZERO).starts_with("nginx-"));
         assert!(made_up("/", Timestamp::ZERO).starts_with("service-"));
     }

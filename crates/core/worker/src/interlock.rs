@@ -118,7 +118,10 @@ impl Interlock {
         let slot = task
             .service_id
             .map(|service| (Resource::Slot(service, task.slot), false));
-        written(task).filter_map(volume).chain(slot).collect()
+        writable_mounts(task)
+            .filter_map(volume)
+            .chain(slot)
+            .collect()
     }
 
     /// `None` for an invalid template, for which the executor rejects the task.
@@ -130,7 +133,7 @@ impl Interlock {
 }
 
 /// The mounts through which a task can write to a named volume.
-pub(crate) fn written(task: &Task) -> impl Iterator<Item = &Mount> {
+pub(crate) fn writable_mounts(task: &Task) -> impl Iterator<Item = &Mount> {
     let mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
     mounts.filter(|m| m.kind == MountKind::Volume && !m.readonly && !m.source.is_empty())
 }

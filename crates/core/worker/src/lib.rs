@@ -13,11 +13,11 @@
 //! Nothing here reads a clock, does I/O or knows containers, connections or the wire format.
 //! Secrets and configs are kept in memory only and never reach a database write.
 
+mod dependencies;
 mod input;
 mod interlock;
 pub mod limits;
 mod machine;
-mod objects;
 mod reports;
 mod worker;
 

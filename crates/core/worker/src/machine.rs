@@ -18,19 +18,19 @@ use std::time::Duration;
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
+use crate::dependencies::{Dependencies, MissingDependency};
 use crate::input::{Attempt, Command, CommandOutcome, Ended, Failure, Started};
 use crate::interlock::Presence;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX};
-use crate::objects::{Absent, Objects};
 
 /// The error message for a task that no longer existed when the agent started.
 const VANISHED: &str = "it was removed from its node while swarmd was not running";
 
 /// The state of one task on this node.
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct TaskMachine {
     /// The task as a manager last sent it, or `None` for a leftover that no manager knows.
-    pub(crate) order: Option<Arc<Task>>,
+    pub(crate) assignment: Option<Arc<Task>>,
     /// Whether the task is assigned to this node. If not, it is being removed.
     pub(crate) assigned: bool,
     /// The observed status.
@@ -38,17 +38,17 @@ pub(crate) struct Machine {
     /// Counts changes of the status.
     pub(crate) revision: u64,
     /// A new assignment that arrived while the task was being removed.
-    pub(crate) again: Option<Arc<Task>>,
+    pub(crate) reassignment: Option<Arc<Task>>,
     /// The task cannot be prepared until a manager resends its registry credentials.
     pub(crate) incomplete: bool,
-    step: Activity,
+    activity: Activity,
     failures: u32,
     /// The task is known to have no running processes.
     stopped: bool,
     /// This agent prepared, started or adopted the task, so a reboot cannot explain its loss.
     watched: bool,
     /// The task is waiting for a secret or config.
-    pub(crate) holding: bool,
+    pub(crate) awaits_dependency: bool,
     /// This agent found it running.
     adopted: bool,
     /// This agent's last command to start it.
@@ -73,14 +73,20 @@ pub(crate) enum Clearance {
 enum Activity {
     Idle,
     /// A command is in flight.
-    Busy { attempt: Attempt, doing: Doing },
+    Busy {
+        attempt: Attempt,
+        operation: Operation,
+    },
     /// A command failed. It is retried at `until`, unless the goal changes first.
-    Resting { until: Timestamp, goal: Goal },
+    BackingOff {
+        until: Timestamp,
+        goal: Goal,
+    },
 }
 
 /// The kind of command in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Doing {
+enum Operation {
     Prepare,
     Start,
     Wait,
@@ -100,7 +106,7 @@ enum Goal {
     Remove,
 }
 
-impl Machine {
+impl TaskMachine {
     /// Creates the machine for a new assignment, starting from the status that the manager knows.
     pub(crate) fn new(task: Arc<Task>) -> Self {
         let status = task.status.clone();
@@ -125,26 +131,26 @@ impl Machine {
     }
 
     /// Creates the machine for a task that was found on the node but is unknown to the managers.
-    pub(crate) fn remains() -> Self {
+    pub(crate) fn leftover() -> Self {
         Self {
             assigned: false,
             ..Self::with(None, TaskStatus::default())
         }
     }
 
-    fn with(order: Option<Arc<Task>>, status: TaskStatus) -> Self {
+    fn with(assignment: Option<Arc<Task>>, status: TaskStatus) -> Self {
         Self {
-            order,
+            assignment,
             assigned: true,
             status,
             revision: 0,
-            again: None,
+            reassignment: None,
             incomplete: false,
-            step: Activity::Idle,
+            activity: Activity::Idle,
             failures: 0,
             stopped: false,
             watched: false,
-            holding: false,
+            awaits_dependency: false,
             adopted: false,
             last_start: None,
             survived_kill: false,
@@ -159,7 +165,7 @@ impl Machine {
     /// Applies an updated assignment. Returns whether it differs from the previous one.
     pub(crate) fn update(&mut self, task: Arc<Task>) -> bool {
         debug_assert!(
-            self.order.as_ref().is_none_or(|old| old.id == task.id),
+            self.assignment.as_ref().is_none_or(|old| old.id == task.id),
             "a machine serves one task"
         );
         self.incomplete = false;
@@ -169,25 +175,25 @@ impl Machine {
             self.status = task.status.clone();
             self.revision += 1;
         }
-        let is_new = self.order.as_ref().is_none_or(|old| {
-            old.desired_state != task.desired_state || !same_but_status(old, &task)
+        let is_new = self.assignment.as_ref().is_none_or(|old| {
+            old.desired_state != task.desired_state || !equal_ignoring_status(old, &task)
         });
         // The change may have removed the cause of the last failure.
         if let (
             true,
-            Activity::Resting {
+            Activity::BackingOff {
                 goal: Goal::Run, ..
             },
-        ) = (is_new, self.step)
+        ) = (is_new, self.activity)
         {
-            self.step = Activity::Idle;
+            self.activity = Activity::Idle;
         }
-        self.order = Some(task);
+        self.assignment = Some(task);
         is_new
     }
 
     /// Returns whether the manager's copy of the status matches the observed one.
-    pub(crate) fn is_known_as(&self, known: &TaskStatus) -> bool {
+    pub(crate) fn status_matches(&self, known: &TaskStatus) -> bool {
         let own = &self.status;
         own.state == known.state
             && own.message == known.message
@@ -197,11 +203,11 @@ impl Machine {
     }
 
     /// Returns when the current backoff or stop timeout expires.
-    pub(crate) fn alarm(&self) -> Option<Timestamp> {
-        match self.step {
-            Activity::Resting { until, .. } => Some(until),
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        match self.activity {
+            Activity::BackingOff { until, .. } => Some(until),
             Activity::Busy {
-                doing: Doing::Stop { until },
+                operation: Operation::Stop { until },
                 ..
             } => Some(until),
             _ => None,
@@ -230,45 +236,46 @@ impl Machine {
     pub(crate) fn advance(
         &mut self,
         now: Timestamp,
-        objects: &Objects,
+        dependencies: &Dependencies,
         clearance: Clearance,
         attempt: Attempt,
     ) -> Option<Command> {
-        self.holding = false;
+        self.awaits_dependency = false;
         let goal = self.goal();
         if !self.may_act(goal, now) {
             return None;
         }
         // End the backoff even if no command follows. Otherwise its timer would keep firing.
-        if matches!(self.step, Activity::Resting { .. }) {
-            self.step = Activity::Idle;
+        if matches!(self.activity, Activity::BackingOff { .. }) {
+            self.activity = Activity::Idle;
         }
-        let (doing, command) = match goal {
-            Goal::Run => match self.run(now, objects, clearance) {
+        let (operation, command) = match goal {
+            Goal::Run => match self.run(now, dependencies, clearance) {
                 // The task has just failed, but it may already have processes.
                 None if self.goal() == Goal::Stop => self.stop(now),
                 next => next?,
             },
             Goal::Stop | Goal::Remove if !self.stopped => self.stop(now),
-            Goal::Remove => (Doing::Remove, Command::Remove),
+            Goal::Remove => (Operation::Remove, Command::Remove),
             Goal::Stop => return None,
         };
         debug_assert!(
-            doing != Doing::Remove || self.stopped,
+            operation != Operation::Remove || self.stopped,
             "nothing is removed that may run"
         );
         debug_assert!(
-            doing != Doing::Start || self.desired() > TaskState::Ready,
+            operation != Operation::Start || self.desired() > TaskState::Ready,
             "what is held back does not start"
         );
         debug_assert!(
-            !self.status.state.is_terminal() || !matches!(doing, Doing::Prepare | Doing::Start),
+            !self.status.state.is_terminal()
+                || !matches!(operation, Operation::Prepare | Operation::Start),
             "what has ended never runs again"
         );
-        if doing == Doing::Start {
+        if operation == Operation::Start {
             self.last_start = Some(attempt);
         }
-        self.step = Activity::Busy { attempt, doing };
+        self.activity = Activity::Busy { attempt, operation };
         Some(command)
     }
 
@@ -283,19 +290,19 @@ impl Machine {
     }
 
     fn desired(&self) -> TaskState {
-        let order = self.order.as_ref();
-        order.map_or(TaskState::Remove, |t| t.desired_state)
+        let assignment = self.assignment.as_ref();
+        assignment.map_or(TaskState::Remove, |t| t.desired_state)
     }
 
     /// Returns whether a new command may be issued to reach `goal`.
     fn may_act(&self, goal: Goal, now: Timestamp) -> bool {
-        match self.step {
+        match self.activity {
             Activity::Idle => true,
-            Activity::Resting { until, goal: then } => now >= until || goal != then,
-            Activity::Busy { doing, .. } => match doing {
-                Doing::Prepare | Doing::Start | Doing::Wait => goal != Goal::Run,
-                Doing::Stop { until } => now >= until,
-                Doing::Kill | Doing::Remove => false,
+            Activity::BackingOff { until, goal: then } => now >= until || goal != then,
+            Activity::Busy { operation, .. } => match operation {
+                Operation::Prepare | Operation::Start | Operation::Wait => goal != Goal::Run,
+                Operation::Stop { until } => now >= until,
+                Operation::Kill | Operation::Remove => false,
             },
         }
     }
@@ -304,54 +311,58 @@ impl Machine {
     fn run(
         &mut self,
         now: Timestamp,
-        objects: &Objects,
+        dependencies: &Dependencies,
         clearance: Clearance,
-    ) -> Option<(Doing, Command)> {
+    ) -> Option<(Operation, Command)> {
         if self.status.state < TaskState::Accepted {
             self.move_to(TaskState::Accepted, "accepted", now);
         }
         match self.status.state {
             TaskState::Accepted if self.desired() <= TaskState::Accepted => None,
             TaskState::Accepted | TaskState::Preparing => {
-                let run = self.gather(now, objects)?;
+                let run = self.resolve_dependencies(now, dependencies)?;
                 if self.status.state < TaskState::Preparing {
                     self.move_to(TaskState::Preparing, "preparing", now);
                 }
-                Some((Doing::Prepare, Command::Prepare(run)))
+                Some((Operation::Prepare, Command::Prepare(run)))
             }
             TaskState::Ready if self.desired() <= TaskState::Ready => None,
             TaskState::Ready | TaskState::Starting => {
-                let run = self.gather(now, objects)?;
+                let run = self.resolve_dependencies(now, dependencies)?;
                 if clearance != Clearance::Granted {
                     if let Clearance::Denied(reason) = clearance {
-                        self.explain(reason, now);
+                        self.set_wait_reason(reason, now);
                     }
                     return None;
                 }
                 if self.status.state < TaskState::Starting {
                     self.move_to(TaskState::Starting, "starting", now);
                 }
-                Some((Doing::Start, Command::Start(run)))
+                Some((Operation::Start, Command::Start(run)))
             }
-            _ => Some((Doing::Wait, Command::Wait)),
+            _ => Some((Operation::Wait, Command::Wait)),
         }
     }
 
     /// Returns the task with its secrets and configs, or `None` while one is missing. Fails the
     /// task if one was removed from the cluster.
-    fn gather(&mut self, now: Timestamp, objects: &Objects) -> Option<crate::input::Run> {
-        let order = self.order.clone()?;
+    fn resolve_dependencies(
+        &mut self,
+        now: Timestamp,
+        dependencies: &Dependencies,
+    ) -> Option<crate::input::Run> {
+        let assignment = self.assignment.clone()?;
         if self.incomplete && self.status.state < TaskState::Ready {
             return None;
         }
-        match objects.restrict(&order) {
+        match dependencies.restrict(&assignment) {
             Ok(run) => Some(run),
-            Err(Absent::Awaited(why)) => {
-                self.holding = true;
-                self.explain(why, now);
+            Err(MissingDependency::Pending(why)) => {
+                self.awaits_dependency = true;
+                self.set_wait_reason(why, now);
                 None
             }
-            Err(Absent::Gone(why)) => {
+            Err(MissingDependency::Gone(why)) => {
                 let was_started = self.status.state >= TaskState::Starting;
                 let end = if was_started {
                     TaskReason::Failed
@@ -365,31 +376,31 @@ impl Machine {
     }
 
     fn stop_grace_period(&self) -> Option<Duration> {
-        Some(self.order.as_ref()?.spec().stop_grace_period())
+        Some(self.assignment.as_ref()?.spec().stop_grace_period())
     }
 
     /// Returns a graceful stop, or a kill if the stop has timed out.
-    fn stop(&self, now: Timestamp) -> (Doing, Command) {
+    fn stop(&self, now: Timestamp) -> (Operation, Command) {
         let hangs = matches!(
-            self.step,
+            self.activity,
             Activity::Busy {
-                doing: Doing::Stop { .. },
+                operation: Operation::Stop { .. },
                 ..
             }
         );
         if hangs {
-            return (Doing::Kill, Command::Kill);
+            return (Operation::Kill, Command::Kill);
         }
         let grace = self.stop_grace_period();
         let drain = self
-            .order
+            .assignment
             .as_ref()
             .and_then(|task| task.service_spec.options.drain());
         let until = now
             .plus(drain.unwrap_or_default())
             .plus(grace.unwrap_or(defaults::STOP_GRACE_PERIOD))
             .plus(defaults::STOP_SLACK);
-        (Doing::Stop { until }, Command::Stop)
+        (Operation::Stop { until }, Command::Stop)
     }
 
     /// Handles the result of a command, unless it was abandoned. Returns whether the task has been
@@ -400,11 +411,14 @@ impl Machine {
         outcome: CommandOutcome,
         now: Timestamp,
     ) -> bool {
-        let doing = match self.step {
-            Activity::Busy { attempt: a, doing } if a == attempt => doing,
+        let operation = match self.activity {
+            Activity::Busy {
+                attempt: a,
+                operation,
+            } if a == attempt => operation,
             _ => return false,
         };
-        self.step = Activity::Idle;
+        self.activity = Activity::Idle;
         if !matches!(outcome, CommandOutcome::Failed(_)) {
             self.failures = 0;
         }
@@ -412,30 +426,32 @@ impl Machine {
             outcome,
             CommandOutcome::Prepared | CommandOutcome::Started(_)
         );
-        match (doing, outcome) {
-            (_, CommandOutcome::Failed(failure)) => return self.failed(doing, failure, now),
-            (Doing::Prepare, CommandOutcome::Prepared) => {
+        match (operation, outcome) {
+            (_, CommandOutcome::Failed(failure)) => return self.failed(operation, failure, now),
+            (Operation::Prepare, CommandOutcome::Prepared) => {
                 self.move_to(TaskState::Ready, "prepared", now)
             }
-            (Doing::Start, CommandOutcome::Started(started)) => self.started(started, now),
-            (Doing::Start | Doing::Wait, CommandOutcome::Ended(ended)) => self.ended(ended, now),
-            (Doing::Start | Doing::Wait, CommandOutcome::Killed(reason, ended)) => {
-                self.cut_off(reason, ended, now);
+            (Operation::Start, CommandOutcome::Started(started)) => self.started(started, now),
+            (Operation::Start | Operation::Wait, CommandOutcome::Ended(ended)) => {
+                self.ended(ended, now)
             }
-            (Doing::Start | Doing::Wait, CommandOutcome::Lost(ended)) if self.watched => {
-                self.cut_off(TaskReason::Lost, ended, now);
+            (Operation::Start | Operation::Wait, CommandOutcome::Killed(reason, ended)) => {
+                self.exit_with_error(reason, ended, now);
+            }
+            (Operation::Start | Operation::Wait, CommandOutcome::Lost(ended)) if self.watched => {
+                self.exit_with_error(TaskReason::Lost, ended, now);
             }
             (
-                Doing::Start | Doing::Wait,
+                Operation::Start | Operation::Wait,
                 CommandOutcome::Interrupted(ended) | CommandOutcome::Lost(ended),
             ) => {
                 // As with a lost node, this counts as neither a completion nor a restart attempt.
-                self.cut_off(TaskReason::Interrupted, ended, now);
+                self.exit_with_error(TaskReason::Interrupted, ended, now);
             }
-            (Doing::Stop { .. } | Doing::Kill, _) => self.stopped(now),
-            (Doing::Remove, _) => return true,
+            (Operation::Stop { .. } | Operation::Kill, _) => self.stopped(now),
+            (Operation::Remove, _) => return true,
             // The result does not match the command, so retry after a delay.
-            _ => self.rest(now),
+            _ => self.back_off(now),
         }
         false
     }
@@ -447,7 +463,7 @@ impl Machine {
         self.move_to(TaskState::Running, "started", now);
     }
 
-    fn note_end(&mut self, container: ContainerStatus) {
+    fn record_exit(&mut self, container: ContainerStatus) {
         self.stopped = true;
         if container != ContainerStatus::default() {
             self.status.container = Some(Box::new(container));
@@ -456,14 +472,14 @@ impl Machine {
 
     fn ended(&mut self, ended: Ended, now: Timestamp) {
         if !ended.success {
-            return self.cut_off(TaskReason::Failed, ended, now);
+            return self.exit_with_error(TaskReason::Failed, ended, now);
         }
-        self.note_end(ended.container);
+        self.record_exit(ended.container);
         self.end(TaskReason::Finished, "finished", now);
     }
 
-    fn cut_off(&mut self, reason: TaskReason, ended: Ended, now: Timestamp) {
-        self.note_end(ended.container);
+    fn exit_with_error(&mut self, reason: TaskReason, ended: Ended, now: Timestamp) {
+        self.record_exit(ended.container);
         self.fail(reason, ended.reason, now);
     }
 
@@ -474,49 +490,51 @@ impl Machine {
         }
     }
 
-    fn failed(&mut self, doing: Doing, failure: Failure, now: Timestamp) -> bool {
-        self.survived_kill |= doing == Doing::Kill;
+    fn failed(&mut self, operation: Operation, failure: Failure, now: Timestamp) -> bool {
+        self.survived_kill |= operation == Operation::Kill;
         let (text, is_final) = match failure {
             Failure::Retry(text) => (text, false),
             Failure::Fatal(text) => (text, true),
-            Failure::Missing(text) => match doing {
-                Doing::Stop { .. } | Doing::Kill => {
+            Failure::Missing(text) => match operation {
+                Operation::Stop { .. } | Operation::Kill => {
                     self.stopped(now);
                     return false;
                 }
-                Doing::Remove => return true,
-                Doing::Prepare => (text, false),
-                Doing::Start | Doing::Wait if self.watched => {
+                Operation::Remove => return true,
+                Operation::Prepare => (text, false),
+                Operation::Start | Operation::Wait if self.watched => {
                     self.fail(TaskReason::Lost, text, now);
                     return false;
                 }
                 // A prune or a reboot removed it, which does not count as a restart attempt.
-                Doing::Start | Doing::Wait => {
+                Operation::Start | Operation::Wait => {
                     self.fail(TaskReason::Interrupted, VANISHED.to_owned(), now);
                     return false;
                 }
             },
         };
-        match doing {
-            Doing::Prepare if is_final => self.fail(TaskReason::Rejected, text, now),
-            Doing::Start | Doing::Wait if is_final => self.fail(TaskReason::Failed, text, now),
+        match operation {
+            Operation::Prepare if is_final => self.fail(TaskReason::Rejected, text, now),
+            Operation::Start | Operation::Wait if is_final => {
+                self.fail(TaskReason::Failed, text, now)
+            }
             // The task keeps running. An unresponsive engine is reported in the node's status.
-            Doing::Wait => self.rest(now),
+            Operation::Wait => self.back_off(now),
             _ => {
                 if self.assigned && !self.status.state.is_terminal() {
-                    self.explain(text, now);
+                    self.set_wait_reason(text, now);
                 }
-                self.rest(now);
+                self.back_off(now);
             }
         }
         false
     }
 
-    fn rest(&mut self, now: Timestamp) {
+    fn back_off(&mut self, now: Timestamp) {
         let factor = 2u32.saturating_pow(self.failures.min(10));
         let pause: Duration = RETRY_PAUSE.saturating_mul(factor).min(RETRY_PAUSE_MAX);
         self.failures += 1;
-        self.step = Activity::Resting {
+        self.activity = Activity::BackingOff {
             until: now.plus(pause),
             goal: self.goal(),
         };
@@ -554,7 +572,7 @@ impl Machine {
     }
 
     /// Records why the task is blocked, unless the status already says so.
-    fn explain(&mut self, reason: String, now: Timestamp) {
+    fn set_wait_reason(&mut self, reason: String, now: Timestamp) {
         if *self.status.err != *reason {
             self.status.err = reason.into();
             self.stamp(now);
@@ -570,7 +588,7 @@ impl Machine {
 }
 
 /// Returns whether two assignments are equal, ignoring their states and metadata.
-fn same_but_status(a: &Task, b: &Task) -> bool {
+fn equal_ignoring_status(a: &Task, b: &Task) -> bool {
     let same_spec =
         Arc::ptr_eq(&a.service_spec, &b.service_spec) || a.service_spec == b.service_spec;
     same_spec

@@ -13,7 +13,7 @@ pub(crate) struct Reports {
     connected: bool,
     pending: BTreeSet<TaskId>,
     /// The report's number, and the revision of each status in it.
-    under_way: Option<(u64, BTreeMap<TaskId, u64>)>,
+    in_flight: Option<(u64, BTreeMap<TaskId, u64>)>,
     serial: u64,
     not_before: Timestamp,
     /// A session ended during a report. Managers reject the whole report and end the session if a
@@ -31,7 +31,7 @@ impl Reports {
 
     pub(crate) fn disconnected(&mut self) {
         self.connected = false;
-        if let Some((_, tasks)) = self.under_way.take() {
+        if let Some((_, tasks)) = self.in_flight.take() {
             self.pending.extend(tasks.into_keys());
             self.awaits_assignments = true;
         }
@@ -50,14 +50,14 @@ impl Reports {
     /// Removes a status that the managers already have or no longer need.
     pub(crate) fn drop(&mut self, task: TaskId) {
         self.pending.remove(&task);
-        if let Some((_, tasks)) = &mut self.under_way {
+        if let Some((_, tasks)) = &mut self.in_flight {
             tasks.remove(&task);
         }
     }
 
     /// Returns when the next report is due, or `None` if there is none or it cannot be sent.
     pub(crate) fn wake_at(&self) -> Option<Timestamp> {
-        let is_free = self.connected && self.under_way.is_none() && !self.pending.is_empty();
+        let is_free = self.connected && self.in_flight.is_none() && !self.pending.is_empty();
         (is_free && !self.awaits_assignments).then_some(self.not_before)
     }
 
@@ -84,22 +84,22 @@ impl Reports {
         }
         self.serial += 1;
         let ids = tasks.keys().copied().collect();
-        self.under_way = Some((self.serial, tasks));
+        self.in_flight = Some((self.serial, tasks));
         Some((self.serial, ids))
     }
 
     /// Handles the response to a report, and requeues statuses that were rejected or have changed.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
         report: u64,
         accepted: bool,
         now: Timestamp,
         revision: impl Fn(TaskId) -> Option<u64>,
     ) {
-        if self.under_way.as_ref().is_none_or(|(id, _)| *id != report) {
+        if self.in_flight.as_ref().is_none_or(|(id, _)| *id != report) {
             return;
         }
-        let (_, tasks) = self.under_way.take().unwrap_or_default();
+        let (_, tasks) = self.in_flight.take().unwrap_or_default();
         for (task, sent) in tasks {
             if !accepted || revision(task).is_some_and(|r| r != sent) {
                 self.pending.insert(task);
@@ -123,7 +123,7 @@ mod tests {
         report.map(|(_, tasks)| tasks)
     }
 
-    fn under_way() -> Reports {
+    fn in_flight() -> Reports {
         let mut reports = Reports::default();
         reports.connected();
         reports.add(MOVED);
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_task_that_is_unassigned_during_its_report_is_not_reported_again() {
-        let mut reports = under_way();
+        let mut reports = in_flight();
         reports.drop(MOVED);
         reports.connected();
         reports.assignments_are_known();
@@ -142,8 +142,8 @@ mod tests {
     }
 
     #[test]
-    fn a_report_that_a_session_did_not_survive_waits_for_the_next_assignments() {
-        let mut reports = under_way();
+    fn interrupted_report_waits_for_assignments() {
+        let mut reports = in_flight();
         reports.connected();
         assert_eq!(next(&mut reports), None);
         reports.drop(MOVED);

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use types::{Task, TaskId, TaskStatus, Timers, Timestamp};
 
+use crate::dependencies::Dependencies;
 use crate::input::{
     Assignments, Attempt, Change, CommandOutcome, Effect, Input, StoredTask, Write,
 };
-use crate::interlock::{Conflict, Interlock, Presence, written};
-use crate::machine::{Clearance, Machine};
-use crate::objects::Objects;
+use crate::interlock::{Conflict, Interlock, Presence, writable_mounts};
+use crate::machine::{Clearance, TaskMachine};
 use crate::reports::Reports;
 
 /// All tasks of a node. See the crate's documentation.
 #[derive(Debug, Default)]
 pub struct Worker {
-    machines: BTreeMap<TaskId, Machine>,
-    objects: Objects,
+    machines: BTreeMap<TaskId, TaskMachine>,
+    dependencies: Dependencies,
     reports: Reports,
     timers: Timers<TaskId>,
     attempts: u64,
     /// The ID of the last assignments message, or `None` until a complete set arrives.
-    chain: Option<String>,
+    last_message: Option<String>,
     /// A complete set was received since the agent started.
     is_complete: bool,
     /// The executor has listed the existing tasks.
@@ -32,13 +32,13 @@ pub struct Worker {
     /// Tasks that were found running and have no state machine yet.
     adopted: BTreeSet<TaskId>,
     /// Found tasks that no manager knows of. Their slots and volumes are not known either.
-    remains: BTreeSet<TaskId>,
+    leftovers: BTreeSet<TaskId>,
     interlock: Interlock,
     /// Tasks that are due to start, keyed by the task that blocks them. The key is `None` until the
     /// executor has listed the existing tasks.
     waiting: BTreeMap<Option<TaskId>, BTreeSet<TaskId>>,
     /// Tasks to be advanced.
-    touched: BTreeSet<TaskId>,
+    dirty: BTreeSet<TaskId>,
     effects: Vec<Effect>,
 }
 
@@ -50,9 +50,9 @@ impl Worker {
         for s in stored {
             let id = s.task.id;
             this.interlock.add(&s.task);
-            let machine = Machine::restored(s.task, s.status, s.assigned, s.incomplete);
+            let machine = TaskMachine::restored(s.task, s.status, s.assigned, s.incomplete);
             this.machines.insert(id, machine);
-            this.touched.insert(id);
+            this.dirty.insert(id);
         }
         this
     }
@@ -61,14 +61,14 @@ impl Worker {
     pub fn handle(&mut self, input: Input, now: Timestamp) -> Vec<Effect> {
         match input {
             Input::Connected => {
-                self.chain = None;
+                self.last_message = None;
                 self.reports.connected();
             }
             Input::Disconnected => {
-                self.chain = None;
+                self.last_message = None;
                 self.reports.disconnected();
             }
-            Input::Assignments(message) => self.assignments(message),
+            Input::Assignments(message) => self.apply_assignments(message),
             Input::Done {
                 task,
                 attempt,
@@ -78,19 +78,20 @@ impl Worker {
             Input::Adopted(tasks) => self.adopt(tasks),
             Input::Described { hostname, platform } => {
                 self.interlock = Interlock::new(hostname, platform);
-                let orders = self.machines.values().filter_map(|m| m.order.as_ref());
-                orders.for_each(|task| self.interlock.add(task));
+                let tasks = self.machines.values().filter_map(|m| m.assignment.as_ref());
+                tasks.for_each(|task| self.interlock.add(task));
                 self.wake_all();
             }
             Input::Reported { report, accepted } => {
                 let machines = &self.machines;
                 let revision = |id| machines.get(&id).map(|m| m.revision);
-                self.reports.answered(report, accepted, now, revision);
+                self.reports
+                    .handle_response(report, accepted, now, revision);
             }
             Input::Tick => {}
         }
         while let Some(task) = self.timers.pop(now) {
-            self.touched.insert(task);
+            self.dirty.insert(task);
         }
         self.advance_all(now);
         self.report(now);
@@ -99,22 +100,23 @@ impl Worker {
 
     /// Returns when the next [`Input::Tick`] is due.
     pub fn wake_at(&self) -> Option<Timestamp> {
-        if !self.touched.is_empty() {
+        if !self.dirty.is_empty() {
             return Some(Timestamp::ZERO);
         }
-        let wishes = [self.timers.next(), self.reports.wake_at()];
-        wishes.into_iter().flatten().min()
+        let deadlines = [self.timers.next(), self.reports.wake_at()];
+        deadlines.into_iter().flatten().min()
     }
 
     /// Returns the assigned tasks with their observed statuses.
     pub fn tasks(&self) -> impl Iterator<Item = (&Arc<Task>, &TaskStatus)> {
         let assigned = self.machines.values().filter(|m| m.assigned);
-        assigned.filter_map(|m| Some((m.order.as_ref()?, &m.status)))
+        assigned.filter_map(|m| Some((m.assignment.as_ref()?, &m.status)))
     }
 
     /// Returns a task as a manager last sent it, or `None` if no manager knows it.
+    // RENAME: assignment
     pub fn order(&self, task: TaskId) -> Option<&Task> {
-        self.machines.get(&task)?.order.as_deref()
+        self.machines.get(&task)?.assignment.as_deref()
     }
 
     /// Returns the number of tasks, including those being removed.
@@ -131,7 +133,7 @@ impl Worker {
         let is_unknown = |id: &TaskId| !self.machines.contains_key(id);
         self.found.extend(tasks.into_iter().filter(is_unknown));
         self.is_listed = true;
-        self.claim_remains();
+        self.remove_leftovers();
         self.wake_all();
     }
 
@@ -144,24 +146,24 @@ impl Worker {
         }
     }
 
-    fn assignments(&mut self, message: Assignments) {
-        if !message.complete && self.chain.as_ref() != Some(&message.applies_to) {
+    fn apply_assignments(&mut self, message: Assignments) {
+        if !message.complete && self.last_message.as_ref() != Some(&message.applies_to) {
             // Request only one resync, and ignore messages until the complete set arrives.
-            if self.chain.take().is_some() {
+            if self.last_message.take().is_some() {
                 self.effects.push(Effect::Resync);
             }
             return;
         }
-        self.chain = Some(message.results_in);
+        self.last_message = Some(message.results_in);
         if message.complete {
-            self.objects = Objects::default();
+            self.dependencies = Dependencies::default();
         }
         let mut listed = BTreeSet::new();
         // Apply secrets and configs first, so that they exist before the tasks that need them.
-        let (tasks, objects) = split(message.changes);
-        let has_objects = !objects.is_empty();
-        for change in objects {
-            self.object(change);
+        let (tasks, dependencies) = split(message.changes);
+        let has_dependencies = !dependencies.is_empty();
+        for change in dependencies {
+            self.apply_dependency(change);
         }
         for change in tasks {
             match change {
@@ -176,28 +178,28 @@ impl Worker {
         if message.complete {
             self.is_complete = true;
             self.reports.assignments_are_known();
-            let is_gone = |(id, m): &(&TaskId, &Machine)| m.assigned && !listed.contains(id);
+            let is_gone = |(id, m): &(&TaskId, &TaskMachine)| m.assigned && !listed.contains(id);
             let gone: Vec<_> = self.machines.iter().filter(is_gone).collect();
             let gone: Vec<_> = gone.into_iter().map(|(id, _)| *id).collect();
             for id in gone {
                 self.unassign(id);
             }
-            self.claim_remains();
+            self.remove_leftovers();
             self.wake_all();
         }
-        if has_objects || message.complete {
-            let holding = self.machines.iter().filter(|(_, m)| m.holding);
-            self.touched.extend(holding.map(|(id, _)| *id));
+        if has_dependencies || message.complete {
+            let awaits_dependency = self.machines.iter().filter(|(_, m)| m.awaits_dependency);
+            self.dirty.extend(awaits_dependency.map(|(id, _)| *id));
         }
     }
 
-    fn object(&mut self, change: Change) {
-        let objects = &mut self.objects;
+    fn apply_dependency(&mut self, change: Change) {
+        let dependencies = &mut self.dependencies;
         match change {
-            Change::UpdateSecret(s) => drop(objects.secrets.insert(s.id, s)),
-            Change::RemoveSecret(id) => drop(objects.secrets.remove(&id)),
-            Change::UpdateConfig(c) => drop(objects.configs.insert(c.id, c)),
-            Change::RemoveConfig(id) => drop(objects.configs.remove(&id)),
+            Change::UpdateSecret(s) => drop(dependencies.secrets.insert(s.id, s)),
+            Change::RemoveSecret(id) => drop(dependencies.secrets.remove(&id)),
+            Change::UpdateConfig(c) => drop(dependencies.configs.insert(c.id, c)),
+            Change::RemoveConfig(id) => drop(dependencies.configs.remove(&id)),
             Change::UpdateTask(_) | Change::RemoveTask(_) => {}
         }
     }
@@ -205,32 +207,32 @@ impl Worker {
     fn assign(&mut self, task: Arc<Task>, complete: bool) {
         let id = task.id;
         self.found.remove(&id);
-        self.touched.insert(id);
+        self.dirty.insert(id);
         let mut machine = match self.machines.get_mut(&id) {
             Some(machine) if !machine.assigned => {
-                machine.again = Some(task);
+                machine.reassignment = Some(task);
                 return;
             }
             Some(machine) => {
                 let known = task.status.clone();
                 let before = machine.revision;
-                let old = machine.order.clone();
+                let old = machine.assignment.clone();
                 if machine.update(task.clone()) {
                     old.inspect(|old| self.interlock.remove(old));
                     self.interlock.add(&task);
                     self.effects.push(persist(task, true));
                 }
                 if machine.revision != before {
-                    self.effects.push(observed(id, machine));
+                    self.effects.push(persist_status(id, machine));
                 }
-                if machine.is_known_as(&known) {
+                if machine.status_matches(&known) {
                     self.reports.drop(id);
                 } else if complete {
                     self.reports.add(id);
                 }
                 return;
             }
-            None => Machine::new(task.clone()),
+            None => TaskMachine::new(task.clone()),
         };
         if self.adopted.remove(&id) {
             machine.adopt();
@@ -241,31 +243,33 @@ impl Worker {
     }
 
     fn unassign(&mut self, id: TaskId) {
-        self.touched.insert(id);
+        self.dirty.insert(id);
         let Some(machine) = self.machines.get_mut(&id) else {
             return;
         };
-        machine.again = None;
+        machine.reassignment = None;
         if !machine.assigned {
             return;
         }
         machine.assigned = false;
         self.reports.drop(id);
-        if let Some(task) = machine.order.clone() {
+        if let Some(task) = machine.assignment.clone() {
             self.effects.push(persist(task, false));
         }
     }
 
     /// Removes found tasks that the complete set of assignments does not include.
-    fn claim_remains(&mut self) {
+    fn remove_leftovers(&mut self) {
         if !self.is_complete {
             return;
         }
         for id in std::mem::take(&mut self.found) {
-            self.touched.insert(id);
+            self.dirty.insert(id);
             self.adopted.remove(&id);
-            self.remains.insert(id);
-            self.machines.entry(id).or_insert_with(Machine::remains);
+            self.leftovers.insert(id);
+            self.machines
+                .entry(id)
+                .or_insert_with(TaskMachine::leftover);
         }
     }
 
@@ -275,9 +279,9 @@ impl Worker {
         };
         let before = machine.revision;
         let is_gone = machine.done(attempt, outcome, now);
-        self.touched.insert(id);
+        self.dirty.insert(id);
         if machine.revision != before {
-            self.changed(id);
+            self.status_changed(id);
         }
         if is_gone {
             self.forget(id);
@@ -289,25 +293,25 @@ impl Worker {
             self.machines.get(&id).is_none_or(|m| !m.assigned),
             "what is assigned is never forgotten"
         );
-        let (order, again) = match self.machines.remove(&id) {
-            Some(machine) => (machine.order, machine.again),
+        let (assignment, reassignment) = match self.machines.remove(&id) {
+            Some(machine) => (machine.assignment, machine.reassignment),
             None => (None, None),
         };
-        order.inspect(|task| self.interlock.remove(task));
-        self.remains.remove(&id);
+        assignment.inspect(|task| self.interlock.remove(task));
+        self.leftovers.remove(&id);
         self.wake(id);
         self.timers.clear(id);
-        self.touched.remove(&id);
+        self.dirty.remove(&id);
         self.reports.drop(id);
         self.effects.push(Effect::Persist(Write::Forget(id)));
-        if let Some(task) = again {
+        if let Some(task) = reassignment {
             self.assign(task, true);
         }
     }
 
     fn advance_all(&mut self, now: Timestamp) {
-        self.objects.is_complete = self.chain.is_some();
-        while let Some(id) = self.touched.pop_first() {
+        self.dependencies.is_complete = self.last_message.is_some();
+        while let Some(id) = self.dirty.pop_first() {
             let clearance = self.clearance(id, now);
             self.wake(id);
             let Some(machine) = self.machines.get_mut(&id) else {
@@ -315,11 +319,11 @@ impl Worker {
             };
             let attempt = Attempt(self.attempts + 1);
             let before = machine.revision;
-            let command = machine.advance(now, &self.objects, clearance, attempt);
-            self.timers.set(id, machine.alarm());
+            let command = machine.advance(now, &self.dependencies, clearance, attempt);
+            self.timers.set(id, machine.deadline());
             let has_changed = machine.revision != before;
             if has_changed {
-                self.changed(id);
+                self.status_changed(id);
             }
             if let Some(command) = command {
                 debug_assert!(
@@ -341,7 +345,7 @@ impl Worker {
     /// waits for.
     fn clearance(&mut self, id: TaskId, now: Timestamp) -> Clearance {
         let machine = self.machines.get(&id).filter(|m| m.is_due_to_start(now));
-        let task = machine.and_then(|m| m.order.as_ref());
+        let task = machine.and_then(|m| m.assignment.as_ref());
         let Some(task) = task.filter(|task| !task.is_unmanaged()) else {
             return Clearance::Granted;
         };
@@ -357,7 +361,7 @@ impl Worker {
     fn conflict(&self, task: &Task) -> Option<Conflict> {
         let look_up = |id| {
             let machine = self.machines.get(&id)?;
-            Some((machine.order.as_deref()?, machine.presence()))
+            Some((machine.assignment.as_deref()?, machine.presence()))
         };
         let known = self.interlock.conflict(task, self.is_complete, look_up);
         known.or_else(|| self.conflict_with_unknown(task))
@@ -366,7 +370,7 @@ impl Worker {
     /// A found task without a record may have any slot and any volume. If it cannot be killed, it
     /// only holds back tasks that write to volumes, so that the node stays usable.
     fn conflict_with_unknown(&self, task: &Task) -> Option<Conflict> {
-        let has_volumes = written(task).next().is_some();
+        let has_volumes = writable_mounts(task).next().is_some();
         let blocks = |id: &&TaskId| {
             self.machines.get(id).is_some_and(|machine| {
                 machine.presence() == Presence::Stopping && (has_volumes || !machine.survived_kill)
@@ -374,7 +378,7 @@ impl Worker {
         };
         let (with, what) = match self.found.first() {
             Some(id) => (*id, "to be identified by a manager"),
-            None => (*self.remains.iter().find(blocks)?, "to stop"),
+            None => (*self.leftovers.iter().find(blocks)?, "to stop"),
         };
         let reason = format!("waiting for task {with}, which was found on this node, {what}");
         Some(Conflict { with, reason })
@@ -383,20 +387,20 @@ impl Worker {
     /// Advances the tasks that wait for this one.
     fn wake(&mut self, id: TaskId) {
         let waiting = self.waiting.remove(&Some(id));
-        self.touched.extend(waiting.into_iter().flatten());
+        self.dirty.extend(waiting.into_iter().flatten());
     }
 
     fn wake_all(&mut self) {
         let waiting = std::mem::take(&mut self.waiting);
-        self.touched.extend(waiting.into_values().flatten());
+        self.dirty.extend(waiting.into_values().flatten());
     }
 
     /// Persists a changed status, and reports it if the task is still assigned.
-    fn changed(&mut self, id: TaskId) {
+    fn status_changed(&mut self, id: TaskId) {
         let Some(machine) = self.machines.get(&id) else {
             return;
         };
-        self.effects.push(observed(id, machine));
+        self.effects.push(persist_status(id, machine));
         if machine.assigned {
             self.reports.add(id);
         }
@@ -418,7 +422,7 @@ fn persist(task: Arc<Task>, assigned: bool) -> Effect {
     Effect::Persist(Write::Task { task, assigned })
 }
 
-fn observed(task: TaskId, machine: &Machine) -> Effect {
+fn persist_status(task: TaskId, machine: &TaskMachine) -> Effect {
     let status = machine.status.clone();
     Effect::Persist(Write::Status { task, status })
 }

@@ -11,17 +11,17 @@ use node::LocalManager;
 use tokio::sync::{mpsc, oneshot};
 use wire::api::{self, control_client::ControlClient};
 
-use crate::rights::{DAEMON, unknown};
+use crate::rights::{DAEMON, unknown_user};
 
 /// The maximum number of reads that share one request to the leader.
 const BATCH_MAX: usize = 1_024;
 
 /// The timeout of one round. It exceeds the time that the authorization layer waits for a leader.
-const ROUND_MAX: Duration = Duration::from_secs(20);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The delay between rounds under concurrent reads, which lets batches grow. A single client never
 /// waits.
-const GATHERING: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 type Read = (LocalManager, oneshot::Sender<Result<View>>);
 
@@ -37,12 +37,12 @@ impl Barrier {
 
     pub(crate) async fn view(&self, manager: LocalManager) -> Result<View> {
         let stopping = || ApiError::unavailable("this node is stopping");
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.0
             .send((manager, reply))
             .await
             .map_err(|_| stopping())?;
-        answer.await.map_err(|_| stopping())?
+        response.await.map_err(|_| stopping())?
     }
 }
 
@@ -53,15 +53,15 @@ async fn run(mut queue: mpsc::Receiver<Read>) {
         let Some((manager, _)) = reads.last() else {
             return;
         };
-        let view = tokio::time::timeout(ROUND_MAX, round(manager)).await;
+        let view = tokio::time::timeout(ROUND_TIMEOUT, round(manager)).await;
         let behind = "this manager does not keep up with the leader; ask another one";
         let view = view.unwrap_or_else(|_| Err(ApiError::unavailable(behind)));
-        let is_crowded = reads.len() > 1 || !queue.is_empty();
+        let is_concurrent = reads.len() > 1 || !queue.is_empty();
         for (_, reply) in reads {
             let _gone = reply.send(view.clone());
         }
-        if is_crowded {
-            tokio::time::sleep(GATHERING).await;
+        if is_concurrent {
+            tokio::time::sleep(BATCH_DELAY).await;
         }
     }
 }
@@ -74,20 +74,20 @@ async fn round(manager: &LocalManager) -> Result<View> {
         ..Default::default()
     });
     let mut control = ControlClient::new(manager.channel(DAEMON));
-    let answer = control
+    let response = control
         .list_nodes(api::ListNodesRequest { filters })
         .await?;
-    let version = answer.metadata().get(VERSION_KEY);
+    let version = response.metadata().get(VERSION_KEY);
     let version = version.and_then(|text| text.to_str().ok()?.parse().ok());
     let old = "the leader runs a version of swarmd without the Engine API; upgrade it";
     let version = version.ok_or_else(|| ApiError::unavailable(old))?;
     manager.reached(version).await;
     // Each read of the batch masks it for its own peer.
     let state = manager.reader(&DAEMON, &Masks::default()).state();
-    let nodes = answer.into_inner().nodes.into_iter();
+    let nodes = response.into_inner().nodes.into_iter();
     let managers = nodes.filter_map(|node| Some((node.id.parse().ok()?, node.manager_status?)));
     Ok(View {
-        state: state.map_err(|_| unknown())?,
+        state: state.map_err(|_| unknown_user())?,
         managers: Arc::new(managers.collect()),
     })
 }

@@ -26,13 +26,13 @@ pub(crate) const JSON: &str = "application/json";
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// The size limit of another node's response. It allows for about ten thousand containers.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// The timeout for reading a body.
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lists are streamed in chunks of about this size.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 pub(crate) type Request = http::Request<Body>;
@@ -51,7 +51,7 @@ pub(crate) fn full(bytes: impl Into<Bytes>) -> Body {
 /// Reads the body as JSON, and leaves it in the request for the engine.
 pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
     let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "the body did not come in time");
-    let read = tokio::time::timeout(BODY_TIME_MAX, read(request.body_mut()));
+    let read = tokio::time::timeout(BODY_TIMEOUT, read(request.body_mut()));
     let bytes = read.await.map_err(late)??;
     // As Go does: invalid UTF-8 is replaced, and what follows the first value is ignored.
     let text = String::from_utf8_lossy(&bytes);
@@ -62,16 +62,16 @@ pub(crate) async fn read_json(request: &mut Request) -> Result<Value> {
 }
 
 /// Reads another node's response as a JSON object.
-pub(crate) async fn answered_json(answer: Response) -> Result<Value> {
-    let value = Some(answered(answer).await?).filter(Value::is_object);
+pub(crate) async fn response_object(response: Response) -> Result<Value> {
+    let value = Some(response_json(response).await?).filter(Value::is_object);
     value.ok_or_else(unreadable)
 }
 
 /// Reads another node's untrusted response as JSON, with size and time limits. An empty body yields
 /// `null`.
-pub(crate) async fn answered(answer: Response) -> Result<Value> {
-    let read = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-    let read = tokio::time::timeout(BODY_TIME_MAX, read).await;
+pub(crate) async fn response_json(response: Response) -> Result<Value> {
+    let read = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
+    let read = tokio::time::timeout(BODY_TIMEOUT, read).await;
     let bytes = read.ok().and_then(|read| Some(read.ok()?.to_bytes()));
     match bytes.ok_or_else(unreadable)? {
         bytes if bytes.is_empty() => Ok(Value::Null),
@@ -80,8 +80,8 @@ pub(crate) async fn answered(answer: Response) -> Result<Value> {
 }
 
 /// Reads another node's response as newline-delimited JSON.
-pub(crate) fn answered_lines(answer: Response) -> impl Stream<Item = Result<Value>> + Send {
-    let bytes = StreamReader::new(answer.into_body().into_data_stream());
+pub(crate) fn response_lines(response: Response) -> impl Stream<Item = Result<Value>> + Send {
+    let bytes = StreamReader::new(response.into_body().into_data_stream());
     let lines = FramedRead::new(bytes, LinesCodec::new_with_max_length(BODY_BYTES_MAX));
     lines.map(|line| {
         serde_json::from_str(&line.map_err(ApiError::unavailable)?).map_err(|_| unreadable())
@@ -144,7 +144,7 @@ pub(crate) fn ok(value: &Value) -> Response {
     json(StatusCode::OK, value)
 }
 
-pub(crate) fn refusal(error: ApiError) -> Response {
+pub(crate) fn error_response(error: ApiError) -> Response {
     json(error.status, &json!({"message": error.message}))
 }
 
@@ -156,23 +156,23 @@ fn write(value: &Value, out: &mut Vec<u8>) {
 pub(crate) fn array(items: Items) -> impl Stream<Item = Vec<u8>> + Send {
     let start = Some((items.enumerate(), b"[".to_vec()));
     stream::unfold(start, |rest| async move {
-        let (mut items, mut piece) = rest?;
-        while piece.len() < PIECE_BYTES {
+        let (mut items, mut chunk) = rest?;
+        while chunk.len() < CHUNK_BYTES {
             let Some((at, item)) = items.next() else {
-                piece.extend(b"]\n");
-                return Some((piece, None));
+                chunk.extend(b"]\n");
+                return Some((chunk, None));
             };
-            piece.extend((at > 0).then_some(b','));
-            write(&item, &mut piece);
+            chunk.extend((at > 0).then_some(b','));
+            write(&item, &mut chunk);
         }
         // Yield, because the same threads serve heartbeats.
         tokio::task::yield_now().await;
-        Some((piece, Some((items, Vec::new()))))
+        Some((chunk, Some((items, Vec::new()))))
     })
 }
 
-pub(crate) fn streamed(pieces: impl Stream<Item = Vec<u8>> + Send + 'static) -> Body {
-    StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece.into())))).boxed_unsync()
+pub(crate) fn streamed(chunks: impl Stream<Item = Vec<u8>> + Send + 'static) -> Body {
+    StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk.into())))).boxed_unsync()
 }
 
 /// The writing end of a streamed body, with backpressure.
@@ -183,10 +183,10 @@ impl Sink {
         self.send(format!("{value}\n")).await;
     }
 
-    pub(crate) async fn send(&self, piece: impl Into<Vec<u8>>) {
-        let piece = piece.into();
-        if !piece.is_empty() {
-            let _gone = self.0.send(piece).await;
+    pub(crate) async fn send(&self, chunk: impl Into<Vec<u8>>) {
+        let chunk = chunk.into();
+        if !chunk.is_empty() {
+            let _gone = self.0.send(chunk).await;
         }
     }
 }
@@ -196,7 +196,7 @@ pub(crate) fn produced<F>(produce: impl FnOnce(Sink) -> F) -> Body
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (out, pieces) = mpsc::channel(1);
+    let (out, chunks) = mpsc::channel(1);
     let producer = produce(Sink(out.clone()));
     tokio::spawn(async move {
         tokio::select! {
@@ -204,7 +204,7 @@ where
             () = out.closed() => {}
         }
     });
-    streamed(ReceiverStream::new(pieces))
+    streamed(ReceiverStream::new(chunks))
 }
 
 #[cfg(test)]
@@ -212,9 +212,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_array_is_whole_wherever_its_pieces_end() {
+    async fn array_is_valid_at_any_chunk_boundary() {
         for count in 0..6 {
-            let items = vec![json!("x".repeat(PIECE_BYTES / 2)); count];
+            let items = vec![json!("x".repeat(CHUNK_BYTES / 2)); count];
             let bytes = array(Box::new(items.clone().into_iter())).concat().await;
             assert!(serde_json::from_slice::<Vec<Value>>(&bytes).unwrap() == items);
         }

@@ -13,7 +13,7 @@ use wire::api::control_client::ControlClient;
 use crate::body::{self, Request, Response};
 use crate::context::Context;
 
-pub(crate) async fn make(cx: &Context, change: &Change, mut request: Request) -> Result<Response> {
+pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -> Result<Response> {
     let body = match *request.method() {
         Method::DELETE => Value::Null,
         _ => body::read_json(&mut request).await?,
@@ -46,16 +46,16 @@ async fn call(
     let created = |id: Option<String>| body::json(StatusCode::CREATED, &json!({"ID": id}));
     match call {
         Call::CreateService(request) => {
-            let answer = control.create_service(*request).await?.into_inner();
-            let service = answer.service.unwrap_or_default();
+            let response = control.create_service(*request).await?.into_inner();
+            let service = response.service.unwrap_or_default();
             let shown = Fields::default()
                 .with("ID", service.id.as_str())
                 .unless_empty("Warnings", change::warnings(state, service));
             Ok(body::json(StatusCode::CREATED, &shown.done()))
         }
         Call::UpdateService(request) => {
-            let answer = control.update_service(*request).await?.into_inner();
-            let warnings = answer
+            let response = control.update_service(*request).await?.into_inner();
+            let warnings = response
                 .service
                 .map(|service| change::warnings(state, service));
             Ok(body::ok(
@@ -63,12 +63,12 @@ async fn call(
             ))
         }
         Call::CreateSecret(request) => {
-            let answer = control.create_secret(request).await?.into_inner();
-            Ok(created(answer.secret.map(|secret| secret.id)))
+            let response = control.create_secret(request).await?.into_inner();
+            Ok(created(response.secret.map(|secret| secret.id)))
         }
         Call::CreateConfig(request) => {
-            let answer = control.create_config(request).await?.into_inner();
-            Ok(created(answer.config.map(|config| config.id)))
+            let response = control.create_config(request).await?.into_inner();
+            Ok(created(response.config.map(|config| config.id)))
         }
         Call::UpdateSecret(request) => control.update_secret(request).await.and(Ok(done)),
         Call::UpdateConfig(request) => control.update_config(request).await.and(Ok(done)),

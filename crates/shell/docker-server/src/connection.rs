@@ -18,7 +18,7 @@ const PROBE_PERIOD: Duration = Duration::from_secs(1);
 const COPY_BYTES: usize = 32 << 10;
 
 /// Runs until both directions have ended, or fails when the client is gone.
-pub(crate) async fn carry(
+pub(crate) async fn copy_bidirectional(
     client: impl AsyncRead + AsyncWrite,
     server: DuplexStream,
     rewriter: Rewriter,

@@ -16,11 +16,11 @@ use types::Task;
 use crate::body::{self, JSON, Request, Response};
 use crate::context::Context;
 use crate::engines::Engines;
-use crate::networks::{tables, uri};
+use crate::networks::{best_effort_state, uri};
 use crate::{logs, remote, standalone};
 
 /// How long an inspect request waits for an engine before it falls back to the cluster state.
-const INSPECT_MAX: Duration = Duration::from_secs(10);
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lists containers, querying only the nodes that have standalone containers. A worker rejects the
 /// request, so that its own containers are not mistaken for the whole cluster's.
@@ -28,23 +28,23 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let engines = Engines::of(cx).await?;
     let listing = Listing::new(engines.state.clone(), &cx.query)?;
     let mut local = None;
-    if let Some((engine, here)) = cx.engine().zip(cx.here())
-        && let Some(path) = listing.engine_path(here)
+    if let Some((engine, local_node)) = cx.engine().zip(cx.local_node())
+        && let Some(path) = listing.engine_path(local_node)
     {
         match engine.get_json(uri(path)?).await {
-            Ok(Value::Array(rows)) => local = Some((here, rows)),
+            Ok(Value::Array(rows)) => local = Some((local_node, rows)),
             Err(error) if error.status != StatusCode::SERVICE_UNAVAILABLE => return Err(error),
             _ => tracing::warn!("cannot list the engine's containers; using the cluster state"),
         }
     }
-    let (path, nodes) = listing.of_others(local.as_ref().map(|(here, _)| *here));
+    let (path, nodes) = listing.remote_query(local.as_ref().map(|(local_node, _)| *local_node));
     let others = engines.get_each(nodes, &path).await.found.into_iter();
     let others = others.filter_map(|(node, rows)| Some((node, serde_json::from_value(rows).ok()?)));
     let rows = listing.rows(local, others.collect(), manager::clock::now());
     Ok(body::typed(JSON, body::streamed(body::array(rows))))
 }
 
-pub(crate) async fn one(
+pub(crate) async fn handle(
     cx: &Context,
     name: &str,
     operation: &str,
@@ -53,37 +53,37 @@ pub(crate) async fn one(
     // `DELETE /containers/web/alias?link=1` names a link, which only its engine knows.
     let is_link = request.method() == Method::DELETE && cx.query.flag("link");
     let Some((state, task)) = find(cx, name).await?.filter(|_| !is_link) else {
-        return cx.pass(request).await;
+        return cx.forward(request).await;
     };
     let operation = containers::operation(&task, request.method(), operation)?;
     let method = request.method().clone();
     if task.is_standalone() && (&method, operation) == (&Method::POST, "rename") {
         return standalone::rename(cx, state, task, request).await;
     }
-    let answer = send(cx, &state, &task, operation, request);
+    let response = send(cx, &state, &task, operation, request);
     match (method, operation) {
-        (Method::GET, "json") => Ok(inspect(&state, &task, answer).await),
+        (Method::GET, "json") => Ok(inspect(&state, &task, response).await),
         (Method::DELETE, "") if task.is_standalone() => {
-            let answer = answer.await?;
-            if answer.status().is_success() {
+            let response = response.await?;
+            if response.status().is_success() {
                 standalone::release(cx, task.id).await;
             }
-            Ok(answer)
+            Ok(response)
         }
-        (Method::GET, "logs") if !task.is_standalone() => match answer.await {
+        (Method::GET, "logs") if !task.is_standalone() => match response.await {
             // Stock engines and processes have logs too.
             Err(_) => logs::stream(cx, Kind::Task, &task.id.to_string()).await,
-            answer => answer,
+            response => response,
         },
-        (Method::POST, "exec") if task.node_id != cx.here() => match answer.await? {
+        (Method::POST, "exec") if task.node_id != cx.local_node() => match response.await? {
             refusal if !refusal.status().is_success() => Ok(refusal),
-            made => {
-                let made = body::answered_json(made).await?;
-                let id = containers::exec_id(made["Id"].as_str().unwrap_or_default(), &task);
+            created => {
+                let created = body::response_object(created).await?;
+                let id = containers::exec_id(created["Id"].as_str().unwrap_or_default(), &task);
                 Ok(body::json(StatusCode::CREATED, &json!({"Id": id})))
             }
         },
-        _ => answer.await,
+        _ => response.await,
     }
 }
 
@@ -94,24 +94,24 @@ pub(crate) async fn exec(
     request: Request,
 ) -> Result<Response> {
     let Some((of_engine, container)) = containers::split_exec_id(id) else {
-        return cx.pass(request).await;
+        return cx.forward(request).await;
     };
-    cx.shared.cut.check(of_engine)?;
+    cx.shared.interrupted_execs.check(of_engine)?;
     let missing = || ApiError::not_found(format!("exec {of_engine}"));
     let (state, task) = find(cx, container).await?.ok_or_else(missing)?;
     let operation = format!("exec/{of_engine}/{operation}");
-    remote::pass(cx, &state, &task, &operation, request).await
+    remote::forward(cx, &state, &task, &operation, request).await
 }
 
 /// Resolves a container name or ID to its task, if it has one.
 pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
-    let Some(state) = tables(cx).await else {
+    let Some(state) = best_effort_state(cx).await else {
         return Ok(None);
     };
     let candidates = containers::candidates(&state, wanted);
-    let is_open = |task: &&Arc<Task>| !containers::is_whole(task, wanted);
+    let is_partial = |task: &&Arc<Task>| !containers::is_exact_match(task, wanted);
     let mut local = None;
-    if let Some(engine) = cx.engine().filter(|_| candidates.iter().any(is_open)) {
+    if let Some(engine) = cx.engine().filter(|_| candidates.iter().any(is_partial)) {
         let name = utf8_percent_encode(wanted, NON_ALPHANUMERIC);
         local = match engine
             .get_json(uri(format!("/containers/{name}/json"))?)
@@ -133,15 +133,15 @@ pub(crate) async fn send(
     operation: &str,
     mut request: Request,
 ) -> Result<Response> {
-    if task.node_id != cx.here() {
-        return remote::pass(cx, state, task, operation, request).await;
+    if task.node_id != cx.local_node() {
+        return remote::forward(cx, state, task, operation, request).await;
     }
     // Use the ID, because the engine cannot resolve `SERVICE.SLOT`.
     let (version, query) = (&cx.version_prefix, request.uri().query());
     let path = format!("{version}/containers/{}/{operation}", containers::id(task));
     let (path, query) = (path.trim_end_matches('/'), query.unwrap_or_default());
     *request.uri_mut() = uri(format!("{path}?{query}"))?;
-    cx.pass(request).await
+    cx.forward(request).await
 }
 
 /// Falls back to the cluster state if the engine is unreachable, because the Docker CLI inspects a
@@ -149,19 +149,19 @@ pub(crate) async fn send(
 async fn inspect(
     state: &State,
     task: &Task,
-    answer: impl Future<Output = Result<Response>>,
+    response: impl Future<Output = Result<Response>>,
 ) -> Response {
     let of_engine = async {
-        let answer = answer.await?;
-        if !answer.status().is_success() {
-            return Ok(answer);
+        let response = response.await?;
+        if !response.status().is_success() {
+            return Ok(response);
         }
-        let mut shown = body::answered_json(answer).await?;
+        let mut shown = body::response_object(response).await?;
         containers::add_to_inspection(state, task, &mut shown);
         Ok::<_, ApiError>(body::ok(&shown))
     };
-    let why = match timeout(INSPECT_MAX, of_engine).await {
-        Ok(Ok(answer)) => return answer,
+    let why = match timeout(INSPECT_TIMEOUT, of_engine).await {
+        Ok(Ok(response)) => return response,
         Ok(Err(error)) => error.message,
         Err(_) => "its engine does not answer".to_owned(),
     };

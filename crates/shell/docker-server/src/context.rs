@@ -20,7 +20,7 @@ use wire::api::control_client::ControlClient;
 
 use crate::barrier::Barrier;
 use crate::body::{Request, Response};
-use crate::cut_execs::CutExecs;
+use crate::cut_execs::InterruptedExecs;
 use crate::engine::Engine;
 use crate::node_list::NodeList;
 use crate::phase::{LOCKED, Phase};
@@ -31,7 +31,7 @@ use crate::socket::Access;
 const NO_MANAGER: &str = "This node is not a swarm manager.";
 
 /// A command to create, join or leave a cluster, and the channel for its result.
-pub type Order = (Command, oneshot::Sender<Result<()>>);
+pub type MembershipRequest = (Command, oneshot::Sender<Result<()>>);
 
 pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
@@ -39,12 +39,12 @@ pub(crate) struct Shared {
     pub(crate) barrier: Barrier,
     pub(crate) masks: Masks,
     pub(crate) nodes: NodeList,
-    pub(crate) cut: CutExecs,
+    pub(crate) interrupted_execs: InterruptedExecs,
     /// Held while placing a container that may be the first to use a volume.
     pub(crate) new_volumes: Mutex<()>,
-    pub(crate) orders: OnceLock<mpsc::Sender<Order>>,
+    pub(crate) membership_requests: OnceLock<mpsc::Sender<MembershipRequest>>,
     /// Held while a membership request runs.
-    pub(crate) turn: Semaphore,
+    pub(crate) membership_lock: Semaphore,
 }
 
 /// The context of an authorized request.
@@ -121,23 +121,23 @@ impl Context {
         let manager = self.manager()?;
         let view = self.shared.barrier.view(manager.clone()).await?;
         let state = self.reader_of(&manager).mask(view.state);
-        let state = state.map_err(|_| rights::unknown())?;
+        let state = state.map_err(|_| rights::unknown_user())?;
         Ok(View { state, ..view })
     }
 
     /// Returns this manager's possibly stale state, masked for the peer.
     pub(crate) fn local_state(&self) -> Result<Arc<State>> {
         let state = self.reader_of(&self.manager()?).state();
-        state.map_err(|_| rights::unknown())
+        state.map_err(|_| rights::unknown_user())
     }
 
     /// Returns the unmasked store, only to callers that have access to every engine anyway.
-    pub(crate) fn ledger(&self) -> Result<Arc<Ledger>> {
-        let ledger = match self.grant.reach {
+    pub(crate) fn store(&self) -> Result<Arc<Ledger>> {
+        let store = match self.grant.reach {
             Reach::Engines => self.reader_of(&self.manager()?).unrestricted(),
             Reach::Cluster => None,
         };
-        ledger.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
+        store.ok_or_else(|| ApiError::new(StatusCode::FORBIDDEN, "this is for admins"))
     }
 
     /// All reads of the cluster state go through this reader. Only authorized requests have a
@@ -154,14 +154,14 @@ impl Context {
     }
 
     /// Returns this node's ID if the request can use its engine.
-    pub(crate) fn here(&self) -> Option<NodeId> {
+    pub(crate) fn local_node(&self) -> Option<NodeId> {
         self.engine().and(self.node().ok()).map(Handle::id)
     }
 
-    pub(crate) async fn pass(&self, request: Request) -> Result<Response> {
+    pub(crate) async fn forward(&self, request: Request) -> Result<Response> {
         let why = "there is no Docker Engine behind this socket: it serves only the cluster";
         match self.engine() {
-            Some(engine) => engine.pass(request).await,
+            Some(engine) => engine.forward(request).await,
             // `docker inspect` tries the next object type only after a 404.
             None if request.method() == Method::GET => {
                 Err(ApiError::new(StatusCode::NOT_FOUND, why))

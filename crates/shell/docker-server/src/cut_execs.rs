@@ -6,18 +6,18 @@ use std::sync::{Mutex, PoisonError};
 use docker_api::{ApiError, Result};
 
 /// The number of execs to remember. Clients inspect an exec immediately after it ends.
-const CUT_EXECS_MAX: usize = 1_024;
+const TRACKED_MAX: usize = 1_024;
 
 /// An upgraded connection cannot signal an error, so the Docker CLI would treat truncated output as
 /// a success. The error is returned when the CLI requests the exit code.
 #[derive(Default)]
-pub(crate) struct CutExecs(Mutex<VecDeque<String>>);
+pub(crate) struct InterruptedExecs(Mutex<VecDeque<String>>);
 
-impl CutExecs {
+impl InterruptedExecs {
     pub(crate) fn add(&self, id: String) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.push_front(id);
-        all.truncate(CUT_EXECS_MAX);
+        all.truncate(TRACKED_MAX);
     }
 
     pub(crate) fn check(&self, id: &str) -> Result<()> {

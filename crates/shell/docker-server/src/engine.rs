@@ -23,20 +23,20 @@ use crate::connection::copy_output;
 use crate::phase::Phase;
 
 /// Marks forwarded requests, to detect a daemon that is configured as its own engine.
-pub(crate) const PASSED: HeaderValue = HeaderValue::from_static("1.1 swarmd");
+pub(crate) const VIA_SWARMD: HeaderValue = HeaderValue::from_static("1.1 swarmd");
 
 /// How long a ping waits for an engine that has answered one before. Commands about the cluster
 /// begin with a ping, and must work while the engine hangs.
-const PING_MAX: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for the engine's part of a merged response.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Engine {
     address: EngineAddress,
     phase: watch::Receiver<Phase>,
     /// The headers of the last ping response.
-    pinged: ArcSwap<HeaderMap>,
+    ping_headers: ArcSwap<HeaderMap>,
 }
 
 impl Engine {
@@ -44,16 +44,16 @@ impl Engine {
         Self {
             address,
             phase,
-            pinged: ArcSwap::default(),
+            ping_headers: ArcSwap::default(),
         }
     }
 
     /// Proxies a request. After a 101 response, relays bytes in both directions.
-    pub(crate) async fn pass(&self, mut request: Request) -> Result<Response> {
+    pub(crate) async fn forward(&self, mut request: Request) -> Result<Response> {
         let client = upgrade::on(&mut request);
-        request.headers_mut().append(VIA, PASSED);
+        request.headers_mut().append(VIA, VIA_SWARMD);
         let response = self.send(request).await;
-        let mut response = response.map_err(|e| self.silent(e))?;
+        let mut response = response.map_err(|e| self.unavailable(e))?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             tokio::spawn(tunnel(client, upgrade::on(&mut response)));
         }
@@ -76,8 +76,9 @@ impl Engine {
     pub(crate) async fn get(&self, uri: Uri) -> Result<Response> {
         let mut request = Request::default();
         *request.uri_mut() = uri;
-        let response = timeout(ANSWER_MAX, self.pass(request)).await;
-        self.success(response.map_err(|e| self.silent(e))??).await
+        let response = timeout(RESPONSE_TIMEOUT, self.forward(request)).await;
+        self.error_for_status(response.map_err(|e| self.unavailable(e))??)
+            .await
     }
 
     pub(crate) async fn get_json(&self, uri: Uri) -> Result<Value> {
@@ -85,37 +86,37 @@ impl Engine {
     }
 
     /// Converts an error response into an error.
-    pub(crate) async fn success(&self, response: Response) -> Result<Response> {
+    pub(crate) async fn error_for_status(&self, response: Response) -> Result<Response> {
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
         let body = self.json(response.into_body()).await.unwrap_or_default();
-        Err(ApiError::of_engine(status, &body))
+        Err(ApiError::from_engine(status, &body))
     }
 
     pub(crate) async fn json(&self, body: Body) -> Result<Value> {
-        let read = timeout(ANSWER_MAX, body.collect())
+        let read = timeout(RESPONSE_TIMEOUT, body.collect())
             .await
-            .map_err(|e| self.silent(e))?;
-        let bytes = read.map_err(|e| self.silent(e))?.to_bytes();
-        serde_json::from_slice(&bytes).map_err(|e| self.silent(e))
+            .map_err(|e| self.unavailable(e))?;
+        let bytes = read.map_err(|e| self.unavailable(e))?.to_bytes();
+        serde_json::from_slice(&bytes).map_err(|e| self.unavailable(e))
     }
 
     /// Pings the engine and returns the response headers, or the cached ones if the ping fails.
     pub(crate) async fn ping(&self) -> HeaderMap {
-        let limit = if self.pinged.load().is_empty() {
-            ANSWER_MAX
+        let limit = if self.ping_headers.load().is_empty() {
+            RESPONSE_TIMEOUT
         } else {
-            PING_MAX
+            PING_TIMEOUT
         };
-        if let Ok(Ok(answer)) = timeout(limit, self.get(Uri::from_static("/_ping"))).await {
-            self.pinged.store(answer.headers().clone().into());
+        if let Ok(Ok(response)) = timeout(limit, self.get(Uri::from_static("/_ping"))).await {
+            self.ping_headers.store(response.headers().clone().into());
         }
-        HeaderMap::clone(&self.pinged.load())
+        HeaderMap::clone(&self.ping_headers.load())
     }
 
-    fn silent(&self, why: impl Display) -> ApiError {
+    fn unavailable(&self, why: impl Display) -> ApiError {
         ApiError::unavailable(format!(
             "the Docker Engine at {} does not answer: {why}",
             self.address
@@ -131,12 +132,12 @@ pub(crate) fn common_version(of_engine: Option<&str>) -> Version {
 }
 
 /// Rejects a request that a daemon has already forwarded.
-pub(crate) fn refuse_loop(request: &Request) -> Result<()> {
+pub(crate) fn reject_loop(request: &Request) -> Result<()> {
     if request
         .headers()
         .get_all(VIA)
         .iter()
-        .any(|via| via == PASSED)
+        .any(|via| via == VIA_SWARMD)
     {
         let why = "swarmd's engine is a socket of swarmd; name dockerd's with --docker-host";
         return Err(ApiError::new(StatusCode::LOOP_DETECTED, why));

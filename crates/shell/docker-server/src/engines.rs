@@ -15,17 +15,17 @@ use types::{NodeId, NodeRole};
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;
-use crate::networks::{tables, uri};
+use crate::networks::{best_effort_state, uri};
 use crate::remote;
 
 /// The maximum number of engines that one request queries concurrently.
-pub(crate) const AT_ONCE_MAX: usize = 64;
+pub(crate) const CONCURRENCY_MAX: usize = 64;
 
 /// The timeout of a `GET`, so that one hung engine does not block the whole response.
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The characters that cannot occur in the name of a container, image, volume or network.
-const NO_NAME: &AsciiSet = &NON_ALPHANUMERIC
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'.')
     .remove(b':')
@@ -42,12 +42,12 @@ pub(crate) struct Engines {
 
 /// The responses of several engines to one request. Engines that returned 404 are omitted.
 #[derive(Default)]
-pub(crate) struct Answers {
+pub(crate) struct Responses {
     pub(crate) found: BTreeMap<NodeId, Value>,
     pub(crate) failed: BTreeMap<NodeId, ApiError>,
 }
 
-impl Answers {
+impl Responses {
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
         self.found.keys().copied().collect()
     }
@@ -63,8 +63,8 @@ impl Answers {
 }
 
 /// Percent-encodes user input for a path or a query.
-pub(crate) fn escaped(name: &str) -> String {
-    utf8_percent_encode(name, NO_NAME).to_string()
+pub(crate) fn escape(name: &str) -> String {
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
 
 /// Builds a request for an unversioned path. A `null` body is omitted.
@@ -78,19 +78,19 @@ pub(crate) fn request(method: Method, path: &str, body: &Value) -> Result<Reques
 }
 
 /// Converts an error response into an error.
-pub(crate) async fn success(answer: Response) -> Result<Response> {
-    let status = answer.status();
+pub(crate) async fn error_for_status(response: Response) -> Result<Response> {
+    let status = response.status();
     if status.is_success() {
-        return Ok(answer);
+        return Ok(response);
     }
-    let said = body::answered(answer).await.unwrap_or_default();
-    Err(ApiError::of_engine(status, &said))
+    let error = body::response_json(response).await.unwrap_or_default();
+    Err(ApiError::from_engine(status, &error))
 }
 
 impl Engines {
     pub(crate) async fn of(cx: &Context) -> Result<Self> {
-        let ledger = cx.ledger()?;
-        let state = tables(cx).await.unwrap_or_else(|| ledger.state());
+        let store = cx.store()?;
+        let state = best_effort_state(cx).await.unwrap_or_else(|| store.state());
         let cx = cx.clone();
         Ok(Self { cx, state })
     }
@@ -98,7 +98,7 @@ impl Engines {
     /// Returns this node and all nodes that accept engine requests, including those that are down.
     pub(crate) fn all(&self) -> BTreeSet<NodeId> {
         let others = standalone::engines(&self.state).map(|node| node.id);
-        others.chain(self.cx.here()).collect()
+        others.chain(self.cx.local_node()).collect()
     }
 
     /// Returns the managers. Only they are trusted to decide what another node runs or mounts.
@@ -115,9 +115,9 @@ impl Engines {
 
     /// Sends a request with an unversioned path, using the client's API version.
     pub(crate) async fn send(&self, node: NodeId, mut request: Request) -> Result<Response> {
-        if Some(node) == self.cx.here() {
+        if Some(node) == self.cx.local_node() {
             *request.uri_mut() = uri(format!("{}{}", self.cx.version_prefix, request.uri()))?;
-            return self.cx.pass(request).await;
+            return self.cx.forward(request).await;
         }
         let has_leader = self.cx.manager()?.knows_leader();
         if !has_leader || !standalone::is_up(&self.state, node) {
@@ -131,7 +131,7 @@ impl Engines {
                 self.name(node)
             )));
         }
-        remote::pass_to_node(&self.cx, &self.state, node, request).await
+        remote::forward_to_node(&self.cx, &self.state, node, request).await
     }
 
     /// Sends a request and returns the JSON response. Fails on an error status.
@@ -142,56 +142,59 @@ impl Engines {
         path: &str,
         body: &Value,
     ) -> Result<Value> {
-        let answer = Box::pin(self.send(node, request(method, path, body)?)).await?;
-        body::answered(success(answer).await?).await
+        let response = Box::pin(self.send(node, request(method, path, body)?)).await?;
+        body::response_json(error_for_status(response).await?).await
     }
 
     /// Sends a `GET` request. Returns `None` on a 404.
     pub(crate) async fn get(&self, node: NodeId, path: &str) -> Result<Option<Value>> {
         let late = |_| ApiError::unavailable(format!("node {} does not answer", self.name(node)));
-        let answer = timeout(LOOK_MAX, self.call(node, Method::GET, path, &Value::Null));
-        known(answer.await.map_err(late)?)
+        let response = timeout(
+            GET_TIMEOUT,
+            self.call(node, Method::GET, path, &Value::Null),
+        );
+        ignore_not_found(response.await.map_err(late)?)
     }
 
     /// Sends a `DELETE` request. Returns `None` on a 404.
     pub(crate) async fn delete(&self, node: NodeId, path: &str) -> Result<Option<Value>> {
-        known(self.call(node, Method::DELETE, path, &Value::Null).await)
+        ignore_not_found(self.call(node, Method::DELETE, path, &Value::Null).await)
     }
 
     /// Sends a `GET` request to each of `nodes`.
-    pub(crate) async fn get_each(&self, nodes: BTreeSet<NodeId>, path: &str) -> Answers {
+    pub(crate) async fn get_each(&self, nodes: BTreeSet<NodeId>, path: &str) -> Responses {
         gather(nodes, |node| self.get(node, path)).await
     }
 
     /// Sends a `GET` request to all engines.
-    pub(crate) async fn get_all(&self, path: &str) -> Answers {
+    pub(crate) async fn get_all(&self, path: &str) -> Responses {
         self.get_each(self.all(), path).await
     }
 }
 
-fn known(answer: Result<Value>) -> Result<Option<Value>> {
-    match answer {
+fn ignore_not_found(response: Result<Value>) -> Result<Option<Value>> {
+    match response {
         Err(error) if error.status == StatusCode::NOT_FOUND => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 
 /// Queries several engines concurrently.
-pub(crate) async fn gather<F>(nodes: BTreeSet<NodeId>, ask: impl Fn(NodeId) -> F) -> Answers
+pub(crate) async fn gather<F>(nodes: BTreeSet<NodeId>, ask: impl Fn(NodeId) -> F) -> Responses
 where
     F: Future<Output = Result<Option<Value>>>,
 {
-    let named = |node, answer: F| async move { (node, answer.await) };
-    let asked: Vec<_> = nodes
+    let named = |node, response: F| async move { (node, response.await) };
+    let requests: Vec<_> = nodes
         .into_iter()
         .map(|node| named(node, ask(node)))
         .collect();
-    let (mut answered, mut all) = (
-        stream::iter(asked).buffer_unordered(AT_ONCE_MAX),
-        Answers::default(),
+    let (mut results, mut all) = (
+        stream::iter(requests).buffer_unordered(CONCURRENCY_MAX),
+        Responses::default(),
     );
-    while let Some((node, answer)) = answered.next().await {
-        match answer {
+    while let Some((node, response)) = results.next().await {
+        match response {
             Ok(found) => all.found.extend(found.map(|value| (node, value))),
             Err(error) => _ = all.failed.insert(node, error),
         }

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use docker_api::events::Selection;
+use docker_api::events::EventFilter;
 use docker_api::route::{Kind, Route};
 use docker_api::{Result, containers};
 use futures_util::StreamExt;
@@ -27,27 +27,27 @@ use crate::engines::{self, Engines};
 use crate::rights;
 
 /// The delay before reconnecting to another node's event stream.
-const ASK_AGAIN_PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// How long to wait for other nodes to deliver the events before `until`.
-const LAST_EVENTS_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
     let asked = clock::now();
     let hides_secrets = !cx.grant.includes(&Route::List(Kind::Secret));
-    let mut selection = Selection::new(&cx.query, hides_secrets)?;
+    let mut selection = EventFilter::new(&cx.query, hides_secrets)?;
     if cx.is_cluster_view {
-        selection.add_containers(cx.here());
+        selection.add_containers(cx.local_node());
     }
     let Some(manager) = cx.manager().ok().filter(|_| selection.wants_cluster()) else {
-        return cx.pass(request).await;
+        return cx.forward(request).await;
     };
     let followed = cx.reader_of(&manager).follow(selection.wants_past());
-    let (past, feed) = followed.map_err(|_| rights::unknown())?;
+    let (past, feed) = followed.map_err(|_| rights::unknown_user())?;
     let local = match cx.engine().filter(|_| selection.wants_engine()) {
         Some(engine) => Some(
             engine
-                .success(engine.pass(request).await?)
+                .error_for_status(engine.forward(request).await?)
                 .await?
                 .into_body(),
         ),
@@ -63,9 +63,9 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
         drop(state);
         let all = async {
             tokio::try_join!(
-                of_cluster(feed, &selection, &out),
-                of_engine(local, &selection, &out),
-                of_others(&cx, start, &selection, &out)
+                stream_cluster(feed, &selection, &out),
+                stream_local_engine(local, &selection, &out),
+                stream_remote_engines(&cx, start, &selection, &out)
             )
         };
         tokio::select! {
@@ -77,9 +77,9 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
 }
 
 /// A source ended before `until`.
-struct Broken;
+struct SourceEnded;
 
-async fn over(selection: &Selection) {
+async fn wait_for_end(selection: &EventFilter) {
     match selection.until {
         Some(until) => tokio::time::sleep(until.since(clock::now())).await,
         None => pending().await,
@@ -88,56 +88,56 @@ async fn over(selection: &Selection) {
 
 /// Streams the events of standalone containers on other nodes. Subscribes to a node as soon as a
 /// container is placed there, and replays its events since `start`.
-async fn of_others(
+async fn stream_remote_engines(
     cx: &Context,
     start: Timestamp,
-    selection: &Selection,
+    selection: &EventFilter,
     out: &Sink,
-) -> std::result::Result<(), Broken> {
+) -> std::result::Result<(), SourceEnded> {
     if !cx.is_cluster_view {
         return Ok(());
     }
-    let ledger = cx.ledger().map_err(|_| Broken)?;
-    let (_, mut cursor) = ledger.subscribe();
+    let store = cx.store().map_err(|_| SourceEnded)?;
+    let (_, mut cursor) = store.subscribe();
     let (mut asked, mut streams) = (BTreeSet::new(), FuturesUnordered::new());
-    let is_news =
+    let is_relevant =
         |change: &Change| matches!(change, Change::Task(diff) if diff.latest().is_standalone());
     loop {
         let new = selection
-            .others(&ledger.state())
+            .remote_nodes(&store.state())
             .into_iter()
             .filter(|node| asked.insert(*node));
-        streams.extend(new.map(|node| of_node(cx, node, start, selection, out)));
+        streams.extend(new.map(|node| stream_node(cx, node, start, selection, out)));
         tokio::select! {
-            news = cursor.next_where(is_news) => drop(news.ok_or(Broken)?),
+            update = cursor.next_where(is_relevant) => drop(update.ok_or(SourceEnded)?),
             Some(()) = streams.next() => {}
-            () = over(selection) => break,
+            () = wait_for_end(selection) => break,
         }
     }
-    let _late = tokio::time::timeout(LAST_EVENTS_MAX, streams.count()).await;
+    let _late = tokio::time::timeout(DRAIN_TIMEOUT, streams.count()).await;
     Ok(())
 }
 
 /// Streams the events of one node's engine, reconnecting after leader changes and outages.
-async fn of_node(
+async fn stream_node(
     cx: &Context,
     node: NodeId,
     mut since: Timestamp,
-    selection: &Selection,
+    selection: &EventFilter,
     out: &Sink,
 ) {
-    while let Ok(ledger) = cx.ledger() {
-        let (cx, state) = (cx.clone(), ledger.state());
+    while let Ok(store) = cx.store() {
+        let (cx, state) = (cx.clone(), store.state());
         let engines = Engines { cx, state };
         let followed = async {
             let name = engines.name(node);
             let request =
                 engines::request(Method::GET, &selection.engine_path(since), &Value::Null)?;
-            let answer = engines::success(engines.send(node, request).await?).await?;
+            let response = engines::error_for_status(engines.send(node, request).await?).await?;
             // Release the cluster state, so that a long stream does not keep an old version in
             // memory.
             drop(engines);
-            let mut events = pin!(body::answered_lines(answer));
+            let mut events = pin!(body::response_lines(response));
             while let Some(mut event) = events.next().await.transpose()? {
                 since = event["timeNano"]
                     .as_u64()
@@ -149,25 +149,25 @@ async fn of_node(
         };
         let _broke = Box::pin(followed).await;
         let is_over = selection.until.is_some_and(|until| until <= clock::now());
-        if is_over || !ledger.state().nodes().contains(node) {
+        if is_over || !store.state().nodes().contains(node) {
             return;
         }
-        tokio::time::sleep(ASK_AGAIN_PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
-async fn of_cluster(
+async fn stream_cluster(
     mut feed: Feed,
-    selection: &Selection,
+    selection: &EventFilter,
     out: &Sink,
-) -> std::result::Result<(), Broken> {
+) -> std::result::Result<(), SourceEnded> {
     loop {
-        let news = tokio::select! {
+        let update = tokio::select! {
             biased;
-            news = feed.next() => news,
-            () = over(selection) => return Ok(()),
+            update = feed.next() => update,
+            () = wait_for_end(selection) => return Ok(()),
         };
-        let Commits { commits, state } = news.ok_or(Broken)?;
+        let Commits { commits, state } = update.ok_or(SourceEnded)?;
         out.send(
             commits
                 .iter()
@@ -182,19 +182,24 @@ async fn of_cluster(
 }
 
 /// Forwards only whole lines, because cluster events are interleaved with them.
-async fn of_engine(
+async fn stream_local_engine(
     body: Option<Body>,
-    selection: &Selection,
+    selection: &EventFilter,
     out: &Sink,
-) -> std::result::Result<(), Broken> {
+) -> std::result::Result<(), SourceEnded> {
     let Some(mut body) = body else { return Ok(()) };
     let mut open = Vec::new();
     while let Some(frame) = body.frame().await {
-        open.extend(frame.map_err(|_| Broken)?.into_data().unwrap_or_default());
+        open.extend(
+            frame
+                .map_err(|_| SourceEnded)?
+                .into_data()
+                .unwrap_or_default(),
+        );
         if let Some(end) = open.iter().rposition(|byte| *byte == b'\n') {
             let rest = open.split_off(end + 1);
             out.send(std::mem::replace(&mut open, rest)).await;
         }
     }
-    selection.until.map(drop).ok_or(Broken)
+    selection.until.map(drop).ok_or(SourceEnded)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use docker_api::Result;
-use docker_api::route::{Route, ViewRoute};
+use docker_api::route::{ClusterViewRoute, Route};
 use executor_docker::query_of;
 use hyper::body::Incoming;
 use transport::PeerInfo;
@@ -18,25 +18,25 @@ use crate::{
     system, volumes,
 };
 
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     shared: Arc<Shared>,
     access: Access,
     peer: PeerInfo,
     request: http::Request<Incoming>,
 ) -> Response {
     let mut request = request.map(body::incoming);
-    let answered = async move {
-        engine::refuse_loop(&request)?;
+    let handled = async move {
+        engine::reject_loop(&request)?;
         let (mut cx, route) = Context::admit(shared, (peer, access), &mut request).await?;
-        let is_of_all = cx.is_cluster_view && cx.manager().is_ok();
-        let of_all =
-            is_of_all.then(|| ViewRoute::parse(request.method(), request.uri().path(), &cx.query));
-        match of_all.flatten() {
-            Some(route) => Box::pin(dispatch_to_all(&cx, route, request)).await,
+        let is_cluster_view = cx.is_cluster_view && cx.manager().is_ok();
+        let view_route = is_cluster_view
+            .then(|| ClusterViewRoute::parse(request.method(), request.uri().path(), &cx.query));
+        match view_route.flatten() {
+            Some(route) => Box::pin(dispatch_cluster_view(&cx, route, request)).await,
             None => dispatch(&mut cx, route, request).await,
         }
     };
-    answered.await.unwrap_or_else(body::refusal)
+    handled.await.unwrap_or_else(body::error_response)
 }
 
 async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Response> {
@@ -49,10 +49,10 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::List(kind) => objects::list(cx, kind).await,
         Route::Inspect(kind, name) => {
             let found = cx.view().await?.inspect(kind, &name, &cx.query)?;
-            Ok(body::ok(&objects::as_permitted(cx)(found)))
+            Ok(body::ok(&objects::redactor(cx)(found)))
         }
         Route::Logs(kind, name) => logs::stream(cx, kind, &name).await,
-        Route::Change(change) => changes::make(cx, &change, request).await,
+        Route::Change(change) => changes::apply(cx, &change, request).await,
         Route::UnlockKey => lock::key(cx).await,
         Route::Unlock => lock::unlock(cx, request).await,
         Route::Init => membership::init(cx, request).await,
@@ -63,37 +63,43 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         Route::CreateNetwork => networks::create(cx, request).await,
         Route::RemoveNetwork(name) => networks::remove(cx, &name, request).await,
         Route::PruneNetworks => networks::prune(cx, request).await,
-        Route::ConnectNetwork(_) => cx.pass(request).await,
+        Route::ConnectNetwork(_) => cx.forward(request).await,
         Route::CreateContainer => networks::create_container(cx, request).await,
         Route::ListContainers if cx.is_cluster_view => containers::list(cx).await,
         Route::Container(name, operation) if cx.is_cluster_view => {
-            Box::pin(containers::one(cx, &name, &operation, request)).await
+            Box::pin(containers::handle(cx, &name, &operation, request)).await
         }
         Route::Exec(id, operation) if cx.is_cluster_view => {
             Box::pin(containers::exec(cx, &id, &operation, request)).await
         }
         Route::ListContainers | Route::Container(..) | Route::Exec(..) | Route::Engine => {
-            cx.pass(request).await
+            cx.forward(request).await
         }
     }
 }
 
-async fn dispatch_to_all(cx: &Context, route: ViewRoute, request: Request) -> Result<Response> {
+async fn dispatch_cluster_view(
+    cx: &Context,
+    route: ClusterViewRoute,
+    request: Request,
+) -> Result<Response> {
     let query = query_of(&request).to_owned();
     let engines = || Engines::of(cx);
     match route {
-        ViewRoute::CreateContainer => standalone::create(cx, request).await,
-        ViewRoute::CreateNetwork => standalone::create_network(cx, request).await,
-        ViewRoute::Attachment(network, verb) => {
+        ClusterViewRoute::CreateContainer => standalone::create(cx, request).await,
+        ClusterViewRoute::CreateNetwork => standalone::create_network(cx, request).await,
+        ClusterViewRoute::Attachment(network, verb) => {
             standalone::attach(&engines().await?, &network, &verb, request).await
         }
-        ViewRoute::PullImage => Ok(images::pull(engines().await?, &request)),
-        ViewRoute::ListImages => images::list(&engines().await?, &query).await,
-        ViewRoute::InspectImage(path) => images::inspect(&engines().await?, &path).await,
-        ViewRoute::RemoveImage(name) => images::remove(&engines().await?, &name, &query).await,
-        ViewRoute::CreateVolume => volumes::create(&engines().await?, request).await,
-        ViewRoute::ListVolumes => volumes::list(&engines().await?, &query).await,
-        ViewRoute::InspectVolume(name) => volumes::inspect(&engines().await?, &name).await,
-        ViewRoute::RemoveVolume(name) => volumes::remove(&engines().await?, &name).await,
+        ClusterViewRoute::PullImage => Ok(images::pull(engines().await?, &request)),
+        ClusterViewRoute::ListImages => images::list(&engines().await?, &query).await,
+        ClusterViewRoute::InspectImage(path) => images::inspect(&engines().await?, &path).await,
+        ClusterViewRoute::RemoveImage(name) => {
+            images::remove(&engines().await?, &name, &query).await
+        }
+        ClusterViewRoute::CreateVolume => volumes::create(&engines().await?, request).await,
+        ClusterViewRoute::ListVolumes => volumes::list(&engines().await?, &query).await,
+        ClusterViewRoute::InspectVolume(name) => volumes::inspect(&engines().await?, &name).await,
+        ClusterViewRoute::RemoveVolume(name) => volumes::remove(&engines().await?, &name).await,
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use types::NodeId;
 
 use crate::body::{self, JSON, Request, Response, Sink};
-use crate::engines::{self, Answers, Engines, escaped, gather, success};
+use crate::engines::{self, Engines, Responses, error_for_status, escape, gather};
 use crate::remote::REGISTRY_AUTH;
 
 fn missing(name: &str) -> ApiError {
@@ -18,17 +18,17 @@ fn missing(name: &str) -> ApiError {
 }
 
 pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
-    let answers = engines.get_all(&format!("/images/json?{query}")).await;
+    let responses = engines.get_all(&format!("/images/json?{query}")).await;
     Ok(body::ok(&images::merged(
-        answers.checked()?.found.into_values(),
+        responses.checked()?.found.into_values(),
     )))
 }
 
 /// Inspects an image, preferring this node's copy, then another manager's, then any node's.
 pub(crate) async fn inspect(engines: &Engines, path: &str) -> Result<Response> {
     let name = path.trim_start_matches("images/").rsplit_once('/');
-    let path = format!("/{}", escaped(path));
-    let found = match of_managers(engines, &path).await? {
+    let path = format!("/{}", escape(path));
+    let found = match find_on_managers(engines, &path).await? {
         Some(found) => Some(found),
         None => engines.get_all(&path).await.found.pop_first(),
     };
@@ -37,11 +37,11 @@ pub(crate) async fn inspect(engines: &Engines, path: &str) -> Result<Response> {
 }
 
 /// This node's image, or else the newest that another manager has.
-async fn of_managers(engines: &Engines, path: &str) -> Result<Option<(NodeId, Value)>> {
-    if let Some(here) = engines.cx.here()
-        && let Some(image) = engines.get(here, path).await?
+async fn find_on_managers(engines: &Engines, path: &str) -> Result<Option<(NodeId, Value)>> {
+    if let Some(local_node) = engines.cx.local_node()
+        && let Some(image) = engines.get(local_node, path).await?
     {
-        return Ok(Some((here, image)));
+        return Ok(Some((local_node, image)));
     }
     let found = engines
         .get_each(engines.managers(), path)
@@ -52,30 +52,35 @@ async fn of_managers(engines: &Engines, path: &str) -> Result<Option<(NodeId, Va
 }
 
 pub(crate) async fn remove(engines: &Engines, name: &str, query: &str) -> Result<Response> {
-    let path = format!("/images/{}?{query}", escaped(name));
+    let path = format!("/images/{}?{query}", escape(name));
     let mut nodes = engines.all();
     nodes.retain(|node| {
-        Some(*node) == engines.cx.here() || standalone::is_up(&engines.state, *node)
+        Some(*node) == engines.cx.local_node() || standalone::is_up(&engines.state, *node)
     });
-    let answers = gather(nodes, |node| engines.delete(node, &path)).await;
-    if let Some(refusal) = failure(engines, &answers) {
+    let responses = gather(nodes, |node| engines.delete(node, &path)).await;
+    if let Some(refusal) = failure(engines, &responses) {
         return Err(refusal);
     }
     let mut removed = Vec::new();
-    for line in answers.found.values().filter_map(Value::as_array).flatten() {
+    for line in responses
+        .found
+        .values()
+        .filter_map(Value::as_array)
+        .flatten()
+    {
         if !removed.contains(line) {
             removed.push(line.clone());
         }
     }
-    match answers.found.is_empty() {
+    match responses.found.is_empty() {
         true => Err(missing(name)),
         false => Ok(body::ok(&removed.into())),
     }
 }
 
-fn failure(engines: &Engines, answers: &Answers) -> Option<ApiError> {
-    let status = answers.failed.values().next()?.status;
-    let failed = answers.failed.iter();
+fn failure(engines: &Engines, responses: &Responses) -> Option<ApiError> {
+    let status = responses.failed.values().next()?.status;
+    let failed = responses.failed.iter();
     let failed: Vec<_> = failed
         .map(|(node, e)| (engines.name(*node), e.message.clone()))
         .collect();
@@ -88,14 +93,14 @@ pub(crate) fn pull(engines: Engines, request: &Request) -> Response {
     let login = request.headers().get(REGISTRY_AUTH).cloned();
     let lines = body::produced(|out| async move {
         let pull = |node| pull_on(&engines, node, &path, login.as_ref(), &out);
-        let answers = gather(engines.all(), pull).await;
+        let responses = gather(engines.all(), pull).await;
         let nowhere = || {
-            answers
+            responses
                 .found
                 .is_empty()
                 .then(|| ApiError::unavailable("no engine is up"))
         };
-        if let Some(ApiError { message, .. }) = failure(&engines, &answers).or_else(nowhere) {
+        if let Some(ApiError { message, .. }) = failure(&engines, &responses).or_else(nowhere) {
             let line = json!({"errorDetail": {"message": message}, "error": message});
             out.line(&line).await;
         }
@@ -111,7 +116,7 @@ async fn pull_on(
     out: &Sink,
 ) -> Result<Option<Value>> {
     let name = engines.name(node);
-    if Some(node) != engines.cx.here() && !standalone::is_up(&engines.state, node) {
+    if Some(node) != engines.cx.local_node() && !standalone::is_up(&engines.state, node) {
         out.line(&json!({"id": name, "status": "Left out: the node is down"}))
             .await;
         return Ok(None);
@@ -120,8 +125,8 @@ async fn pull_on(
     if let Some(login) = login {
         request.headers_mut().insert(REGISTRY_AUTH, login.clone());
     }
-    let answer = success(Box::pin(engines.send(node, request)).await?).await?;
-    let mut lines = pin!(body::answered_lines(answer));
+    let response = error_for_status(Box::pin(engines.send(node, request)).await?).await?;
+    let mut lines = pin!(body::response_lines(response));
     while let Some(line) = lines.next().await {
         if let Some(line) = images::progress(&name, line?).map_err(ApiError::unavailable)? {
             out.line(&line).await;
@@ -133,18 +138,18 @@ async fn pull_on(
 /// Copies a manager's image, such as one that was just built, to a node. If no copy is available
 /// and the node lacks the image, its engine reports that and the client pulls it.
 pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Result<()> {
-    let path = format!("/images/{}/json", escaped(name));
+    let path = format!("/images/{}/json", escape(name));
     let own = engines.get(node, &path).await?;
     let described = engines.state.nodes().get(node);
     // Loading an image loses its repository digest.
     let is_better = |(_, image): &(NodeId, Value)| {
         !name.contains('@') && described.is_some_and(|n| images::supersedes(image, own.as_ref(), n))
     };
-    let best = of_managers(engines, &path).await.ok().flatten();
+    let best = find_on_managers(engines, &path).await.ok().flatten();
     let Some((source, image)) = best.filter(is_better) else {
         // Compose does not pull an image that the cluster view lists.
         if own.is_none() && !engines.get_all(&path).await.found.is_empty() {
-            let _engine_says_so = pull_quietly(engines, node, name).await;
+            let _reported_on_create = pull_quietly(engines, node, name).await;
         }
         return Ok(());
     };
@@ -158,9 +163,9 @@ pub(crate) async fn provide(engines: &Engines, node: NodeId, name: &str) -> Resu
 }
 
 async fn copy(engines: &Engines, name: &str, from: NodeId, to: NodeId) -> Result<()> {
-    let path = format!("/images/{}/get", escaped(name));
+    let path = format!("/images/{}/get", escape(name));
     let save = engines::request(Method::GET, &path, &Value::Null)?;
-    let archive = success(Box::pin(engines.send(from, save)).await?).await?;
+    let archive = error_for_status(Box::pin(engines.send(from, save)).await?).await?;
     let mut load = engines::request(Method::POST, "/images/load?quiet=1", &Value::Null)?;
     let tar = HeaderValue::from_static("application/x-tar");
     load.headers_mut().insert(CONTENT_TYPE, tar);
@@ -175,7 +180,7 @@ async fn pull_quietly(engines: &Engines, node: NodeId, name: &str) -> Result<()>
         .next()
         .is_some_and(|last| last.contains(':'));
     let tag = if has_tag { "" } else { "latest" };
-    let path = format!("/images/create?fromImage={}&tag={tag}", escaped(name));
+    let path = format!("/images/create?fromImage={}&tag={tag}", escape(name));
     finish(
         engines,
         node,
@@ -186,8 +191,8 @@ async fn pull_quietly(engines: &Engines, node: NodeId, name: &str) -> Result<()>
 
 /// Reads the progress of a load or a pull to its end.
 async fn finish(engines: &Engines, node: NodeId, request: Request) -> Result<()> {
-    let answer = success(Box::pin(engines.send(node, request)).await?).await?;
-    let mut lines = pin!(body::answered_lines(answer));
+    let response = error_for_status(Box::pin(engines.send(node, request)).await?).await?;
+    let mut lines = pin!(body::response_lines(response));
     while let Some(line) = lines.next().await {
         if let Some(why) = images::failure(&line?) {
             return Err(ApiError::unavailable(why));

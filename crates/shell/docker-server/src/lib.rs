@@ -39,7 +39,7 @@ mod tls;
 mod users;
 mod volumes;
 
-pub use context::Order;
+pub use context::MembershipRequest;
 pub use phase::Phase;
 pub use server::Server;
 pub use socket::{Socket, SocketError};

@@ -14,8 +14,8 @@ use crate::phase::Phase;
 
 pub(crate) async fn key(cx: &Context) -> Result<Response> {
     let mut client = CaClient::new(cx.channel()?);
-    let answer = client.get_unlock_key(GetUnlockKeyRequest {}).await?;
-    let text = Key::from_slice(&answer.get_ref().unlock_key).map(|key| key.expose_text());
+    let response = client.get_unlock_key(GetUnlockKeyRequest {}).await?;
+    let text = Key::from_slice(&response.get_ref().unlock_key).map(|key| key.expose_text());
     Ok(body::ok(&json!({"UnlockKey": text.unwrap_or_default()})))
 }
 

@@ -12,21 +12,21 @@ use wire::swarm::v1::service_progress::Phase;
 pub(crate) fn is_reached(state: &Arc<State>, selector: &LogSelector) -> bool {
     let mut tasks = selector.task_ids.iter().flat_map(|id| id.parse());
     let mut services = selector.service_ids.iter().flat_map(|id| id.parse());
-    tasks.all(|id| of_task(state, id)) && services.all(|id| of_service(state, id))
+    tasks.all(|id| task_has_ended(state, id)) && services.all(|id| service_has_ended(state, id))
 }
 
-fn of_task(state: &State, id: TaskId) -> bool {
+fn task_has_ended(state: &State, id: TaskId) -> bool {
     let task = state.tasks().get(id);
     task.is_none_or(|task| task.status.state.is_terminal())
 }
 
-fn of_service(state: &Arc<State>, id: ServiceId) -> bool {
+fn service_has_ended(state: &Arc<State>, id: ServiceId) -> bool {
     let Some(service) = state.services().get(id) else {
         // The tasks of a removed service may still write output while they stop.
         return state
             .tasks()
             .of_service(id)
-            .all(|task| of_task(state, task.id));
+            .all(|task| task_has_ended(state, task.id));
     };
     if !service.spec.mode.is_job() || service.spec.options.schedule.is_some() {
         return false;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use docker_api::Result;
-use docker_api::logs::Reader;
+use docker_api::logs::LogReader;
 use docker_api::route::Kind;
 use node::LocalChannel;
 use tokio::time::Instant;
@@ -15,19 +15,19 @@ use crate::context::Context;
 use crate::log_end;
 
 /// How long a broken subscription is retried. This is far longer than an election takes.
-const RESUME_MAX: Duration = Duration::from_secs(60);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
-const RESUME_PAUSE: Duration = Duration::from_millis(200);
+const RESUME_DELAY: Duration = Duration::from_millis(200);
 
 /// After this time without output, a followed stream checks whether its tasks have ended.
-const SILENCE: Duration = Duration::from_secs(2);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 type Client = LogsClient<LocalChannel>;
 type Subscription = Streaming<SubscribeLogsMessage>;
 
 pub(crate) async fn stream(cx: &Context, kind: Kind, name: &str) -> Result<Response> {
     let state = cx.view().await?.state;
-    let mut reader = Reader::new(&state, kind, name, &cx.query, manager::clock::now())?;
+    let mut reader = LogReader::new(&state, kind, name, &cx.query, manager::clock::now())?;
     let mut client = Client::new(cx.channel()?).max_decoding_message_size(usize::MAX);
     let first = client.subscribe_logs(reader.request()).await?.into_inner();
     let stopped = cx.node()?.manager_stopped();
@@ -48,11 +48,12 @@ async fn relay(
     cx: &Context,
     mut client: Client,
     mut subscription: Subscription,
-    reader: &mut Reader,
+    reader: &mut LogReader,
     out: &Sink,
 ) -> tonic::Result<()> {
     loop {
-        let Ok(message) = tokio::time::timeout(SILENCE, subscription.message()).await else {
+        let Ok(message) = tokio::time::timeout(IDLE_CHECK_INTERVAL, subscription.message()).await
+        else {
             if has_ended(cx, reader).await {
                 // A final subscription without `follow` fetches the lines still in transit.
                 reader.stop_following();
@@ -74,7 +75,7 @@ async fn relay(
     }
 }
 
-async fn has_ended(cx: &Context, reader: &Reader) -> bool {
+async fn has_ended(cx: &Context, reader: &LogReader) -> bool {
     let Some(selector) = reader.followed() else {
         return false;
     };
@@ -82,13 +83,13 @@ async fn has_ended(cx: &Context, reader: &Reader) -> bool {
     view.is_ok_and(|view| log_end::is_reached(&view.state, selector))
 }
 
-async fn resubscribe(client: &mut Client, reader: &Reader) -> tonic::Result<Subscription> {
+async fn resubscribe(client: &mut Client, reader: &LogReader) -> tonic::Result<Subscription> {
     let broke = Instant::now();
     loop {
-        tokio::time::sleep(RESUME_PAUSE).await;
+        tokio::time::sleep(RESUME_DELAY).await;
         match client.subscribe_logs(reader.request()).await {
-            Err(status) if is_transient(&status) && broke.elapsed() < RESUME_MAX => {}
-            answer => return Ok(answer?.into_inner()),
+            Err(status) if is_transient(&status) && broke.elapsed() < RESUME_TIMEOUT => {}
+            response => return Ok(response?.into_inner()),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::phase::Phase;
 
 /// How long `init` waits for the rotation to a supplied root CA.
-const ROTATION_MAX: Duration = Duration::from_secs(45);
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(45);
 const ROTATION_POLL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Response> {
@@ -23,7 +23,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     let command = membership::init(&body)?;
     let sets_root = matches!(command, Command::Init { sets_root, .. } if sets_root);
     let is_new = matches!(cx.phase, Phase::Inactive);
-    order(cx, command).await?;
+    submit(cx, command).await?;
     cx.phase = cx.shared.phase.borrow().clone();
     // Retry once, because a new leader may update the cluster object concurrently.
     if configure(cx, &body).await.is_err()
@@ -31,7 +31,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
     {
         // No cluster may remain with a different root from the one that was asked for.
         if sets_root && is_new {
-            order(cx, Command::Leave { force: true }).await?;
+            submit(cx, Command::Leave { force: true }).await?;
         }
         return Err(refusal);
     }
@@ -43,7 +43,7 @@ pub(crate) async fn init(cx: &mut Context, mut request: Request) -> Result<Respo
 
 /// Clients read the join tokens next, and those change when the rotation ends.
 async fn wait_for_root(cx: &Context) -> Result<()> {
-    let deadline = Instant::now() + ROTATION_MAX;
+    let deadline = Instant::now() + ROTATION_TIMEOUT;
     let is_rotating = |cluster: &Arc<Cluster>| cluster.root_ca.root_rotation.is_some();
     while cx.view().await?.state.cluster().is_some_and(is_rotating) {
         if Instant::now() > deadline {
@@ -65,23 +65,23 @@ async fn configure(cx: &Context, init: &serde_json::Value) -> Result<()> {
 
 pub(crate) async fn join(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
-    order(cx, membership::join(&body)?).await
+    submit(cx, membership::join(&body)?).await
 }
 
 pub(crate) async fn leave(cx: &Context) -> Result<Response> {
     let force = cx.query.flag("force");
-    order(cx, Command::Leave { force }).await
+    submit(cx, Command::Leave { force }).await
 }
 
-async fn order(cx: &Context, command: Command) -> Result<Response> {
+async fn submit(cx: &Context, command: Command) -> Result<Response> {
     // Serialize commands, so that the phase cannot change between the check and the command.
     let busy = |_| ApiError::unavailable("this node is entering or leaving a swarm; try again");
-    let _turn = cx.shared.turn.try_acquire().map_err(busy)?;
+    let _permit = cx.shared.membership_lock.try_acquire().map_err(busy)?;
     let phase = cx.shared.phase.borrow().clone();
-    if let Some(why) = obstacle(&phase, &command) {
+    if let Some(why) = rejection_reason(&phase, &command) {
         return Err(ApiError::unavailable(why));
     }
-    let Some(orders) = cx.shared.orders.get() else {
+    let Some(requests) = cx.shared.membership_requests.get() else {
         return Err(ApiError::unsupported(
             "this daemon stays in its cluster; start it with `swarmd run --standby`, or stop it \
              and use `swarmd leave` or `swarmd run --force-new-cluster`",
@@ -89,7 +89,7 @@ async fn order(cx: &Context, command: Command) -> Result<Response> {
     };
     let stopping = || ApiError::unavailable("this node is stopping");
     let (reply, outcome) = oneshot::channel();
-    orders
+    requests
         .send((command, reply))
         .await
         .map_err(|_| stopping())?;
@@ -99,7 +99,7 @@ async fn order(cx: &Context, command: Command) -> Result<Response> {
 
 /// Returns why a command cannot run now. Scripts match the capitalized messages, which are
 /// dockerd's.
-fn obstacle(phase: &Phase, command: &Command) -> Option<&'static str> {
+fn rejection_reason(phase: &Phase, command: &Command) -> Option<&'static str> {
     let is_manager = matches!(phase, Phase::Active(node) if node.manager().is_some());
     match (phase, command) {
         (Phase::Pending, _) => Some("this node is starting or stopping; try again in a moment"),

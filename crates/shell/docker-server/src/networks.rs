@@ -20,18 +20,18 @@ use crate::context::Context;
 
 /// How long a removal waits for tasks to end. `docker stack rm` removes networks right after
 /// services.
-const DRAIN_MAX: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The polling interval of that wait. Each poll scans all tasks, which is too slow for every
 /// change.
 const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 
 /// How long a worker waits for managers before it creates a local network.
-const ASK_MAX: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the cluster state on a manager. Without a leader it may be stale, because the engine's
 /// networks must stay usable.
-pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
+pub(crate) async fn best_effort_state(cx: &Context) -> Option<Arc<State>> {
     let manager = cx.manager().ok()?;
     if manager.knows_leader()
         && let Ok(view) = cx.view().await
@@ -42,9 +42,9 @@ pub(crate) async fn tables(cx: &Context) -> Option<Arc<State>> {
 }
 
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
-    let mut all = match (tables(cx).await, of_node(cx)) {
+    let mut all = match (best_effort_state(cx).await, attached_networks(cx)) {
         (Some(state), _) => networks::list(&state, &cx.query)?,
-        (None, known) if known.is_empty() => return cx.pass(request).await,
+        (None, known) if known.is_empty() => return cx.forward(request).await,
         (None, known) => networks::list_of_worker(&known, &cx.query)?,
     };
     if let Some(engine) = cx
@@ -76,7 +76,7 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
             None if cx.manager().is_err() && is_on_node(cx, name) => (None, None),
             None => (Some(cx.view().await?.state), None),
         },
-        "" => (tables(cx).await, of_engine(cx, name).await),
+        "" => (best_effort_state(cx).await, inspect_local(cx, name).await),
         _ => (None, None),
     };
     // A local network takes precedence, unless it matches only by ID prefix.
@@ -84,30 +84,30 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
         .as_ref()
         .is_some_and(|l| l["Name"] == name || !has_name(cx, name));
     if (state.is_none() && !is_local && ["", "swarm"].contains(&cx.query.text("scope")))
-        && let Some(network) = on_worker(cx, name, local.is_none()).await
+        && let Some(network) = inspect_on_worker(cx, name, local.is_none()).await
     {
         return Ok(body::ok(&network));
     }
     if let Some(state) = state
         && let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())?
     {
-        let (here, verbose) = (cx.node()?.id(), cx.query.flag("verbose"));
+        let (local_node, verbose) = (cx.node()?.id(), cx.query.flag("verbose"));
         return Ok(body::ok(&networks::inspect(
-            &state, &network, here, verbose,
+            &state, &network, local_node, verbose,
         )));
     }
-    cx.pass(request).await
+    cx.forward(request).await
 }
 
 pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
     let Some(mut spec) = networks::to_create(&body)? else {
-        refuse_taken(cx, body["Name"].as_str().unwrap_or_default()).await?;
-        return cx.pass(request).await;
+        reject_duplicate_name(cx, body["Name"].as_str().unwrap_or_default()).await?;
+        return cx.forward(request).await;
     };
     let (mut control, mut warning) = (cx.control()?, networks::drop_foreign_options(&mut spec));
-    let asking = |spec| api::CreateNetworkRequest { spec: Some(spec) };
-    let mut created = control.create_network(asking(spec.clone())).await;
+    let create_request = |spec| api::CreateNetworkRequest { spec: Some(spec) };
+    let mut created = control.create_network(create_request(spec.clone())).await;
     // Many stack files set `attachable` without needing it.
     if created
         .as_ref()
@@ -117,7 +117,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
             false,
             "Attachable is left out: the leader runs swarmd 0.1.0".to_owned(),
         );
-        created = control.create_network(asking(spec)).await;
+        created = control.create_network(create_request(spec)).await;
     }
     let created = created?;
     let id = created.into_inner().network.map(|network| network.id);
@@ -128,12 +128,12 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
 }
 
 pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result<Response> {
-    let Some(state) = tables(cx).await else {
-        return cx.pass(request).await;
+    let Some(state) = best_effort_state(cx).await else {
+        return cx.forward(request).await;
     };
-    let local = of_engine(cx, name).await;
+    let local = inspect_local(cx, name).await;
     let Owner::Cluster(network) = networks::owner(&state, name, local.as_ref())? else {
-        return cx.pass(request).await;
+        return cx.forward(request).await;
     };
     let drained = async {
         while (cx.local_state()).is_ok_and(|state| networks::is_draining(&state, &network)) {
@@ -141,20 +141,22 @@ pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result
         }
     };
     // If tasks remain, the removal fails with an error that names one.
-    let _late = tokio::time::timeout(DRAIN_MAX, drained).await;
+    let _late = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     remove_from_cluster(cx, &network).await?;
     Ok(body::empty(StatusCode::NO_CONTENT))
 }
 
 pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
-    let Some(state) = tables(cx).await else {
-        return cx.pass(request).await;
+    let Some(state) = best_effort_state(cx).await else {
+        return cx.forward(request).await;
     };
     let unused = networks::to_prune(&state, &cx.query)?;
     let mut removed = Vec::new();
     if let Some(engine) = cx.engine() {
-        let answer = engine.success(engine.pass(request).await?).await?;
-        let report = engine.json(answer.into_body()).await?;
+        let response = engine
+            .error_for_status(engine.forward(request).await?)
+            .await?;
+        let report = engine.json(response.into_body()).await?;
         removed = report["NetworksDeleted"]
             .as_array()
             .cloned()
@@ -174,34 +176,36 @@ pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
 pub(crate) async fn create_container(cx: &Context, mut request: Request) -> Result<Response> {
     // Read the body here to enforce the size limit and the timeout.
     body::read_json(&mut request).await?;
-    cx.pass(request).await
+    cx.forward(request).await
 }
 
 /// The networks of the cluster that this node's containers are on. A worker knows no others.
-fn of_node(cx: &Context) -> Vec<Arc<Network>> {
+fn attached_networks(cx: &Context) -> Vec<Arc<Network>> {
     let node = cx.engine().and(cx.node().ok());
     node.map(Handle::networks).unwrap_or_default()
 }
 
 fn is_on_node(cx: &Context, wanted: &str) -> bool {
-    networks::find_on_worker(&of_node(cx), wanted).is_some()
+    networks::find_on_worker(&attached_networks(cx), wanted).is_some()
 }
 
 fn has_name(cx: &Context, name: &str) -> bool {
-    of_node(cx).iter().any(|network| network.name() == name)
+    attached_networks(cx)
+        .iter()
+        .any(|network| network.name() == name)
 }
 
 /// Asks the managers for an attachable network, because a worker has no cluster state.
-async fn of_managers(cx: &Context, name: &str) -> Option<Network> {
+async fn find_on_managers(cx: &Context, name: &str) -> Option<Network> {
     let proxy = cx.engine().and(cx.node().ok())?.engine_proxy()?;
     proxy.find(name).await.ok()?
 }
 
 /// A network that this node's containers are on, or else an attachable one.
-async fn on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Value> {
-    let network = match networks::find_on_worker(&of_node(cx), name).cloned() {
+async fn inspect_on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Value> {
+    let network = match networks::find_on_worker(&attached_networks(cx), name).cloned() {
         Some(network) => network,
-        None if may_ask => Arc::new(of_managers(cx, name).await?),
+        None if may_ask => Arc::new(find_on_managers(cx, name).await?),
         None => return None,
     };
     let all = cx.engine()?.get_json(Uri::from_static("/networks")).await;
@@ -209,7 +213,7 @@ async fn on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Value> {
     for row in all.unwrap_or_default().as_array().into_iter().flatten() {
         if row["Labels"][LABEL_NETWORK_ID] == id {
             // A list leaves the containers out.
-            local.extend(of_engine(cx, row["Id"].as_str().unwrap_or_default()).await);
+            local.extend(inspect_local(cx, row["Id"].as_str().unwrap_or_default()).await);
         }
     }
     Some(networks::of_worker(&network, &local))
@@ -217,13 +221,13 @@ async fn on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Value> {
 
 /// Refuses a local network that would hide one of the cluster, as far as this node knows. The
 /// engine must stay usable without managers, so a worker asks them only briefly.
-async fn refuse_taken(cx: &Context, name: &str) -> Result<()> {
+async fn reject_duplicate_name(cx: &Context, name: &str) -> Result<()> {
     let is_named = |network: &Network| network.name() == name;
-    let is_taken = match tables(cx).await {
+    let is_taken = match best_effort_state(cx).await {
         Some(state) => state.networks().by_name(name).any(|n| is_named(n)),
         None if has_name(cx, name) => true,
         None => {
-            let found = tokio::time::timeout(ASK_MAX, of_managers(cx, name)).await;
+            let found = tokio::time::timeout(LOOKUP_TIMEOUT, find_on_managers(cx, name)).await;
             found.ok().flatten().as_ref().is_some_and(is_named)
         }
     };
@@ -245,7 +249,7 @@ async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {
     Ok(())
 }
 
-async fn of_engine(cx: &Context, name: &str) -> Option<Value> {
+async fn inspect_local(cx: &Context, name: &str) -> Option<Value> {
     let path = format!("/networks/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
     cx.engine()?.get_json(uri(path).ok()?).await.ok()
 }

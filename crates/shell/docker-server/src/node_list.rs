@@ -24,21 +24,21 @@ const BURST: Duration = Duration::from_millis(250);
 /// Caches the list of all nodes, which every waiting Docker command polls five times a second.
 #[derive(Default)]
 pub(crate) struct NodeList {
-    last: ArcSwapOption<(Source, Bytes)>,
+    last: ArcSwapOption<(CacheKey, Bytes)>,
     /// The time until which earlier requests have used up the rate limit.
     busy_until: Mutex<Option<Instant>>,
 }
 
 /// The inputs from which the list was rendered.
 #[derive(PartialEq)]
-struct Source {
+struct CacheKey {
     versions: Vec<(NodeId, u64)>,
     managers: Arc<Managers>,
 }
 
 impl NodeList {
     /// Waits until one more list is within [`NODE_BYTES_PER_SEC`].
-    pub(crate) async fn turn(&self) {
+    pub(crate) async fn throttle(&self) {
         let bytes = self
             .last
             .load()
@@ -56,8 +56,8 @@ impl NodeList {
         sleep(start.duration_since(Instant::now()).saturating_sub(BURST)).await;
     }
 
-    pub(crate) async fn of(&self, view: &View) -> Result<Bytes> {
-        let source = Source {
+    pub(crate) async fn render(&self, view: &View) -> Result<Bytes> {
+        let key = CacheKey {
             versions: view
                 .state
                 .nodes()
@@ -67,13 +67,13 @@ impl NodeList {
             managers: view.managers.clone(),
         };
         if let Some((known, bytes)) = self.last.load().as_deref()
-            && *known == source
+            && *known == key
         {
             return Ok(bytes.clone());
         }
         let nodes = view.list(Kind::Node, &Query::default())?;
         let bytes = Bytes::from(body::array(nodes).concat().await);
-        self.last.store(Some(Arc::new((source, bytes.clone()))));
+        self.last.store(Some(Arc::new((key, bytes.clone()))));
         Ok(bytes)
     }
 }
@@ -85,20 +85,20 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_waiting_command_is_never_held_up_and_many_take_turns() {
+    async fn throttles_many_pollers_but_not_one() {
         let (list, start) = (NodeList::default(), Instant::now());
-        let source = Source {
+        let key = CacheKey {
             versions: Vec::new(),
             managers: Arc::default(),
         };
         list.last
-            .store(Some(Arc::new((source, vec![0; 2_000_000].into()))));
+            .store(Some(Arc::new((key, vec![0; 2_000_000].into()))));
         for _ in 0..20 {
-            list.turn().await;
+            list.throttle().await;
             sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(start.elapsed().as_millis() / 100, 40);
-        join_all((0..37).map(|_| list.turn())).await;
+        join_all((0..37).map(|_| list.throttle())).await;
         assert_eq!(start.elapsed().as_millis() / 100, 60);
     }
 }

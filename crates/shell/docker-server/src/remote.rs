@@ -39,7 +39,7 @@ use crate::engine;
 pub(crate) const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
 
 /// Proxies a request for a task's container.
-pub(crate) async fn pass(
+pub(crate) async fn forward(
     cx: &Context,
     state: &State,
     task: &Task,
@@ -65,7 +65,7 @@ pub(crate) async fn pass(
 }
 
 /// Proxies a request with an unversioned path to a node.
-pub(crate) async fn pass_to_node(
+pub(crate) async fn forward_to_node(
     cx: &Context,
     state: &State,
     node: NodeId,
@@ -117,7 +117,7 @@ async fn exchange(
     let shared = cx.shared.clone();
     tokio::spawn(call.serve(client, move || {
         if let Some(exec) = exec {
-            shared.cut.add(exec);
+            shared.interrupted_execs.add(exec);
         }
     }));
     Ok(response)
@@ -131,7 +131,7 @@ fn headers(request: &Request) -> Vec<pb::Header> {
         headers.insert(CONTENT_LENGTH, length.into());
     }
     // Prevent a loop if the node's engine is misconfigured as a cluster socket.
-    headers.insert(VIA, engine::PASSED);
+    headers.insert(VIA, engine::VIA_SWARMD);
     let passed = [
         VIA,
         CONNECTION,
@@ -147,8 +147,8 @@ fn headers(request: &Request) -> Vec<pb::Header> {
 }
 
 /// The sending half of a call.
-struct Feed {
-    told: mpsc::Sender<ExecInput>,
+struct InputSender {
+    inputs_tx: mpsc::Sender<ExecInput>,
     /// The flow control window: chunks that may be sent before the next acknowledgement.
     window: Semaphore,
     /// The client disconnected during an upload. The call must end, because the engine keeps the
@@ -156,10 +156,10 @@ struct Feed {
     broken: CancellationToken,
 }
 
-impl Feed {
-    async fn tell(&self, input: Input) -> Option<()> {
+impl InputSender {
+    async fn send_input(&self, input: Input) -> Option<()> {
         let input = Some(input);
-        self.told.send(ExecInput { input }).await.ok()
+        self.inputs_tx.send(ExecInput { input }).await.ok()
     }
 
     /// Sends a stream, followed by an end marker unless the stream fails.
@@ -170,44 +170,44 @@ impl Feed {
             while !rest.is_empty() {
                 self.window.acquire().await.ok()?.forget();
                 let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
-                self.tell(Input::Data(piece)).await?;
+                self.send_input(Input::Data(piece)).await?;
             }
         }
-        self.tell(Input::End(true)).await
+        self.send_input(Input::End(true)).await
     }
 }
 
 /// A request in flight. Dropping it cancels the request on the node.
 struct Call {
     node: String,
-    said: Streaming<ExecOutput>,
-    feed: Arc<Feed>,
+    received: Streaming<ExecOutput>,
+    feed: Arc<InputSender>,
     /// Sends the body.
     upload: Option<AbortOnDropHandle<Option<()>>>,
 }
 
 impl Call {
     async fn begin(cx: &Context, node: &str, head: pb::EngineRequest, body: Body) -> Result<Self> {
-        let (told, inputs) = mpsc::channel(1);
-        let feed = Arc::new(Feed {
-            told,
+        let (inputs_tx, inputs) = mpsc::channel(1);
+        let feed = Arc::new(InputSender {
+            inputs_tx,
             window: Semaphore::new(INPUT_PIECES_MAX),
             broken: CancellationToken::new(),
         });
-        feed.tell(Input::Request(head)).await;
+        feed.send_input(Input::Request(head)).await;
         let mut client = ExecClient::new(cx.channel()?);
-        let said = match client.run(ReceiverStream::new(inputs)).await {
+        let received = match client.run(ReceiverStream::new(inputs)).await {
             Err(status) if status.code() == Code::InvalidArgument => {
                 let why = "the leader runs a version of swarmd without the cluster view";
                 return Err(ApiError::unsupported(why));
             }
-            said => said?.into_inner(),
+            received => received?.into_inner(),
         };
         let sender = feed.clone();
         let upload = tokio::spawn(async move { sender.send(body.into_data_stream()).await });
         Ok(Self {
             node: node.to_owned(),
-            said,
+            received,
             feed,
             upload: Some(AbortOnDropHandle::new(upload)),
         })
@@ -216,11 +216,15 @@ impl Call {
     /// Returns the next part of the response.
     async fn next(&mut self) -> Result<Output> {
         loop {
-            let said = self.feed.broken.run_until_cancelled(self.said.message());
-            let said = said.await;
-            let said = said.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
-            let said = said.map_err(|status| self.failed(status.message()))?;
-            match said.and_then(|said| said.output) {
+            let received = self
+                .feed
+                .broken
+                .run_until_cancelled(self.received.message());
+            let received = received.await;
+            let received =
+                received.ok_or_else(|| ApiError::invalid("the request's body broke off"))?;
+            let received = received.map_err(|status| self.failed(status.message()))?;
+            match received.and_then(|received| received.output) {
                 // Excess acknowledgements must not grow the window.
                 Some(Output::Taken(_)) => {
                     let is_owed = self.feed.window.available_permits() < INPUT_PIECES_MAX;
@@ -234,12 +238,12 @@ impl Call {
     }
 
     async fn head(&mut self) -> Result<Response> {
-        let Output::Answer(answer) = self.next().await? else {
+        let Output::Answer(response) = self.next().await? else {
             return Err(self.failed("the answer has no head"));
         };
-        let status = u16::try_from(answer.status).unwrap_or_default();
+        let status = u16::try_from(response.status).unwrap_or_default();
         let mut head = http::Response::builder().status(status);
-        for header in answer.headers {
+        for header in response.headers {
             head = head.header(header.name, header.value);
         }
         head.body(Body::default())
@@ -265,7 +269,7 @@ impl Call {
 
     /// Connects the call to an upgraded connection. If the call fails, `on_interrupt` runs before
     /// the client sees the end.
-    async fn serve(mut self, client: OnUpgrade, cut: impl FnOnce()) {
+    async fn serve(mut self, client: OnUpgrade, on_interrupt: impl FnOnce()) {
         let Ok(client) = client.await else { return };
         let (near, far) = tokio::io::duplex(PIECE_BYTES_MAX);
         let (reader, mut writer) = tokio::io::split(far);
@@ -280,7 +284,7 @@ impl Call {
                 match self.data().await {
                     Ok(Some(bytes)) if writer.write_all(&bytes).await.is_ok() => {}
                     Ok(_) => break,
-                    Err(_) => break cut(),
+                    Err(_) => break on_interrupt(),
                 }
             }
             let _gone = writer.shutdown().await;

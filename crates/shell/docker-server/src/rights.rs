@@ -20,7 +20,7 @@ use crate::socket::Access;
 const PATH_BYTES_MAX: usize = 256;
 
 /// Exceeds the time that the authorization layer waits for a leader.
-const CONFIRMATION_MAX: Duration = Duration::from_secs(7);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The identity of the daemon's own requests.
 pub(crate) const DAEMON: PeerInfo = PeerInfo::Local { uid: None };
@@ -52,7 +52,7 @@ fn login_of(peer: &PeerInfo) -> Option<Login> {
     }
 }
 
-pub(crate) fn unknown() -> ApiError {
+pub(crate) fn unknown_user() -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, Denied::UnknownUser)
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn unknown() -> ApiError {
 pub(crate) async fn confirm(manager: &LocalManager, peer: &PeerInfo) -> tonic::Result<()> {
     let mut users = UsersClient::new(manager.channel(peer.clone()));
     let asked = Box::pin(users.who_am_i(WhoAmIRequest {}));
-    match tokio::time::timeout(CONFIRMATION_MAX, asked).await {
+    match tokio::time::timeout(CONFIRMATION_TIMEOUT, asked).await {
         Ok(Ok(user)) if !user.get_ref().name.is_empty() => Ok(()),
         Ok(Err(status)) if status.code() == Code::Unauthenticated => Err(status),
         _ => Err(Status::unavailable(UNCONFIRMED)),
@@ -84,23 +84,23 @@ pub(crate) async fn admit(
         return Ok(Grant { caller, reach });
     }
     let Phase::Active(node) = phase else {
-        return Err(unknown());
+        return Err(unknown_user());
     };
-    let manager = node.manager().ok_or_else(unknown)?;
+    let manager = node.manager().ok_or_else(unknown_user)?;
     let grant = admit_user(&manager, peer, route, request)?;
     if grant.reach == Reach::Cluster {
         return Ok(grant);
     }
     // The engine does no authentication, so an admin is a viewer unless the leader confirms them.
     let caller = EngineCaller::User(Role::Viewer);
-    let lesser = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
-    if let Some(lesser) = lesser.filter(|_| !manager.knows_leader()) {
-        return Ok(lesser);
+    let fallback = decide_engine(route.name(), caller).map(|reach| Grant { caller, reach });
+    if let Some(fallback) = fallback.filter(|_| !manager.knows_leader()) {
+        return Ok(fallback);
     }
     match confirm(&manager, peer).await {
         Ok(()) => Ok(grant),
-        Err(status) if status.code() == Code::Unauthenticated => Err(unknown()),
-        Err(status) => lesser.ok_or_else(|| ApiError::unavailable(status.message())),
+        Err(status) if status.code() == Code::Unauthenticated => Err(unknown_user()),
+        Err(status) => fallback.ok_or_else(|| ApiError::unavailable(status.message())),
     }
 }
 
@@ -112,9 +112,9 @@ fn admit_user(
     request: &Request,
 ) -> Result<Grant> {
     let PeerInfo::User { login, addr, .. } = peer else {
-        return Err(unknown());
+        return Err(unknown_user());
     };
-    let user = manager.authenticate(*login).ok_or_else(unknown)?;
+    let user = manager.authenticate(*login).ok_or_else(unknown_user)?;
     let (who, from) = (format!("user:{}", user.annotations.name), addr.to_string());
     let (method, path) = (request.method(), request.uri().path());
     let call = format!(

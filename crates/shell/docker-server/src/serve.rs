@@ -21,11 +21,11 @@ use crate::{connection, handler};
 
 /// The idle timeout. It exceeds that of Go clients (90 s), so that the server never closes a
 /// connection that a client is about to reuse.
-const IDLE_MAX: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a response may take after a TCP client has half-closed. Unlike on a Unix socket, the
 /// server cannot detect whether the client is still reading.
-const HALF_CLOSED_TCP_MAX: Duration = Duration::from_secs(5);
+const HALF_CLOSED_TCP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PIPE_BYTES: usize = 64 << 10;
 
@@ -49,14 +49,14 @@ pub(crate) async fn serve_http(
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_MAX)
+        .header_read_timeout(IDLE_TIMEOUT)
         .half_close(true)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(far), service)
         .with_upgrades();
     let abandoned = async {
         input_ended.cancelled().await;
-        tokio::time::sleep(HALF_CLOSED_TCP_MAX).await;
+        tokio::time::sleep(HALF_CLOSED_TCP_TIMEOUT).await;
     };
     let served = async {
         tokio::select! {
@@ -68,7 +68,8 @@ pub(crate) async fn serve_http(
         // The last response, or an upgraded connection, is still being copied.
         std::future::pending().await
     };
-    let carried = connection::carry(connection, near, Rewriter::new(queries), &input_ended);
+    let carried =
+        connection::copy_bidirectional(connection, near, Rewriter::new(queries), &input_ended);
     let ended = tokio::select! {
         ended = Box::pin(carried) => ended,
         ended = Box::pin(served) => ended,
@@ -85,7 +86,7 @@ async fn respond(
     request: http::Request<hyper::body::Incoming>,
 ) -> Result<Response, Infallible> {
     let wants_upgrade = request.headers().contains_key(UPGRADE);
-    let mut response = Box::pin(handler::answer(shared, access, peer, request)).await;
+    let mut response = Box::pin(handler::handle(shared, access, peer, request)).await;
     // Nothing after such a request is rewritten, so the next one needs a new connection.
     if wants_upgrade && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let close = HeaderValue::from_static("close");

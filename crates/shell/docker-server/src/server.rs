@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use transport::{BindError, Closer, Incoming};
 
 use crate::barrier::Barrier;
-use crate::context::{Order, Shared};
-use crate::cut_execs::CutExecs;
+use crate::context::{MembershipRequest, Shared};
+use crate::cut_execs::InterruptedExecs;
 use crate::engine::Engine;
 use crate::node_list::NodeList;
 use crate::phase::Phase;
@@ -42,10 +42,10 @@ impl Server {
             barrier: Barrier::start(),
             masks: Masks::default(),
             nodes: NodeList::default(),
-            cut: CutExecs::default(),
+            interrupted_execs: InterruptedExecs::default(),
             new_volumes: Mutex::default(),
-            orders: OnceLock::new(),
-            turn: Semaphore::new(1),
+            membership_requests: OnceLock::new(),
+            membership_lock: Semaphore::new(1),
         };
         Self {
             shared: Arc::new(shared),
@@ -83,9 +83,12 @@ impl Server {
 
     /// Returns the receiver of init, join and leave requests. They are rejected until this is
     /// called.
-    pub fn orders(&self) -> mpsc::Receiver<Order> {
-        let (orders, queue) = mpsc::channel(1);
-        self.shared.orders.get_or_init(|| orders);
+    // RENAME: membership_requests
+    pub fn orders(&self) -> mpsc::Receiver<MembershipRequest> {
+        let (membership_requests, queue) = mpsc::channel(1);
+        self.shared
+            .membership_requests
+            .get_or_init(|| membership_requests);
         queue
     }
 

@@ -104,7 +104,7 @@ fn take_stdin() -> io::Result<tokio::net::UnixListener> {
     tokio::net::UnixListener::from_std(std::os::fd::OwnedFd::from(socket).into())
 }
 
-fn for_users<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
+fn parse_tcp<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
     let expected = |_| "expected tcp://IP:PORT, such as tcp://0.0.0.0:2376".to_owned();
     let mut socket = Socket {
         tcp: Some(addr.parse().map_err(expected)?),
@@ -129,7 +129,7 @@ impl FromStr for Socket {
         let address = parts.next().unwrap_or_default();
         let path = address.strip_prefix("unix://").unwrap_or(address);
         if let Some(addr) = address.strip_prefix("tcp://") {
-            return for_users(addr, parts);
+            return parse_tcp(addr, parts);
         }
         let is_file = address != "stdin";
         if is_file && !path.starts_with('/') {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_option_gives_no_socket_with_all_rights() {
+    fn rejects_invalid_options() {
         let socket: Socket = "unix:///a.sock, read-only,group=web".parse().unwrap();
         assert!(socket.read_only && socket.group.as_deref() == Some("web"));
         for wrong in [

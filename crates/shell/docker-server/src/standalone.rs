@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use docker_api::standalone::{self, Demand};
+use docker_api::standalone::{self, PlacementRequest};
 use docker_api::{ApiError, Result, containers, images};
 use docker_json::read::Json;
 use http::{Method, StatusCode};
@@ -22,49 +22,49 @@ use wire::swarm::v1::cluster_client::ClusterClient;
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;
-use crate::engines::{self, Engines, escaped};
+use crate::engines::{self, Engines, escape};
 use crate::volumes::Volume;
 
 /// The timeout for a status update from the scheduler, and then from the node.
-const NEWS_MAX: Duration = Duration::from_secs(30);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeouts for providing the image and for creating the container. Their sum is below the five
 /// minutes that the task waits for its container.
-const PREPARING_MAX: Duration = Duration::from_secs(180);
-const MAKING_MAX: Duration = Duration::from_secs(100);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(180);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// How long an unschedulable container waits, in case a just removed one still holds capacity.
-const ROOM_MAX: Duration = Duration::from_secs(2);
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Response> {
     let body = body::read_json(&mut request).await?;
     let (state, cx) = (cx.view().await?.state, cx.clone());
-    let demand = Demand::read(&state, &cx.query, body, manager::clock::now())?;
-    let made = whole(place_and_make(Engines { cx, state }, demand)).await?;
-    Ok(body::json(StatusCode::CREATED, &made))
+    let placement = PlacementRequest::read(&state, &cx.query, body, manager::clock::now())?;
+    let created = run_to_completion(place_and_create(Engines { cx, state }, placement)).await?;
+    Ok(body::json(StatusCode::CREATED, &created))
 }
 
 /// Runs a multi-step change to completion, even if the client disconnects.
-async fn whole<T: Send + 'static>(
+async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::spawn(change).await;
     done.map_err(|_| ApiError::unavailable("this node is stopping"))?
 }
 
-async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
-    free_name(&engines, &demand.name).await?;
+async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> Result<Value> {
+    free_name(&engines, &placement.name).await?;
     // Compose creates containers concurrently, and two that share a new volume need the same node.
-    let mut turn = None;
-    if !demand.volumes.is_empty() {
-        turn = Some(engines.cx.shared.new_volumes.lock().await);
+    let mut guard = None;
+    if !placement.volumes.is_empty() {
+        guard = Some(engines.cx.shared.new_volumes.lock().await);
     }
-    let volumes = follow_volumes(&engines, &mut demand).await?;
-    let _turn = turn.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
-    follow_others(&engines, &mut demand).await?;
+    let volumes = constrain_by_volumes(&engines, &mut placement).await?;
+    let _guard = guard.filter(|_| volumes.iter().any(|volume| volume.placed.found.is_empty()));
+    constrain_by_references(&engines, &mut placement).await?;
     let mut cluster = ClusterClient::new(engines.cx.channel()?);
     let placed = cluster
-        .place_container(demand.request(&engines.state))
+        .place_container(placement.request(&engines.state))
         .await?;
     let task = placed
         .into_inner()
@@ -73,8 +73,8 @@ async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
         .map_err(ApiError::unavailable)?;
     let cx = &engines.cx;
     let prepared = timeout(
-        PREPARING_MAX,
-        Box::pin(prepare(cx, &demand, task, &volumes)),
+        PREPARE_TIMEOUT,
+        Box::pin(prepare(cx, &placement, task, &volumes)),
     )
     .await;
     let late = |_| {
@@ -89,26 +89,30 @@ async fn place_and_make(engines: Engines, mut demand: Demand) -> Result<Value> {
             return Err(error);
         }
     };
-    let mut made = make(&engines, &demand, task, node).await?;
+    let mut created = create_on_node(&engines, &placement, task, node).await?;
     let name = engines.name(node);
-    let mut warnings = made["Warnings"].as_array().cloned().unwrap_or_default();
+    let mut warnings = created["Warnings"].as_array().cloned().unwrap_or_default();
     warnings.extend(
         volumes
             .iter()
             .filter_map(|volume| volume.warning(&name))
             .map(Value::from),
     );
-    if let Some(path) = demand.paths.first().filter(|_| Some(node) != cx.here()) {
+    if let Some(path) = placement
+        .paths
+        .first()
+        .filter(|_| Some(node) != cx.local_node())
+    {
         warnings.push(format!("the container is on node {name}, and mounts {path} of that").into());
     }
-    made["Warnings"] = warnings.into();
-    Ok(made)
+    created["Warnings"] = warnings.into();
+    Ok(created)
 }
 
 /// Rejects the name of a local container, and releases the name of a container that was just
 /// auto-removed. The leader rejects all other conflicts.
 async fn free_name(engines: &Engines, name: &str) -> Result<()> {
-    let path = |name: &str| format!("/containers/{}/json", escaped(name));
+    let path = |name: &str| format!("/containers/{}/json", escape(name));
     if let Some(task) = control::standalone::named(&engines.state, name) {
         let id = containers::id(task);
         if let Some(node) = task.node_id.filter(|_| !id.is_empty())
@@ -116,8 +120,8 @@ async fn free_name(engines: &Engines, name: &str) -> Result<()> {
         {
             release(&engines.cx, task.id).await;
         }
-    } else if let Some(here) = engines.cx.here()
-        && let Ok(Some(local)) = engines.get(here, &path(name)).await
+    } else if let Some(local_node) = engines.cx.local_node()
+        && let Ok(Some(local)) = engines.get(local_node, &path(name)).await
         && local["Name"] == format!("/{name}")
     {
         let why = format!(
@@ -131,13 +135,16 @@ async fn free_name(engines: &Engines, name: &str) -> Result<()> {
 }
 
 /// Constrains a container to the nodes that have its volumes.
-async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Result<Vec<Volume>> {
+async fn constrain_by_volumes(
+    engines: &Engines,
+    placement: &mut PlacementRequest,
+) -> Result<Vec<Volume>> {
     let mut volumes = Vec::new();
-    for name in demand.volumes.clone() {
+    for name in placement.volumes.clone() {
         let volume = Volume::find(engines, &name).await;
         volume.check()?;
         if !volume.placed.found.is_empty() {
-            demand.keep_to(
+            placement.restrict_to(
                 &engines.state,
                 &volume.placed.nodes(),
                 &format!("volume {name}"),
@@ -150,57 +157,60 @@ async fn follow_volumes(engines: &Engines, demand: &mut Demand) -> Result<Vec<Vo
 
 /// Constrains a container by the containers, networks, images and paths that it references. Never
 /// returns a 404, which the Docker CLI would treat as a missing image.
-async fn follow_others(engines: &Engines, demand: &mut Demand) -> Result<()> {
+async fn constrain_by_references(
+    engines: &Engines,
+    placement: &mut PlacementRequest,
+) -> Result<()> {
     let (cx, state) = (&engines.cx, &engines.state);
-    for name in demand.beside.clone() {
-        let path = format!("/containers/{}/json", escaped(&name));
+    for name in placement.colocate_with.clone() {
+        let path = format!("/containers/{}/json", escape(&name));
         let nodes = match crate::containers::find(cx, &name).await? {
             Some((_, task)) => BTreeSet::from_iter(task.node_id),
             None => engines
-                .get_each(cx.here().into_iter().collect(), &path)
+                .get_each(cx.local_node().into_iter().collect(), &path)
                 .await
                 .nodes(),
         };
         if nodes.is_empty() {
             return Err(ApiError::invalid(format!("No such container: {name}")));
         }
-        demand.keep_to(state, &nodes, &format!("container {name}"));
+        placement.restrict_to(state, &nodes, &format!("container {name}"));
     }
-    for name in demand.engine_networks.clone() {
+    for name in placement.engine_networks.clone() {
         let nodes = engines
-            .get_all(&format!("/networks/{}", escaped(&name)))
+            .get_all(&format!("/networks/{}", escape(&name)))
             .await
             .nodes();
         if nodes.is_empty() {
             return Err(ApiError::invalid(format!("network {name} not found")));
         }
-        demand.keep_to(state, &nodes, &format!("network {name}"));
+        placement.restrict_to(state, &nodes, &format!("network {name}"));
     }
-    follow_images(engines, demand).await;
+    constrain_by_images(engines, placement).await;
     // Bind-mounted files are most likely on the previous container's node, or on the client's.
-    let home = demand
+    let home = placement
         .predecessor(state)
         .and_then(|old| old.node_id)
-        .or(cx.here());
-    if let Some(home) = home.filter(|_| !demand.paths.is_empty()) {
-        demand.prefer(state, &[home].into());
+        .or(cx.local_node());
+    if let Some(home) = home.filter(|_| !placement.paths.is_empty()) {
+        placement.prefer(state, &[home].into());
     }
     Ok(())
 }
 
-async fn follow_images(engines: &Engines, demand: &mut Demand) {
-    if demand.image_affinities.is_empty() {
+async fn constrain_by_images(engines: &Engines, placement: &mut PlacementRequest) {
+    if placement.image_affinities.is_empty() {
         return;
     }
     let lists = engines.get_all("/images/json").await.found;
-    for affinity in demand.image_affinities.clone() {
+    for affinity in placement.image_affinities.clone() {
         let fitting = lists
             .iter()
             .filter(|(_, list)| images::satisfy(list, &affinity));
         let nodes = fitting.map(|(node, _)| *node).collect();
         match affinity.is_soft() {
-            true => demand.prefer(&engines.state, &nodes),
-            false => demand.keep_to(&engines.state, &nodes, &format!("affinity:{affinity}")),
+            true => placement.prefer(&engines.state, &nodes),
+            false => placement.restrict_to(&engines.state, &nodes, &format!("affinity:{affinity}")),
         }
     }
 }
@@ -208,29 +218,38 @@ async fn follow_images(engines: &Engines, demand: &mut Demand) {
 /// Waits for the scheduler to choose a node, and provides the image and the volumes there.
 async fn prepare(
     cx: &Context,
-    demand: &Demand,
+    placement: &PlacementRequest,
     task: TaskId,
     volumes: &[Volume],
 ) -> Result<NodeId> {
-    let node = node_of(cx, demand, task).await?;
+    let node = wait_for_node(cx, placement, task).await?;
     let engines = Engines::of(cx).await?;
-    Box::pin(crate::images::provide(&engines, node, &demand.image)).await?;
+    Box::pin(crate::images::provide(&engines, node, &placement.image)).await?;
     for volume in volumes {
-        volume.settle(&engines, node).await?;
+        volume.materialize(&engines, node).await?;
     }
     Ok(node)
 }
 
 /// Creates the container and returns the engine's response. The task is kept unless the engine
 /// rejects the request: it either adopts a container that was created late, or times out.
-async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) -> Result<Value> {
+async fn create_on_node(
+    engines: &Engines,
+    placement: &PlacementRequest,
+    task: TaskId,
+    node: NodeId,
+) -> Result<Value> {
     let cx = &engines.cx;
-    let (name, platform) = (escaped(&demand.name), escaped(cx.query.text("platform")));
+    let (name, platform) = (escape(&placement.name), escape(cx.query.text("platform")));
     let path = format!("/containers/create?name={name}&platform={platform}");
     let unclear = |why: &str| ApiError::unavailable(format!("{why}; the container may exist"));
-    let body = demand.body(task);
-    let made = timeout(MAKING_MAX, engines.call(node, Method::POST, &path, &body)).await;
-    let made = match made.map_err(|_| unclear("the engine does not answer"))? {
+    let body = placement.body(task);
+    let created = timeout(
+        CREATE_TIMEOUT,
+        engines.call(node, Method::POST, &path, &body),
+    )
+    .await;
+    let created = match created.map_err(|_| unclear("the engine does not answer"))? {
         Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
             Err(unclear(&error.message))
         }
@@ -238,16 +257,16 @@ async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) ->
             release(cx, task).await;
             Err(refusal)
         }
-        made => made,
+        created => created,
     }?;
     // Once the task has the container's ID, every manager can resolve it.
     let is_known = |task: &Task| {
-        made["Id"]
+        created["Id"]
             .as_str()
             .is_some_and(|id| id == containers::id(task))
     };
-    match until(cx, task, NEWS_MAX, is_known).await? {
-        Some(task) if is_known(&task) => Ok(made),
+    match wait_for_task(cx, task, STATUS_TIMEOUT, is_known).await? {
+        Some(task) if is_known(&task) => Ok(created),
         _ => Err(unclear(&format!(
             "node {} does not report",
             engines.name(node)
@@ -255,33 +274,34 @@ async fn make(engines: &Engines, demand: &Demand, task: TaskId, node: NodeId) ->
     }
 }
 
-async fn node_of(cx: &Context, demand: &Demand, task: TaskId) -> Result<NodeId> {
+async fn wait_for_node(cx: &Context, placement: &PlacementRequest, task: TaskId) -> Result<NodeId> {
     cx.view().await?;
-    until(cx, task, NEWS_MAX, |task| {
+    wait_for_task(cx, task, STATUS_TIMEOUT, |task| {
         task.node_id.is_some() || !task.status.err.is_empty()
     })
     .await?;
-    let task = until(cx, task, ROOM_MAX, |task| task.node_id.is_some()).await?;
+    let task = wait_for_task(cx, task, CAPACITY_TIMEOUT, |task| task.node_id.is_some()).await?;
     let reason = task
         .as_ref()
         .map(|task| &*task.status.err)
         .filter(|why| !why.is_empty());
-    let refusal = || demand.refusal(reason.unwrap_or("the scheduler chose no node in time"));
+    let refusal =
+        || placement.unschedulable(reason.unwrap_or("the scheduler chose no node in time"));
     task.as_ref()
         .and_then(|task| task.node_id)
         .ok_or_else(refusal)
 }
 
 /// Waits until a task satisfies `is_wanted` or the time expires. Returns `None` if it was removed.
-async fn until(
+async fn wait_for_task(
     cx: &Context,
     id: TaskId,
     limit: Duration,
     is_wanted: impl Fn(&Task) -> bool,
 ) -> Result<Option<Arc<Task>>> {
-    let ledger = cx.ledger()?;
-    let (_, mut cursor) = ledger.subscribe();
-    let task = || ledger.state().tasks().get(id).cloned();
+    let store = cx.store()?;
+    let (_, mut cursor) = store.subscribe();
+    let task = || store.state().tasks().get(id).cloned();
     let wanted = async {
         while task().is_some_and(|task| !is_wanted(&task)) && cursor.next().await.is_some() {}
     };
@@ -305,18 +325,18 @@ pub(crate) async fn rename(
     request: Request,
 ) -> Result<Response> {
     let cx = cx.clone();
-    whole(async move {
+    run_to_completion(async move {
         let to = |name: &str| RenameContainerRequest {
             task_id: task.id.to_string(),
             name: name.strip_prefix('/').unwrap_or(name).to_owned(),
         };
         let mut cluster = ClusterClient::new(cx.channel()?);
         cluster.rename_container(to(cx.query.text("name"))).await?;
-        let answer = crate::containers::send(&cx, &state, &task, "rename", request).await;
-        if !answer.as_ref().is_ok_and(|a| a.status().is_success()) {
+        let response = crate::containers::send(&cx, &state, &task, "rename", request).await;
+        if !response.as_ref().is_ok_and(|a| a.status().is_success()) {
             cluster.rename_container(to(task.name())).await?;
         }
-        answer
+        response
     })
     .await
 }
@@ -332,13 +352,13 @@ pub(crate) async fn attach(
     let name: String = Json::new(&body).get("Container")?;
     let found = crate::containers::find(&engines.cx, &name).await?;
     let Some((_, task)) = found.filter(|(_, task)| task.is_standalone()) else {
-        return engines.cx.pass(request).await;
+        return engines.cx.forward(request).await;
     };
     let node = task
         .node_id
         .ok_or_else(|| ApiError::not_found(format!("container {name}")))?;
     standalone::set(&mut body, "Container", containers::id(&task).into());
-    let path = format!("/networks/{}/{verb}", escaped(network));
+    let path = format!("/networks/{}/{verb}", escape(network));
     engines
         .send(node, engines::request(Method::POST, &path, &body)?)
         .await
@@ -346,7 +366,7 @@ pub(crate) async fn attach(
 
 pub(crate) async fn create_network(cx: &Context, mut request: Request) -> Result<Response> {
     let mut body = body::read_json(&mut request).await?;
-    standalone::span_cluster(&mut body)?;
+    standalone::default_to_overlay(&mut body)?;
     body::replace(&mut request, &body);
     crate::networks::create(cx, request).await
 }

@@ -2,7 +2,7 @@
 //! the engine.
 
 use docker_api::Result;
-use docker_api::system::{self, Member};
+use docker_api::system::{self, NodeInfo};
 use http::{HeaderMap, HeaderValue, Uri};
 use node::Handle;
 use serde_json::{Value, json};
@@ -53,13 +53,13 @@ pub(crate) async fn info(cx: &Context) -> Response {
         _ => {}
     }
     info["Swarm"] = match &cx.phase {
-        Phase::Active(node) => system::info(&member(node), cx.local_state().ok().as_deref()),
+        Phase::Active(node) => system::info(&node_info(node), cx.local_state().ok().as_deref()),
         Phase::Failed(why) => system::info_without_cluster(node_state(&cx.phase), why),
         other => system::info_without_cluster(node_state(other), ""),
     };
-    if let Some(ledger) = cx.ledger().ok().filter(|_| cx.is_cluster_view) {
-        let here = cx.here().filter(|_| info.get("Containers").is_some());
-        docker_api::containers::add_to_info(&ledger.state(), here, &mut info);
+    if let Some(store) = cx.store().ok().filter(|_| cx.is_cluster_view) {
+        let local_node = cx.local_node().filter(|_| info.get("Containers").is_some());
+        docker_api::containers::add_to_info(&store.state(), local_node, &mut info);
     }
     body::ok(&info)
 }
@@ -84,8 +84,8 @@ fn node_state(phase: &Phase) -> &'static str {
     }
 }
 
-fn member(node: &Handle) -> Member {
-    Member {
+fn node_info(node: &Handle) -> NodeInfo {
+    NodeInfo {
         id: node.id(),
         addr: node.advertise_addr().to_owned(),
         managers: node.managers(),

@@ -23,19 +23,19 @@ use types::id::AuthorityId;
 pub(crate) const ALPN_GRPC: &[u8] = b"h2";
 
 /// Short, because a former manager may have kept one.
-const CERTIFICATE_LIFE: Duration = Duration::from_secs(7 * 24 * 3_600);
+const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3_600);
 const RENEW_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// The maximum number of local addresses with a cached configuration.
-const KEPT_MAX: usize = 64;
+const CACHED_MAX: usize = 64;
 
-type Kept = BTreeMap<(AuthorityId, IpAddr), (Timestamp, Arc<ServerConfig>)>;
+type Cache = BTreeMap<(AuthorityId, IpAddr), (Timestamp, Arc<ServerConfig>)>;
 
 /// The configurations of one port. Docker's clients verify the address that they dialled, so there
 /// is one for each local address.
 pub(crate) struct Configs {
     names: Vec<String>,
-    kept: Mutex<Kept>,
+    cache: Mutex<Cache>,
 }
 
 impl Configs {
@@ -43,7 +43,7 @@ impl Configs {
     pub(crate) fn new(names: Vec<String>) -> Self {
         Self {
             names,
-            kept: Mutex::default(),
+            cache: Mutex::default(),
         }
     }
 
@@ -57,9 +57,9 @@ impl Configs {
         let authority = state.user_authority();
         let authority = authority.ok_or_else(|| io::Error::other("the cluster has no users"))?;
         let (key, now) = ((authority.id, local.to_canonical()), clock::now());
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.retain(|_, (made, _)| *made <= now && now.since(*made) < RENEW_AFTER);
-        if let Some((_, config)) = kept.get(&key) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.retain(|_, (created, _)| *created <= now && now.since(*created) < RENEW_AFTER);
+        if let Some((_, config)) = cache.get(&key) {
             return Ok(config.clone());
         }
         let advertised = node.advertise_addr().rsplit_once(':').unwrap_or_default().0;
@@ -72,8 +72,8 @@ impl Configs {
         let mut names = [&self.names[..], &own].concat();
         names.retain(|name| !name.is_empty() && name.is_ascii());
         let config = Arc::new(configure(authority, &names, now).map_err(io::Error::other)?);
-        if kept.len() < KEPT_MAX {
-            kept.insert(key, (now, config.clone()));
+        if cache.len() < CACHED_MAX {
+            cache.insert(key, (now, config.clone()));
         }
         Ok(config)
     }
@@ -84,7 +84,7 @@ fn configure(
     names: &[String],
     now: Timestamp,
 ) -> Result<ServerConfig, Box<dyn Error + Send + Sync>> {
-    let own = users::issue(authority, Holder::Server(names), now, CERTIFICATE_LIFE)?;
+    let own = users::issue(authority, Holder::Server(names), now, CERTIFICATE_VALIDITY)?;
     let root = CertificateDer::from_pem_slice(authority.certificate.as_bytes())?;
     let mut roots = RootCertStore::empty();
     roots.add(root.clone())?;

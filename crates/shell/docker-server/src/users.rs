@@ -40,8 +40,8 @@ use crate::tls::{ALPN_GRPC, Configs};
 const CONNECTIONS_MAX: usize = 512;
 
 /// The limit and the timeout for unauthenticated connections.
-const STRANGERS_MAX: usize = 128;
-const STRANGER_LIFE: Duration = Duration::from_secs(10);
+const UNAUTHENTICATED_MAX: usize = 128;
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often the credential of an open connection is checked for its expiry.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
@@ -59,7 +59,10 @@ pub(crate) struct Port {
 
 /// Serves users until it is dropped. A worker closes every connection.
 pub(crate) async fn accept(listener: TcpListener, port: Port) {
-    let (port, strangers) = (Arc::new(port), Arc::new(Semaphore::new(STRANGERS_MAX)));
+    let (port, unauthenticated) = (
+        Arc::new(port),
+        Arc::new(Semaphore::new(UNAUTHENTICATED_MAX)),
+    );
     let mut open = JoinSet::new();
     loop {
         let Ok((stream, addr)) = listener.accept().await else {
@@ -67,9 +70,9 @@ pub(crate) async fn accept(listener: TcpListener, port: Port) {
             continue;
         };
         while open.try_join_next().is_some() {}
-        let place = strangers.clone().try_acquire_owned().ok();
-        if let Some(place) = place.filter(|_| open.len() < CONNECTIONS_MAX) {
-            let served = Box::pin(serve(port.clone(), stream, addr, place));
+        let permit = unauthenticated.clone().try_acquire_owned().ok();
+        if let Some(permit) = permit.filter(|_| open.len() < CONNECTIONS_MAX) {
+            let served = Box::pin(serve(port.clone(), stream, addr, permit));
             open.spawn(async move {
                 if let Err(error) = served.await {
                     tracing::debug!(%error, peer = %addr, "a connection of a user failed");
@@ -83,7 +86,7 @@ async fn serve(
     port: Arc<Port>,
     stream: TcpStream,
     addr: SocketAddr,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     let phase = port.shared.phase.borrow().clone();
     let no_manager = || io::Error::other("this node is not a manager");
@@ -103,11 +106,11 @@ async fn serve(
     )?;
     stream.set_nodelay(true)?;
     let handshake = Box::pin(TlsAcceptor::from(config).accept(stream));
-    let stream = timeout(STRANGER_LIFE, handshake).await??;
+    let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await??;
     let served = async {
         match stream.get_ref().1.alpn_protocol() == Some(ALPN_GRPC) {
-            true => Box::pin(grpc(&manager, stream, addr, place)).await,
-            false => Box::pin(engine_api(&port, &manager, stream, addr, place)).await,
+            true => Box::pin(grpc(&manager, stream, addr, permit)).await,
+            false => Box::pin(engine_api(&port, &manager, stream, addr, permit)).await,
         }
     };
     tokio::select! {
@@ -129,9 +132,9 @@ async fn grpc(
     manager: &LocalManager,
     stream: TlsStream<TcpStream>,
     addr: SocketAddr,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
-    let known = CancellationToken::new();
+    let authenticated = CancellationToken::new();
     let service = service_fn(|mut request: http::Request<Incoming>| {
         let header = request.headers_mut().remove(AUTHORIZATION);
         let token = header
@@ -143,7 +146,7 @@ async fn grpc(
             .unwrap_or(Login(Sha256([0; 32])));
         let (peer, is_valid) = peer(manager, login, addr);
         if is_valid {
-            known.cancel();
+            authenticated.cancel();
         }
         call(manager.clone(), peer, request.map(Body::new))
     });
@@ -152,14 +155,14 @@ async fn grpc(
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .serve_connection(TokioIo::new(stream), service);
-    let stranger = async {
-        timeout(STRANGER_LIFE, known.cancelled()).await?;
-        drop(place);
+    let deadline = async {
+        timeout(AUTHENTICATION_TIMEOUT, authenticated.cancelled()).await?;
+        drop(permit);
         std::future::pending().await
     };
     tokio::select! {
         served = served => served.map_err(io::Error::other),
-        late = stranger => late,
+        late = deadline => late,
     }
 }
 
@@ -181,7 +184,7 @@ async fn engine_api(
     manager: &LocalManager,
     mut stream: TlsStream<TcpStream>,
     addr: SocketAddr,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> io::Result<()> {
     let leaf = stream
         .get_ref()
@@ -191,11 +194,11 @@ async fn engine_api(
     let login = Login(leaf.map_or(Sha256([0; 32]), |leaf| pki::users::digest(leaf)));
     let (peer, is_valid) = peer(manager, login, addr);
     // An unauthenticated connection stays open long enough to receive the error.
-    let _place = (!is_valid).then_some(place);
+    let _permit = (!is_valid).then_some(permit);
     let (watched, is_admin) = (peer.clone(), is_admin(manager, login));
-    let over = async {
+    let invalidated = async {
         if !is_valid {
-            return sleep(STRANGER_LIFE).await;
+            return sleep(AUTHENTICATION_TIMEOUT).await;
         }
         tokio::select! {
             () = manager.revoked(login, EXPIRY_PERIOD) => {}
@@ -212,7 +215,7 @@ async fn engine_api(
     };
     tokio::select! {
         ((), carried) = async { tokio::join!(served, carried) } => carried.map(drop),
-        () = over => Ok(()),
+        () = invalidated => Ok(()),
     }
 }
 

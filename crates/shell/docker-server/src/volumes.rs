@@ -8,19 +8,19 @@ use serde_json::Value;
 use types::NodeId;
 
 use crate::body::{self, Request, Response};
-use crate::engines::{Answers, Engines, escaped};
+use crate::engines::{Engines, Responses, escape};
 
 /// The locations of a named volume.
 pub(crate) struct Volume {
     name: String,
-    pub(crate) placed: Answers,
+    pub(crate) placed: Responses,
     /// Queried only if no node has the volume itself. Only managers are queried, because a volume's
     /// options can name any host path.
-    pending: Answers,
+    pending: Responses,
 }
 
 fn path(name: &str) -> String {
-    format!("/volumes/{}", escaped(name))
+    format!("/volumes/{}", escape(name))
 }
 
 impl Volume {
@@ -88,7 +88,7 @@ impl Volume {
     }
 
     /// Creates the real volume on `node` and removes the pending one.
-    pub(crate) async fn settle(&self, engines: &Engines, node: NodeId) -> Result<()> {
+    pub(crate) async fn materialize(&self, engines: &Engines, node: NodeId) -> Result<()> {
         let Some(pending) = self.pending.found.values().next() else {
             return Ok(());
         };
@@ -109,12 +109,12 @@ impl Volume {
 }
 
 pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
-    let answers = engines
+    let responses = engines
         .get_all(&format!("/volumes?{query}"))
         .await
         .checked()?;
-    let warnings: Vec<_> = answers.failed.values().map(ToString::to_string).collect();
-    let lists = answers
+    let warnings: Vec<_> = responses.failed.values().map(ToString::to_string).collect();
+    let lists = responses
         .found
         .into_iter()
         .map(|(node, list)| (engines.name(node), list));
@@ -130,14 +130,16 @@ pub(crate) async fn inspect(engines: &Engines, wanted: &str) -> Result<Response>
 
 pub(crate) async fn create(engines: &Engines, mut request: Request) -> Result<Response> {
     let mut body = body::read_json(&mut request).await?;
-    let (Some(name), Some(here)) = (volumes::make_pending(&mut body)?, engines.cx.here()) else {
-        return engines.cx.pass(request).await;
+    let (Some(name), Some(local_node)) =
+        (volumes::make_pending(&mut body)?, engines.cx.local_node())
+    else {
+        return engines.cx.forward(request).await;
     };
     let shown = match Volume::find(engines, &name).await.shown(engines) {
         Some(existing) => existing,
         None => {
-            let made = engines.call(here, Method::POST, "/volumes/create", &body);
-            volumes::shown(&engines.name(here), made.await?)
+            let created = engines.call(local_node, Method::POST, "/volumes/create", &body);
+            volumes::shown(&engines.name(local_node), created.await?)
         }
     };
     Ok(body::json(StatusCode::CREATED, &shown))

@@ -7,9 +7,9 @@ use wire::swarm::v1::member::{Reachability, Role};
 use wire::swarm::v1::{Member, StatusResponse, SurveyedNode};
 
 use super::{listed, name_of};
-use crate::cluster::status::can_lose;
+use crate::cluster::status::fault_tolerance;
 use crate::doctor::collect::Evidence;
-use crate::doctor::report::{Check, Report, Severity, counted};
+use crate::doctor::report::{Check, DoctorReport, Severity, counted};
 
 /// A root CA that expires sooner is reported.
 const ROOT_DAYS_MIN: u64 = 90;
@@ -19,7 +19,7 @@ const DAY_SECS: u64 = 86_400;
 const ADD_MANAGERS: &str = "three or five managers tolerate failures; add one with \
                             `swarmctl node promote NODE`";
 
-pub(super) fn judge(evidence: &Evidence, report: &mut Report) {
+pub(super) fn evaluate(evidence: &Evidence, report: &mut DoctorReport) {
     match &evidence.status {
         Some(status) => quorum(evidence, status, report),
         None => report.notes.push(
@@ -38,7 +38,7 @@ pub(super) fn judge(evidence: &Evidence, report: &mut Report) {
     versions(evidence, report);
 }
 
-fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Report) {
+fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut DoctorReport) {
     let is_voter = |member: &&Member| member.role() != Role::Learner;
     let voters = status.members.iter().filter(is_voter).count();
     let is_missing = |member: &&Member| match member.reachability() {
@@ -63,7 +63,7 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Report) {
              out of date. Run this command on each of them."
                 .into(),
         );
-    } else if let Some(spare) = can_lose(status).filter(|_| !missing.is_empty()) {
+    } else if let Some(spare) = fault_tolerance(status).filter(|_| !missing.is_empty()) {
         let (names, spare) = (listed(&missing), counted(spare, "more manager"));
         let problem = format!("no answer from {names}; the cluster can lose {spare}");
         found.warn(problem, "start that manager, or demote and replace it");
@@ -85,7 +85,7 @@ fn quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Report) {
 }
 
 /// Checks a node's record in the cluster state. The node's own measurements take precedence.
-fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut Report) {
+fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut DoctorReport) {
     let name = name_of(evidence, &node.id);
     let mut found = report.check(Check::Nodes, name);
     if node.is_down {
@@ -113,7 +113,7 @@ fn surveyed(evidence: &Evidence, node: &SurveyedNode, report: &mut Report) {
     }
 }
 
-fn root(evidence: &Evidence, report: &mut Report) {
+fn root(evidence: &Evidence, report: &mut DoctorReport) {
     let local = evidence.examined.get(&evidence.survey.node_id);
     let Some(local) = local.filter(|local| local.root_expires_ns > 0) else {
         return;
@@ -127,7 +127,7 @@ fn root(evidence: &Evidence, report: &mut Report) {
     }
 }
 
-fn versions(evidence: &Evidence, report: &mut Report) {
+fn versions(evidence: &Evidence, report: &mut DoctorReport) {
     let examined = || evidence.examined.values();
     let versions: BTreeSet<_> = examined().map(|e| e.version.as_str()).collect();
     if versions.len() > 1 {

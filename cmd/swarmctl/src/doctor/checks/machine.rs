@@ -7,7 +7,7 @@ use wire::swarm::v1::{EngineFacts, Examination, FileSystemFacts};
 
 use super::name_of;
 use crate::doctor::collect::Evidence;
-use crate::doctor::report::{Check, Recorder, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Recorder, Severity};
 use crate::out::human;
 
 /// A larger difference between clocks is reported; NTP keeps them far closer.
@@ -28,7 +28,12 @@ const FREE_ERROR_BYTES: u64 = 256 << 20;
 /// Renewal begins at 80% of a certificate's lifetime at the latest.
 const RENEWAL_OVERDUE_PERCENT: u64 = 90;
 
-pub(super) fn judge(evidence: &Evidence, id: &str, node: &Examination, report: &mut Report) {
+pub(super) fn evaluate(
+    evidence: &Evidence,
+    id: &str,
+    node: &Examination,
+    report: &mut DoctorReport,
+) {
     let name = name_of(evidence, id);
     clock(name, node, report);
     certificate(name, node, report);
@@ -47,7 +52,7 @@ pub(super) fn judge(evidence: &Evidence, id: &str, node: &Examination, report: &
 }
 
 /// Uses the median offset, so that one manager's wrong clock is not reported on every node.
-fn clock(name: &str, node: &Examination, report: &mut Report) {
+fn clock(name: &str, node: &Examination, report: &mut DoctorReport) {
     let answered = node.managers.iter().filter(|probe| probe.error.is_empty());
     let mut answered: Vec<_> = answered.collect();
     answered.sort_by_key(|probe| probe.clock_ahead_ms.unsigned_abs());
@@ -71,7 +76,7 @@ fn clock(name: &str, node: &Examination, report: &mut Report) {
     found.add(severity, problem, fix);
 }
 
-fn certificate(name: &str, node: &Examination, report: &mut Report) {
+fn certificate(name: &str, node: &Examination, report: &mut DoctorReport) {
     let (begins, expires) = (node.certificate_begins_ns, node.certificate_expires_ns);
     if node.time_ns > expires {
         return expired(name, expires, report);
@@ -94,7 +99,7 @@ fn certificate(name: &str, node: &Examination, report: &mut Report) {
     }
 }
 
-pub(super) fn expired(name: &str, at_ns: u64, report: &mut Report) {
+pub(super) fn expired(name: &str, at_ns: u64, report: &mut DoctorReport) {
     let problem = format!("the certificate expired at {}", Timestamp(at_ns));
     let fix = "check the node's clock and start its daemon; if it does not rejoin by itself, see \
                the manual's page on certificates";

@@ -4,7 +4,7 @@ use wire::swarm::v1::{Examination, KernelFacts, PeerProbe, SurveyedNode};
 
 use super::{listed, name_of};
 use crate::doctor::collect::Evidence;
-use crate::doctor::report::{Check, Recorder, Report, Severity};
+use crate::doctor::report::{Check, DoctorReport, Recorder, Severity};
 
 /// The strict mode of reverse-path filtering.
 const STRICT: u32 = 1;
@@ -12,7 +12,12 @@ const STRICT: u32 = 1;
 /// A fuller connection tracking table is reported.
 const CONNTRACK_PERCENT_MAX: u64 = 90;
 
-pub(super) fn judge(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+pub(super) fn evaluate(
+    evidence: &Evidence,
+    name: &str,
+    node: &Examination,
+    report: &mut DoctorReport,
+) {
     manager_ports(evidence, name, node, report);
     data_path(evidence, name, node, report);
     proxy_ports(evidence, name, node, report);
@@ -25,7 +30,7 @@ pub(super) fn judge(evidence: &Evidence, name: &str, node: &Examination, report:
 }
 
 /// Checks the data path addresses and the encryption of task traffic.
-pub(super) fn judge_cluster(evidence: &Evidence, report: &mut Report) {
+pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
     let survey = &evidence.survey;
     let up = || survey.nodes.iter().filter(|node| !node.is_down);
     for node in up() {
@@ -69,18 +74,18 @@ pub(super) fn judge_cluster(evidence: &Evidence, report: &mut Report) {
     ));
 }
 
-fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
     for addr in &node.silent_proxy_addrs {
         let peer = evidence.survey.nodes.iter().find(|n| n.proxy_addr == *addr);
         let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
-        let fix = opening(evidence, &[peer.map_or(addr, |peer| &peer.id)], &port);
+        let fix = firewall_hint(evidence, &[peer.map_or(addr, |peer| &peer.id)], &port);
         let problem = format!("cannot reach the ingress proxy at {addr}");
         report.check(Check::Ports, name).fail(problem, &fix);
     }
 }
 
 /// Adds the problems that a node has reported itself, in the form "problem; fix".
-pub(super) fn reported(name: &str, text: &str, report: &mut Report) {
+pub(super) fn reported(name: &str, text: &str, report: &mut DoctorReport) {
     for sentence in text.split("; also: ") {
         let (problem, fix) = sentence.rsplit_once("; ").unwrap_or((
             sentence,
@@ -91,7 +96,7 @@ pub(super) fn reported(name: &str, text: &str, report: &mut Report) {
 }
 
 /// How to open a port on a node, with the command of its firewall if that is known.
-fn opening(evidence: &Evidence, ids: &[&str], port: &str) -> String {
+fn firewall_hint(evidence: &Evidence, ids: &[&str], port: &str) -> String {
     let firewall = |id: &&str| Some(evidence.examined.get(*id)?.firewall.as_str());
     let command = match ids
         .iter()
@@ -116,7 +121,7 @@ fn ufw(port: &str) -> String {
     port.replace('/', " proto ")
 }
 
-fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
     for probe in &node.managers {
         let mut found = report.check(Check::Ports, name);
         let mut members = evidence.status.iter().flat_map(|status| &status.members);
@@ -128,13 +133,16 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
         }
         let (addr, why) = (&probe.addr, &probe.error);
         let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
-        let opening = opening(evidence, &[id.unwrap_or(addr)], &port);
+        let firewall_hint = firewall_hint(evidence, &[id.unwrap_or(addr)], &port);
         let problem = format!("cannot reach the manager at {addr}: {why}");
-        found.fail(problem, &format!("if that manager is running, {opening}"));
+        found.fail(
+            problem,
+            &format!("if that manager is running, {firewall_hint}"),
+        );
     }
 }
 
-fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut Report) {
+fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {
     let (mut silent, mut narrow) = (Vec::new(), Vec::new());
     let (mut severity, mut bytes) = (Severity::Warning, 0);
     for probe in &node.peers {
@@ -160,7 +168,7 @@ fn data_path(evidence: &Evidence, name: &str, node: &Examination, report: &mut R
         let port = format!("{}/udp", evidence.survey.data_path_port);
         let names: Vec<_> = silent.iter().map(|id| name_of(evidence, id)).collect();
         let problem = format!("no answer from {} at {port}", listed(&names));
-        let fix = opening(evidence, &silent, &port);
+        let fix = firewall_hint(evidence, &silent, &port);
         let fix = format!("{fix}; overlay networks need it in both directions");
         report
             .check(Check::Ports, name)

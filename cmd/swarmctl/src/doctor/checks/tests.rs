@@ -71,7 +71,7 @@ fn node<'a>(evidence: &'a mut Evidence, name: &str) -> &'a mut Examination {
 fn finds(expected: &str, fault: impl FnOnce(&mut Evidence)) {
     let mut evidence = healthy();
     fault(&mut evidence);
-    let report = judge(&evidence);
+    let report = evaluate(&evidence);
     let text = text(&report);
     assert_eq!(
         report.findings.len(),
@@ -83,8 +83,8 @@ fn finds(expected: &str, fault: impl FnOnce(&mut Evidence)) {
 
 #[test]
 fn a_healthy_cluster_passes_every_check_and_no_evidence_passes_none() {
-    assert_eq!(text(&judge(&healthy())).matches(" ok\n").count(), 10);
-    let text = text(&judge(&Evidence {
+    assert_eq!(text(&evaluate(&healthy())).matches(" ok\n").count(), 10);
+    let text = text(&evaluate(&Evidence {
         daemon_error: Some("gone\n\u{1b}[2J".into()),
         ..Evidence::default()
     }));

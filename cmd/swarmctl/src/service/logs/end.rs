@@ -12,17 +12,17 @@ use crate::spec::options;
 /// `false` if a request fails.
 pub(super) async fn is_reached(client: &Client, selector: &LogSelector) -> bool {
     if let [task] = &selector.task_ids[..] {
-        return of_task(client, task).await.unwrap_or(false);
+        return task_has_ended(client, task).await.unwrap_or(false);
     }
     for service in &selector.service_ids {
-        if of_service(client, service).await != Some(true) {
+        if service_has_ended(client, service).await != Some(true) {
             return false;
         }
     }
     true
 }
 
-async fn of_task(client: &Client, id: &str) -> Option<bool> {
+async fn task_has_ended(client: &Client, id: &str) -> Option<bool> {
     let request = api::GetTaskRequest {
         task_id: id.to_owned(),
     };
@@ -32,7 +32,7 @@ async fn of_task(client: &Client, id: &str) -> Option<bool> {
     }
 }
 
-async fn of_service(client: &Client, id: &str) -> Option<bool> {
+async fn service_has_ended(client: &Client, id: &str) -> Option<bool> {
     const ATTEMPT: &str = "look at the service";
     let request = api::GetServiceRequest {
         service_id: id.to_owned(),
@@ -54,10 +54,10 @@ async fn of_service(client: &Client, id: &str) -> Option<bool> {
         tasks_max: 1,
         until_settled: true,
     };
-    let mut news = call(ATTEMPT, client.cluster().watch_service(request))
+    let mut updates = call(ATTEMPT, client.cluster().watch_service(request))
         .await
         .ok()?;
-    let progress = news.message().await.ok()??;
+    let progress = updates.message().await.ok()??;
     let is_settled = matches!(progress.phase(), Phase::Converged | Phase::Failed);
     // A service that is scaled to zero may be scaled up again.
     Some(is_settled && progress.tasks.is_empty() && progress.tasks_desired > 0)

@@ -86,7 +86,7 @@ impl Names {
             task_id: id.to_owned(),
         };
         let answer = call("look up the task", self.client.control().get_task(request)).await;
-        let Some(known) = settled(answer) else {
+        let Some(known) = cacheable(answer) else {
             return 0;
         };
         let slot = known.and_then(|a| a.task).map_or(0, |t| t.slot);
@@ -107,7 +107,7 @@ impl Names {
             self.client.control().get_service(request),
         )
         .await;
-        let service = settled(answer)?.and_then(|a| a.service);
+        let service = cacheable(answer)?.and_then(|a| a.service);
         let service = service.as_ref().map(|s| Served::of(s, &[]));
         self.services.insert(id.to_owned(), service.clone());
         service
@@ -121,7 +121,7 @@ impl Names {
             node_id: id.to_owned(),
         };
         let answer = call("look up the node", self.client.control().get_node(request)).await;
-        let Some(known) = settled(answer) else {
+        let Some(known) = cacheable(answer) else {
             return short(id);
         };
         let name = known.and_then(|a| a.node).map(|n| n.name().to_owned());
@@ -132,7 +132,7 @@ impl Names {
 }
 
 /// Returns `Some` for a result that can be cached, and `None` for a transient error.
-fn settled<T>(answer: Result<T>) -> Option<Option<T>> {
+fn cacheable<T>(answer: Result<T>) -> Option<Option<T>> {
     match answer {
         Ok(found) => Some(Some(found)),
         Err(error) if error.is_passing() => None,

@@ -39,6 +39,7 @@ pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
 ///
 /// # Errors
 /// Fails unless `errors` is empty.
+// RENAME: combine_errors
 pub fn all_of(mut errors: Vec<CliError>) -> Result<()> {
     match errors.len() {
         0 => Ok(()),
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn several_that_are_late_are_late_together_and_one_failure_is_a_failure() {
+    fn combined_error_is_a_timeout_only_if_all_are() {
         let late = || CliError::NotConverged("late".into());
         let all = |errors| all_of(errors).unwrap_err().exit_code();
         assert_eq!(all(vec![late(), late()]), late().exit_code());

@@ -48,16 +48,16 @@ pub fn print_rendered(text: &str) -> Result<()> {
 ///
 /// # Errors
 /// Fails if the format is invalid or the output is closed.
-pub fn answer<T>(
-    answer: &T,
+pub fn print_formatted<T>(
+    response: &T,
     format: Option<&str>,
     text: impl Fn(&T) -> String,
     value: impl Fn(&T) -> Value,
 ) -> Result<()> {
     match format {
-        None => print(&text(answer)),
-        Some("json") => print(&format!("{:#}", object::printed(&value(answer)))),
-        Some(format) => print_rendered(&object_template(format)?.render(&value(answer))?),
+        None => print(&text(response)),
+        Some("json") => print(&format!("{:#}", object::printed(&value(response)))),
+        Some(format) => print_rendered(&object_template(format)?.render(&value(response))?),
     }
 }
 

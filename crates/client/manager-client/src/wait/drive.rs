@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
-use super::state::{Verdict, Watched, crash_loop};
+use super::state::{Convergence, Verdict, crash_loop};
 use super::{Target, WaitArgs, view};
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
@@ -26,7 +26,7 @@ const REDRAW: Duration = Duration::from_millis(500);
 /// The delay before reconnecting to the manager.
 const RETRY: Duration = Duration::from_millis(500);
 /// Managers may change their leader; after this long without any contact the wait fails.
-pub(super) const CONTACT_LOST_MAX: Duration = Duration::from_secs(30);
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type ProgressReport = (usize, Result<ServiceProgress>);
 
@@ -38,11 +38,11 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
     if args.detach {
         return Ok(());
     }
-    let mut all: Vec<_> = targets.into_iter().map(Watched::new).collect();
+    let mut all: Vec<_> = targets.into_iter().map(Convergence::new).collect();
     let mut screen = Screen::new(args.quiet);
     let ended = follow(client, &mut all, args, &mut screen).await;
     screen.end(&all);
-    let failure = |watched: &Watched| match &watched.verdict {
+    let failure = |watched: &Convergence| match &watched.verdict {
         Some(Verdict::Failed(why)) => Some(format!("service {}: {why}", watched.target.name)),
         _ => None,
     };
@@ -62,12 +62,12 @@ pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) ->
 
 async fn follow(
     client: &Client,
-    all: &mut [Watched],
+    all: &mut [Convergence],
     args: &WaitArgs,
     screen: &mut Screen,
 ) -> Result<()> {
     let began = Instant::now();
-    let (sender, mut news) = mpsc::channel(QUEUE);
+    let (sender, mut updates) = mpsc::channel(QUEUE);
     let mut readers = JoinSet::new();
     for (at, watched) in all.iter().enumerate() {
         readers.spawn(read(
@@ -80,12 +80,12 @@ async fn follow(
     drop(sender);
     let mut interrupt = Box::pin(tokio::signal::ctrl_c());
     let blocks =
-        |w: &Watched| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
+        |w: &Convergence| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
     while all.iter().any(|w| w.verdict.is_none()) && !all.iter().any(blocks) {
         let stable = all
             .iter()
             .filter(|w| w.verdict.is_none())
-            .filter_map(Watched::stable_at);
+            .filter_map(Convergence::stable_at);
         let redraw = began.elapsed() + REDRAW;
         let wake = began + stable.min().map_or(redraw, |at| at.min(redraw));
         let end = args
@@ -93,14 +93,14 @@ async fn follow(
             .map_or(wake + REDRAW, |timeout| began + timeout);
         let mut changed = 0..all.len();
         tokio::select! {
-            Some((at, said)) = news.recv() => {
-                all[at].take(said?, began.elapsed());
+            Some((at, progress)) = updates.recv() => {
+                all[at].take(progress?, began.elapsed());
                 changed = at..at + 1;
             }
             () = sleep_until(wake) => all.iter_mut().for_each(|w| w.tick(began.elapsed())),
             () = sleep_until(end), if args.timeout.is_some() => {
                 let timeout = args.timeout.unwrap_or_default();
-                return Err(CliError::NotConverged(view::late(all, timeout)));
+                return Err(CliError::NotConverged(view::timeout_message(all, timeout)));
             }
             _ = &mut interrupt => return Err(interrupted(all)),
         }
@@ -112,7 +112,7 @@ async fn follow(
     Ok(())
 }
 
-fn interrupted(all: &[Watched]) -> CliError {
+fn interrupted(all: &[Convergence]) -> CliError {
     let names: Vec<_> = all.iter().map(|w| w.target.name.as_str()).collect();
     CliError::NotConverged(format!(
         "interrupted: the operation continues in the background (`swarmctl service ps {}` shows \
@@ -122,20 +122,20 @@ fn interrupted(all: &[Watched]) -> CliError {
 }
 
 /// Forwards the progress of one service, reconnecting as needed.
-async fn read(client: Client, id: String, at: usize, news: mpsc::Sender<ProgressReport>) {
+async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
     let mut contact = Instant::now();
     loop {
-        let error = match read_once(&client, &id, at, &news, &mut contact).await {
+        let error = match read_once(&client, &id, at, &updates, &mut contact).await {
             Ok(()) => CliError::Failed("the manager ended the watch".into()),
             Err(error) => error,
         };
-        let passing = error.is_passing() || matches!(error, CliError::Failed(_));
-        if news.is_closed() {
+        let is_transient = error.is_passing() || matches!(error, CliError::Failed(_));
+        if updates.is_closed() {
             return;
         }
-        if !passing || contact.elapsed() > CONTACT_LOST_MAX {
+        if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
             // This fails only if the wait has already ended.
-            let _gone = news.send((at, Err(error))).await;
+            let _gone = updates.send((at, Err(error))).await;
             return;
         }
         sleep(RETRY).await;
@@ -146,11 +146,11 @@ async fn read_once(
     client: &Client,
     id: &str,
     at: usize,
-    news: &mpsc::Sender<ProgressReport>,
+    updates: &mpsc::Sender<ProgressReport>,
     contact: &mut Instant,
 ) -> Result<()> {
     const ATTEMPT: &str = "watch the service";
-    let client = client.again().await?;
+    let client = client.reconnect().await?;
     let request = WatchServiceRequest {
         service_id: id.to_owned(),
         tasks_max: TASKS_MAX,
@@ -167,7 +167,7 @@ async fn read_once(
         }
         match message {
             Ok(Some(progress)) => {
-                if news.send((at, Ok(progress))).await.is_err() {
+                if updates.send((at, Ok(progress))).await.is_err() {
                     return Ok(());
                 }
             }
@@ -203,7 +203,7 @@ impl Screen {
         }
     }
 
-    fn show(&mut self, all: &[Watched], changed: Range<usize>, now: Duration) {
+    fn show(&mut self, all: &[Convergence], changed: Range<usize>, now: Duration) {
         match self {
             Self::Quiet => {}
             Self::Lines { shown } => {
@@ -226,7 +226,7 @@ impl Screen {
         }
     }
 
-    fn end(&mut self, all: &[Watched]) {
+    fn end(&mut self, all: &[Convergence]) {
         if let Self::Live { area, rows } = self {
             let lines: Vec<_> = all.iter().map(|w| view::summary(w, None)).collect();
             draw(area, rows, &lines);

@@ -48,7 +48,7 @@ pub struct Target {
     /// Whether the service is global.
     pub global: bool,
     /// Tasks that fail are replaced without limit, so the managers never call it failed.
-    pub restarts_for_ever: bool,
+    pub restarts_forever: bool,
     /// The command did not change the service, so running tasks skip the monitor period.
     pub is_unchanged: bool,
     /// Other services wait for it, so its failure ends the wait for all.
@@ -66,7 +66,7 @@ impl Target {
             .and_then(|spec| spec.task.as_ref()?.restart);
         let mode = service.spec.as_ref().and_then(|spec| spec.mode.as_ref());
         Self {
-            restarts_for_ever: restart.is_none_or(|policy| policy.max_attempts == 0),
+            restarts_forever: restart.is_none_or(|policy| policy.max_attempts == 0),
             is_unchanged: false,
             is_dependency: false,
             id: service.id.clone(),

@@ -11,7 +11,7 @@ use wire::api::{self, TaskState};
 use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
 use super::WaitArgs;
-use super::drive::CONTACT_LOST_MAX;
+use super::drive::OUTAGE_TIMEOUT;
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::list;
@@ -54,14 +54,14 @@ impl Tasks {
 
 /// Describes the tasks that have not stopped yet.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Left {
+struct Remaining {
     /// The tasks that are still running, or `None` if the wait is over.
     waits: Option<String>,
     /// The tasks on unreachable nodes, whose state is unknown.
     unknown: Option<String>,
 }
 
-impl Left {
+impl Remaining {
     fn of(progress: &RemovalProgress) -> Self {
         let count = match progress.tasks_running {
             0 => None,
@@ -85,7 +85,7 @@ impl Left {
     }
 
     /// Shows the status, and returns whether the wait is over.
-    fn tell(self, show: impl Fn(String)) -> bool {
+    fn report(self, show: impl Fn(String)) -> bool {
         let is_over = self.waits.is_none();
         let texts: Vec<_> = [self.waits, self.unknown].into_iter().flatten().collect();
         show(match texts.is_empty() {
@@ -100,7 +100,12 @@ impl Left {
 ///
 /// # Errors
 /// Fails if the timeout expires, the user interrupts, or no manager responds.
-pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -> Result<()> {
+pub async fn wait_until_stopped(
+    client: &Client,
+    tasks: &Tasks,
+    what: &str,
+    args: &WaitArgs,
+) -> Result<()> {
     if args.detach {
         return Ok(());
     }
@@ -135,28 +140,28 @@ pub async fn gone(client: &Client, tasks: &Tasks, what: &str, args: &WaitArgs) -
 async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
     let mut contact = Instant::now();
     // The leader streams the counts, unless it runs 0.1.0.
-    let mut is_told = true;
+    let mut leader_counts = true;
     loop {
         let mut pause = POLL;
-        let is_over = if is_told {
+        let is_over = if leader_counts {
             follow(client, tasks, &show, &mut contact).await
         } else {
-            let asked = Instant::now();
-            left(client, tasks).await.map(|left| {
+            let polled_at = Instant::now();
+            count_remaining(client, tasks).await.map(|left| {
                 contact = Instant::now();
-                pause = POLL.max(asked.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                Some(left.tell(&show))
+                pause = POLL.max(polled_at.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
+                Some(left.report(&show))
             })
         };
         match is_over {
             Ok(Some(true)) => return Ok(()),
             Ok(Some(false)) => {}
             Ok(None) => {
-                is_told = false;
+                leader_counts = false;
                 continue;
             }
             // Requests fail briefly during a leader change.
-            Err(error) if error.is_passing() && contact.elapsed() < CONTACT_LOST_MAX => {
+            Err(error) if error.is_passing() && contact.elapsed() < OUTAGE_TIMEOUT => {
                 show(error.to_string());
             }
             Err(error) => return Err(error),
@@ -179,17 +184,17 @@ async fn follow(
         service_ids,
         node_ids,
     };
-    let mut news = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
+    let mut updates = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
         Err(error) if error.is_unimplemented() => return Ok(None),
-        news => news?,
+        updates => updates?,
     };
-    let broke = |status| CliError::call(ATTEMPT, &lost(status));
-    while let Some(progress) = news.message().await.map_err(broke)? {
+    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    while let Some(progress) = updates.message().await.map_err(stream_error)? {
         *contact = Instant::now();
         if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {
             return Ok(None);
         }
-        if Left::of(&progress).tell(&show) {
+        if Remaining::of(&progress).report(&show) {
             return Ok(Some(true));
         }
     }
@@ -197,7 +202,7 @@ async fn follow(
 }
 
 /// Counts the remaining tasks on the client, for older leaders.
-async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
+async fn count_remaining(client: &Client, tasks: &Tasks) -> Result<Remaining> {
     let (service_ids, node_ids) = tasks.ids();
     let filters = &api::list_tasks_request::Filters {
         service_ids,
@@ -217,16 +222,16 @@ async fn left(client: &Client, tasks: &Tasks) -> Result<Left> {
     };
     list::each_task(client, filters, true, count).await?;
     if on_nodes.is_empty() {
-        return Ok(Left::default());
+        return Ok(Remaining::default());
     }
     let mut down = down_nodes(client, list::by_ids(on_nodes.keys())).await?;
     down.retain(|id, _| on_nodes.contains_key(id));
     // Tasks are replaced when their node is drained, not when their service is removed.
     let replacement = match tasks {
-        Tasks::OnNodes(_) if !kept.is_empty() => replaced_by(client, &kept).await?,
+        Tasks::OnNodes(_) if !kept.is_empty() => blocked_replacement(client, &kept).await?,
         _ => None,
     };
-    Ok(Left::of(&RemovalProgress {
+    Ok(Remaining::of(&RemovalProgress {
         tasks_unknown: down.keys().filter_map(|id| on_nodes.remove(id)).sum(),
         tasks_running: on_nodes.values().sum(),
         down_hostnames: down.into_values().collect(),
@@ -263,7 +268,7 @@ fn unknown(progress: &RemovalProgress) -> Option<String> {
 }
 
 /// Returns a blocked replacement task in one of these slots, with the reason.
-async fn replaced_by(client: &Client, slots: &Slots) -> Result<Option<WaitingReplacement>> {
+async fn blocked_replacement(client: &Client, slots: &Slots) -> Result<Option<WaitingReplacement>> {
     let all_of_them = api::list_tasks_request::Filters {
         service_ids: slots.keys().cloned().collect(),
         ..<_>::default()

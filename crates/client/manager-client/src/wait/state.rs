@@ -12,7 +12,7 @@ use super::Target;
 
 /// The number of exits in one slot after which a wait without a timeout fails. It is one more than
 /// the number of failures after which the scheduler tries another node.
-const ENDINGS_MAX: usize = 6;
+const EXITS_MAX: usize = 6;
 
 /// How waiting for a service ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 }
 
 /// The convergence state of one service. Times are relative to the start of the wait.
-pub(super) struct Watched {
+pub(super) struct Convergence {
     pub target: Target,
     /// The latest progress report.
     pub progress: ServiceProgress,
@@ -38,7 +38,7 @@ pub(super) struct Watched {
     attempts: BTreeMap<(u64, String), BTreeSet<String>>,
 }
 
-impl Watched {
+impl Convergence {
     pub(super) fn new(target: Target) -> Self {
         Self {
             target,
@@ -119,9 +119,9 @@ impl Watched {
     }
 
     fn is_in_crash_loop(&self) -> bool {
-        self.target.restarts_for_ever
+        self.target.restarts_forever
             && self.progress.phase() == Phase::Converging
-            && self.attempts.values().any(|seen| seen.len() > ENDINGS_MAX)
+            && self.attempts.values().any(|seen| seen.len() > EXITS_MAX)
     }
 
     /// Returns whether all tasks are scheduled and still on their first attempt.
@@ -157,10 +157,10 @@ impl Watched {
 /// Returns an error message if a service is in a crash loop. Many programs crash until their
 /// database is up, so this waits for services that are still starting, then allows a few more
 /// attempts.
-pub(super) fn crash_loop(all: &mut [Watched]) -> Option<String> {
-    if all.iter().any(Watched::is_coming_up) {
+pub(super) fn crash_loop(all: &mut [Convergence]) -> Option<String> {
+    if all.iter().any(Convergence::is_coming_up) {
         for seen in all.iter_mut().flat_map(|w| w.attempts.values_mut()) {
-            while seen.len() > ENDINGS_MAX / 2 {
+            while seen.len() > EXITS_MAX / 2 {
                 seen.pop_first();
             }
         }
@@ -182,17 +182,17 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn watched() -> Watched {
-        Watched::new(Target {
+    fn watched() -> Convergence {
+        Convergence::new(Target {
             id: "s".into(),
             name: "web".into(),
             version: 5,
-            restarts_for_ever: true,
+            restarts_forever: true,
             ..Target::default()
         })
     }
 
-    fn news(phase: Phase, version: u64) -> ServiceProgress {
+    fn report(phase: Phase, version: u64) -> ServiceProgress {
         ServiceProgress {
             phase: phase.into(),
             version: Some(wire::api::Version { index: version }),
@@ -204,9 +204,9 @@ mod tests {
     #[test]
     fn a_service_converges_after_it_was_stable_for_the_monitor_period() {
         let mut web = watched();
-        web.take(news(Phase::Converging, 6), SECOND);
+        web.take(report(Phase::Converging, 6), SECOND);
         assert_eq!(web.stable_at(), None);
-        web.take(news(Phase::Converged, 7), SECOND * 2);
+        web.take(report(Phase::Converged, 7), SECOND * 2);
         web.tick(SECOND * 6);
         assert_eq!(web.verdict, None);
         web.tick(SECOND * 7);
@@ -216,13 +216,13 @@ mod tests {
     #[test]
     fn a_failure_during_the_monitor_period_starts_it_again() {
         let mut web = watched();
-        web.take(news(Phase::Converged, 7), SECOND);
-        web.take(news(Phase::Converging, 8), SECOND * 3);
-        web.take(news(Phase::Converged, 9), SECOND * 4);
+        web.take(report(Phase::Converged, 7), SECOND);
+        web.take(report(Phase::Converging, 8), SECOND * 3);
+        web.take(report(Phase::Converged, 9), SECOND * 4);
         assert_eq!(web.stable_at(), Some(SECOND * 9));
         let failed = ServiceProgress {
             tasks_failed: 1,
-            ..news(Phase::Converged, 10)
+            ..report(Phase::Converged, 10)
         };
         web.take(failed, SECOND * 5);
         assert_eq!(web.stable_at(), Some(SECOND * 10));
@@ -231,25 +231,25 @@ mod tests {
     #[test]
     fn an_update_that_was_seen_to_finish_needs_no_second_watch() {
         let mut web = watched();
-        web.take(news(Phase::Updating, 6), SECOND);
-        web.take(news(Phase::Converged, 7), SECOND * 2);
+        web.take(report(Phase::Updating, 6), SECOND);
+        web.take(report(Phase::Converged, 7), SECOND * 2);
         assert_eq!(web.verdict, Some(Verdict::Converged));
     }
 
     #[test]
-    fn news_from_before_the_change_do_not_count() {
+    fn ignores_reports_from_before_the_change() {
         let mut web = watched();
-        web.take(news(Phase::Converged, 4), SECOND);
+        web.take(report(Phase::Converged, 4), SECOND);
         web.tick(SECOND * 100);
         assert_eq!(web.verdict, None);
     }
 
     #[test]
-    fn what_cannot_converge_ends_the_wait_with_its_reason() {
+    fn paused_update_fails_the_wait_with_its_reason() {
         let mut web = watched();
         let paused = ServiceProgress {
             failure: "task x failed".into(),
-            ..news(Phase::Paused, 6)
+            ..report(Phase::Paused, 6)
         };
         web.take(paused, SECOND);
         let why = "the update is paused: task x failed; after you fix that, \
@@ -267,7 +267,7 @@ mod tests {
                 state: TaskState::Preparing.into(),
                 ..<_>::default()
             }],
-            ..news(Phase::Converging, 6)
+            ..report(Phase::Converging, 6)
         };
         let mut all = [watched(), watched()];
         all[1].take(with_task(0), SECOND);

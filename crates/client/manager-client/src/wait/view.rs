@@ -6,14 +6,14 @@ use wire::api::TaskState;
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, TaskProgress};
 
-use super::state::{Verdict, Watched};
+use super::state::{Convergence, Verdict};
 use crate::out::human;
 
 /// The total number of task rows, which fits a 24-line terminal.
 const ROWS_MAX: usize = 16;
 
 /// The lines of the live view.
-pub(super) fn live(all: &[Watched], now: Duration) -> Vec<String> {
+pub(super) fn live(all: &[Convergence], now: Duration) -> Vec<String> {
     let open = all.iter().filter(|w| w.verdict.is_none()).count().max(1);
     let rows = (ROWS_MAX / open).max(1);
     all.iter()
@@ -26,7 +26,7 @@ pub(super) fn live(all: &[Watched], now: Duration) -> Vec<String> {
 }
 
 /// Returns a service's status line, which changes only on meaningful progress.
-pub(super) fn summary(watched: &Watched, now: Option<Duration>) -> String {
+pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
     let (name, progress) = (&watched.target.name, &watched.progress);
     let counts = counts(watched);
     let rest = match (&watched.verdict, watched.stable_at()) {
@@ -74,7 +74,7 @@ pub(super) fn unfinished(progress: &ServiceProgress, counts: &str) -> String {
 }
 
 /// `3/10 running`, or `2/5 completed` for a job.
-pub(super) fn counts(watched: &Watched) -> String {
+pub(super) fn counts(watched: &Convergence) -> String {
     let progress = &watched.progress;
     let desired = progress.tasks_desired;
     let updating = matches!(progress.phase(), Phase::Updating | Phase::RollingBack);
@@ -138,7 +138,7 @@ pub(super) fn state_name(state: TaskState) -> String {
 }
 
 /// Returns the error message for a wait that timed out.
-pub(super) fn late(all: &[Watched], timeout: Duration) -> String {
+pub(super) fn timeout_message(all: &[Convergence], timeout: Duration) -> String {
     let open: Vec<_> = all.iter().filter(|w| w.verdict.is_none()).collect();
     let shown: Vec<_> = open
         .iter()
@@ -178,14 +178,14 @@ mod tests {
         }
     }
 
-    fn watched(progress: ServiceProgress) -> Watched {
+    fn watched(progress: ServiceProgress) -> Convergence {
         let target = Target {
             id: "s".into(),
             name: "web".into(),
             version: 0,
             ..Target::default()
         };
-        let mut watched = Watched::new(target);
+        let mut watched = Convergence::new(target);
         watched.take(progress, Duration::ZERO);
         watched
     }
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_job_that_converges_without_running_waits_for_its_schedule() {
-        let told = |tasks_completed| {
+        let line = |tasks_completed| {
             let mut watched = watched(ServiceProgress {
                 tasks_completed,
                 tasks_running: 0,
@@ -258,8 +258,8 @@ mod tests {
             watched.verdict = Some(Verdict::Converged);
             summary(&watched, None)
         };
-        assert!(told(0).ends_with("0/3 completed; it runs when its schedule is due"));
-        assert_eq!(told(3), "web: converged, 3/3 completed");
+        assert!(line(0).ends_with("0/3 completed; it runs when its schedule is due"));
+        assert_eq!(line(3), "web: converged, 3/3 completed");
     }
 
     #[test]
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_wait_that_ends_early_says_what_it_waited_for() {
-        let text = late(&[watched(converging())], Duration::from_secs(30));
+        let text = timeout_message(&[watched(converging())], Duration::from_secs(30));
         assert_eq!(
             text,
             "not converged within 30s: service web (1/3 running, no node fits: \

@@ -15,13 +15,13 @@ const COLUMNS_MAX: usize = 60;
 /// With more tasks on a node, the map shows squares without names.
 const NAMED_TILES_MAX: usize = 14;
 
-pub(crate) fn overview(seen: &Snapshot, problems: Vec<Problem>) -> Page {
-    let mut parts = vec![Part::Problems(problems), stats(seen), map(seen)];
-    if seen.overview.services.is_empty() {
-        parts.push(super::workloads::service_table(seen, ""));
+pub(crate) fn overview(snapshot: &Snapshot, problems: Vec<Problem>) -> Page {
+    let mut parts = vec![Part::Problems(problems), stats(snapshot), map(snapshot)];
+    if snapshot.overview.services.is_empty() {
+        parts.push(super::workloads::service_table(snapshot, ""));
     }
-    parts.extend([seen.charts(), seen.event_table("Recent events")]);
-    let status = &seen.status;
+    parts.extend([snapshot.charts(), snapshot.event_table("Recent events")]);
+    let status = &snapshot.status;
     Page {
         subtitle: format!(
             "Cluster {:.12} · swarmd {}",
@@ -31,26 +31,27 @@ pub(crate) fn overview(seen: &Snapshot, problems: Vec<Problem>) -> Page {
     }
 }
 
-fn stats(seen: &Snapshot) -> Part {
-    let (nodes, services) = (&seen.overview.nodes, &seen.overview.services);
+fn stats(snapshot: &Snapshot) -> Part {
+    let (nodes, services) = (&snapshot.overview.nodes, &snapshot.overview.services);
     let stat = |label, part: u64, all: u64| Stat {
         label,
         value: Cell::meter(format!("{part} / {all}"), part, all),
     };
     let count = |label, part: usize, all: usize| stat(label, part as u64, all as u64);
     let ready = nodes.iter().filter(|node| node.state == "ready").count();
-    let is_well = |s: &&pb::ServiceSummary| ![tone::BAD, tone::WARN].contains(&service_state(s).0);
-    let healthy = services.iter().filter(is_well).count();
+    let is_healthy =
+        |s: &&pb::ServiceSummary| ![tone::BAD, tone::WARN].contains(&service_state(s).0);
+    let healthy = services.iter().filter(is_healthy).count();
     let lasting = || services.iter().filter(|s| !s.mode.ends_with("job"));
     let running = lasting().map(|s| s.running).sum();
-    let members = &seen.status.members;
+    let members = &snapshot.status.members;
     let is_reached = |member: &&pb::Member| match member.reachability() {
         Reachability::Reachable => true,
         Reachability::Unreachable => false,
         // A follower talks only to the leader.
         Reachability::Unspecified => {
-            let node = seen.node(&member.node_id);
-            seen.status.has_quorum && node.is_some_and(|node| node.state == "ready")
+            let node = snapshot.node(&member.node_id);
+            snapshot.status.has_quorum && node.is_some_and(|node| node.state == "ready")
         }
     };
     let reached = members.iter().filter(is_reached).count();
@@ -62,9 +63,9 @@ fn stats(seen: &Snapshot) -> Part {
     ])
 }
 
-pub(super) fn map(seen: &Snapshot) -> Part {
+pub(super) fn map(snapshot: &Snapshot) -> Part {
     let mut tiles = BTreeMap::<&str, Vec<Tile>>::new();
-    for task in &seen.overview.tasks {
+    for task in &snapshot.overview.tasks {
         let (tone, state) = task_state(task);
         let own_node = format!(".{}", task.node);
         tiles.entry(&task.node_id).or_default().push(Tile {
@@ -81,11 +82,11 @@ pub(super) fn map(seen: &Snapshot) -> Part {
         meters: Vec::new(),
         tasks,
     });
-    let nodes = &seen.overview.nodes;
+    let nodes = &snapshot.overview.nodes;
     let column = |node: &pb::NodeSummary| {
-        let ((tone, state), [cpu, memory]) = (node_state(node), meters(seen, node));
+        let ((tone, state), [cpu, memory]) = (node_state(node), meters(snapshot, node));
         let meters = [("CPU", cpu), ("Mem", memory)].map(|(label, value)| Stat { label, value });
-        let about = format!("{} · {state}", role(seen, node));
+        let about = format!("{} · {state}", role(snapshot, node));
         Column {
             head: Cell::link(&node.name, "node", &node.id).note(about),
             tone,
@@ -98,15 +99,15 @@ pub(super) fn map(seen: &Snapshot) -> Part {
     Part::Map(Map {
         columns: columns.chain(waiting).collect(),
         is_dense,
-        omitted: match (omitted, seen.overview.tasks_omitted) {
+        omitted: match (omitted, snapshot.overview.tasks_omitted) {
             (0, 0) => String::new(),
             _ => "The map shows part of the cluster. Open a node or a service for more.".into(),
         },
     })
 }
 
-fn role<'a>(seen: &Snapshot, node: &'a pb::NodeSummary) -> &'a str {
-    match seen.status.leader_node_id == node.id {
+fn role<'a>(snapshot: &Snapshot, node: &'a pb::NodeSummary) -> &'a str {
+    match snapshot.status.leader_node_id == node.id {
         true => "leader",
         false => &node.role,
     }
@@ -126,8 +127,8 @@ fn share(part: u64, all: u64) -> Cell {
     Cell::meter(format!("{percent:.0}%"), part, all)
 }
 
-fn meters(seen: &Snapshot, node: &pb::NodeSummary) -> [Cell; 2] {
-    match seen.usage.get(&node.id) {
+fn meters(snapshot: &Snapshot, node: &pb::NodeSummary) -> [Cell; 2] {
+    match snapshot.usage.get(&node.id) {
         Some(used) => [
             share(used.nano_cpus, node.nano_cpus),
             share(used.memory_bytes, node.memory_bytes),
@@ -141,13 +142,13 @@ fn node_badge(node: &pb::NodeSummary) -> Cell {
     Cell::badge(tone, state)
 }
 
-pub(crate) fn nodes(seen: &Snapshot) -> Page {
+pub(crate) fn nodes(snapshot: &Snapshot) -> Page {
     let row = |node: &pb::NodeSummary| {
-        let [cpu, memory] = meters(seen, node);
+        let [cpu, memory] = meters(snapshot, node);
         vec![
             Cell::link(&node.name, "node", &node.id).note(&node.address),
             node_badge(node),
-            Cell::text(role(seen, node)),
+            Cell::text(role(snapshot, node)),
             Cell::text(node.tasks),
             cpu,
             share(node.reserved_nano_cpus, node.nano_cpus),
@@ -156,12 +157,16 @@ pub(crate) fn nodes(seen: &Snapshot) -> Page {
         ]
     };
     let head = "Node,Status,Role,Tasks,CPU used,CPU reserved,Memory used,Memory reserved";
-    let rows = seen.overview.nodes.iter().map(row);
+    let rows = snapshot.overview.nodes.iter().map(row);
     let table = Table::new(("", head), rows, ("No nodes.", ""));
-    Page::new("nodes", "Nodes", vec![Part::Table(table), seen.charts()])
+    Page::new(
+        "nodes",
+        "Nodes",
+        vec![Part::Table(table), snapshot.charts()],
+    )
 }
 
-pub(crate) fn node(seen: &Snapshot, node: &pb::NodeSummary) -> Page {
+pub(crate) fn node(snapshot: &Snapshot, node: &pb::NodeSummary) -> Page {
     let labels: Vec<_> = node
         .labels
         .iter()
@@ -181,20 +186,20 @@ pub(crate) fn node(seen: &Snapshot, node: &pb::NodeSummary) -> Page {
         ("Labels", Cell::styled("mono", labels.join(" "))),
         ("Last report", Cell::text(&node.message)),
     ];
-    let mut parts = vec![Part::Facts("Details", facts), seen.charts()];
-    parts.extend([seen.task_table(), seen.event_table("Events")]);
+    let mut parts = vec![Part::Facts("Details", facts), snapshot.charts()];
+    parts.extend([snapshot.task_table(), snapshot.event_table("Events")]);
     Page {
-        subtitle: format!("{} · {}", role(seen, node), node.id),
+        subtitle: format!("{} · {}", role(snapshot, node), node.id),
         badge: Some(node_badge(node)),
         buttons: Vec::from_iter(match &*node.availability {
-            "active" => seen.button("Drain", "node/drain", (&node.name, &node.id)),
-            _ => seen.button("Activate", "node/activate", (&node.name, &node.id)),
+            "active" => snapshot.button("Drain", "node/drain", (&node.name, &node.id)),
+            _ => snapshot.button("Activate", "node/activate", (&node.name, &node.id)),
         }),
         ..Page::new("nodes", &node.name, parts)
     }
 }
 
-pub(crate) fn events(seen: &Snapshot, chosen: &str) -> Page {
+pub(crate) fn events(snapshot: &Snapshot, chosen: &str) -> Page {
     let choice = |key: &str| {
         let class = if key == chosen { "button on" } else { "button" };
         let text = if key.is_empty() { "all" } else { key };
@@ -203,6 +208,6 @@ pub(crate) fn events(seen: &Snapshot, chosen: &str) -> Page {
     let keys = ",warnings,task,service,node,volume,backup,certificate".split(',');
     Page {
         buttons: keys.map(choice).collect(),
-        ..Page::new("events", "Events", vec![seen.event_table("")])
+        ..Page::new("events", "Events", vec![snapshot.event_table("")])
     }
 }

@@ -8,7 +8,7 @@ use wire::swarm::v1::{self as pb, OperationPhase, volume_location::Status};
 use super::Snapshot;
 use crate::view::{Cell, Page, Part, Table, tone};
 
-pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
+pub(crate) fn networks(snapshot: &Snapshot, networks: Vec<api::Network>) -> Page {
     let row = |network: api::Network| {
         let spec = network.spec.unwrap_or_default();
         let name = spec.annotations.unwrap_or_default().name;
@@ -20,7 +20,7 @@ pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
             (spec.attachable, "attachable"),
         ];
         let flags: Vec<_> = flags.iter().filter(|f| f.0).map(|f| f.1).collect();
-        let services = seen.overview.services.iter();
+        let services = snapshot.overview.services.iter();
         let users = services.filter(|service| service.networks.contains(&name));
         let users: Vec<_> = users.map(|service| service.name.as_str()).collect();
         vec![
@@ -37,7 +37,7 @@ pub(crate) fn networks(seen: &Snapshot, networks: Vec<api::Network>) -> Page {
     Page::new("networks", "Networks", vec![Part::Table(table)])
 }
 
-fn volume_rows(seen: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
+fn volume_rows(snapshot: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
     let problems: Vec<_> = volume.problems.iter().map(|p| p.message.as_str()).collect();
     let row = |at: &pb::VolumeLocation| {
         let tone = match at.status() {
@@ -48,7 +48,7 @@ fn volume_rows(seen: &Snapshot, volume: &pb::LocalVolume) -> Vec<Vec<Cell>> {
         };
         let backup = |slot: &u64| {
             let name = volume.name.as_str();
-            let mut cell = seen.button("Back up now", "volume/backup", (name, name))?;
+            let mut cell = snapshot.button("Back up now", "volume/backup", (name, name))?;
             cell.href += &format!("&slot={slot}");
             Some(cell)
         };
@@ -78,13 +78,15 @@ fn health(problem: &str) -> Cell {
 }
 
 pub(crate) fn volumes(
-    seen: &Snapshot,
+    snapshot: &Snapshot,
     volumes: &[pb::LocalVolume],
     backups: &[pb::BackupHealth],
     mut operations: Vec<pb::OperationStatus>,
 ) -> Page {
     let empty = ("No volumes yet. They appear when a service mounts one.", "");
-    let rows = volumes.iter().flat_map(|volume| volume_rows(seen, volume));
+    let rows = volumes
+        .iter()
+        .flat_map(|volume| volume_rows(snapshot, volume));
     let volumes = Table::new(("", "Volume,Status,Node,Services,"), rows, empty);
     let backup = |one: &pb::BackupHealth| {
         vec![
@@ -96,7 +98,7 @@ pub(crate) fn volumes(
             }),
             Cell::text(&one.target),
             Cell::styled("mono", &one.cron),
-            seen.ago(one.last_success_ns),
+            snapshot.ago(one.last_success_ns),
         ]
     };
     let head = ("Backups", "Of,Status,Target,Schedule,Last success");
@@ -110,7 +112,7 @@ pub(crate) fn volumes(
             _ => Cell::badge(tone::BUSY, "running"),
         };
         vec![
-            seen.ago(one.created_at_ns),
+            snapshot.ago(one.created_at_ns),
             Cell::text(format!("{} of {}", one.kind, backup_name(&one.volume))),
             phase.note(one.outcome.unwrap_or_default().message),
             Cell::text(one.hostname),
@@ -125,12 +127,12 @@ pub(crate) fn volumes(
 }
 
 pub(crate) fn routes(
-    seen: &Snapshot,
+    snapshot: &Snapshot,
     ingress: &pb::IngressStatus,
     routes: &[pb::RouteStatus],
 ) -> Page {
     let route = |route: &pb::RouteStatus| {
-        let left = Timestamp(route.not_after_ns).since(seen.now);
+        let left = Timestamp(route.not_after_ns).since(snapshot.now);
         let expiry = match route.not_after_ns {
             0 => String::new(),
             _ if left.is_zero() => "expired".into(),

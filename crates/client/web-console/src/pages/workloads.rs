@@ -10,9 +10,9 @@ use crate::view::{Cell, Page, Part, Table, tone};
 
 const DEPLOY: &str = "swarmctl compose up -d";
 
-pub(crate) fn stacks(seen: &Snapshot) -> Page {
+pub(crate) fn stacks(snapshot: &Snapshot) -> Page {
     let mut stacks = BTreeMap::<&str, Vec<&pb::ServiceSummary>>::new();
-    for service in seen
+    for service in snapshot
         .overview
         .services
         .iter()
@@ -49,14 +49,14 @@ pub(crate) fn stacks(seen: &Snapshot) -> Page {
     Page::new("stacks", "Stacks", vec![Part::Table(table)])
 }
 
-pub(crate) fn stack(seen: &Snapshot, name: &str) -> Page {
-    let mut parts = vec![service_table(seen, name), super::cluster::map(seen)];
-    parts.push(seen.event_table("Events"));
+pub(crate) fn stack(snapshot: &Snapshot, name: &str) -> Page {
+    let mut parts = vec![service_table(snapshot, name), super::cluster::map(snapshot)];
+    parts.push(snapshot.event_table("Events"));
     Page::new("stacks", name, parts)
 }
 
-pub(crate) fn services(seen: &Snapshot) -> Page {
-    Page::new("services", "Services", vec![service_table(seen, "")])
+pub(crate) fn services(snapshot: &Snapshot) -> Page {
+    Page::new("services", "Services", vec![service_table(snapshot, "")])
 }
 
 fn service_badge(service: &pb::ServiceSummary) -> Cell {
@@ -79,9 +79,9 @@ fn ports(service: &pb::ServiceSummary) -> Cell {
 }
 
 /// The services of a stack, or all of them.
-pub(super) fn service_table(seen: &Snapshot, stack: &str) -> Part {
+pub(super) fn service_table(snapshot: &Snapshot, stack: &str) -> Part {
     let row = |service: &pb::ServiceSummary| {
-        let [cpu, memory] = seen.used(&service.id);
+        let [cpu, memory] = snapshot.used(&service.id);
         vec![
             Cell::link(&service.name, "service", &service.id).note(&service.image),
             service_badge(service),
@@ -92,7 +92,7 @@ pub(super) fn service_table(seen: &Snapshot, stack: &str) -> Part {
             ports(service),
         ]
     };
-    let all = seen.overview.services.iter();
+    let all = snapshot.overview.services.iter();
     let rows = all
         .filter(|s| stack.is_empty() || s.stack == stack)
         .map(row);
@@ -102,7 +102,7 @@ pub(super) fn service_table(seen: &Snapshot, stack: &str) -> Part {
 }
 
 pub(crate) fn service(
-    seen: &Snapshot,
+    snapshot: &Snapshot,
     service: &pb::ServiceSummary,
     progress: Option<pb::ServiceProgress>,
     routes: &[pb::RouteStatus],
@@ -119,10 +119,10 @@ pub(crate) fn service(
     ];
     let progress = progress.filter(|p| !p.converged);
     let mut parts = Vec::from_iter(progress.map(|p| progress_part(p, service.canary_waits)));
-    parts.extend([Part::Facts("Details", facts), seen.charts()]);
-    parts.push(seen.task_table());
-    parts.extend(seen.logs(&service.name, "logs/service", &service.id));
-    parts.push(seen.event_table("Events"));
+    parts.extend([Part::Facts("Details", facts), snapshot.charts()]);
+    parts.push(snapshot.task_table());
+    parts.extend(snapshot.logs(&service.name, "logs/service", &service.id));
+    parts.push(snapshot.event_table("Events"));
     let offered = [
         ("Promote", "service/promote", service.can_promote),
         ("Scale", "service/scale", service.mode == "replicated"),
@@ -131,7 +131,7 @@ pub(crate) fn service(
     ];
     let offered = offered.into_iter().filter(|(.., is_offered)| *is_offered);
     let object = (service.name.as_str(), service.id.as_str());
-    let buttons = offered.filter_map(|(text, action, _)| seen.button(text, action, object));
+    let buttons = offered.filter_map(|(text, action, _)| snapshot.button(text, action, object));
     let mut buttons: Vec<_> = buttons.collect();
     if let Some(promote) = buttons.first_mut().filter(|_| service.canary_waits) {
         promote.class += " on";
@@ -165,7 +165,7 @@ fn progress_part(progress: pb::ServiceProgress, canary_waits: bool) -> Part {
 }
 
 pub(crate) fn task(
-    seen: &Snapshot,
+    snapshot: &Snapshot,
     task: &pb::TaskSummary,
     explained: Option<pb::ExplainResponse>,
 ) -> Page {
@@ -177,16 +177,16 @@ pub(crate) fn task(
         ("Node", Cell::link(&task.node, "node", &task.node_id)),
         ("Image", Cell::styled("mono", &task.image)),
         ("Desired state", Cell::text(&task.desired_state)),
-        ("Since", seen.ago(task.since_ns)),
+        ("Since", snapshot.ago(task.since_ns)),
         ("Restarts", Cell::text(task.restarts)),
     ];
     let mut parts = explained.map(explanation).unwrap_or_default();
     parts.push(Part::Facts("Details", facts));
     if !task.node_id.is_empty() {
-        parts.push(seen.charts());
-        parts.extend(seen.logs(&task.service, "logs/task", &task.id));
+        parts.push(snapshot.charts());
+        parts.extend(snapshot.logs(&task.service, "logs/task", &task.id));
     }
-    parts.push(seen.event_table("Events"));
+    parts.push(snapshot.event_table("Events"));
     Page {
         subtitle: task.id.clone(),
         badge: Some(task_badge(task)),

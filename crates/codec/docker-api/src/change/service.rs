@@ -19,8 +19,8 @@ pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
     default_order(&mut spec, input.body);
     keep_empty_resources(&mut spec, input.body);
     let image = container(&mut spec).map_or("", |container| &container.image);
-    let made_up = names::made_up(image, input.now);
-    name_unless_named(&mut spec, made_up);
+    let generated = names::made_up(image, input.now);
+    default_name(&mut spec, generated);
     set_credentials(&mut spec, input.registry_auth);
     Ok(api::CreateServiceRequest { spec: Some(spec) })
 }
@@ -29,7 +29,7 @@ pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateService
     let service = find::object(input.state.services(), name)?;
     let version = input.query.version()?;
     let (rollback, spec) = match input.query.text("rollback") {
-        "" | "none" => (Rollback::None, revised(input, service)?),
+        "" | "none" => (Rollback::None, updated_spec(input, service)?),
         "previous" => (Rollback::Previous, service.spec.as_ref().into()),
         other => {
             return Err(ApiError::invalid(format!(
@@ -71,10 +71,10 @@ fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> O
     })
 }
 
-fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
+fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     let mut spec = normalized(input.state, input.spec()?);
     default_order(&mut spec, input.body);
-    name_unless_named(&mut spec, service.spec.annotations.name.clone());
+    default_name(&mut spec, service.spec.annotations.name.clone());
     let stored = ServiceSpec::from(service.spec.as_ref());
     let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
     let had = resources(&stored);
@@ -164,9 +164,9 @@ fn normalized(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
     if let Some(container) = container(&mut spec) {
         container.env.retain(|entry| !entry.is_empty());
     }
-    let beside = std::mem::take(&mut spec.networks);
+    let legacy = std::mem::take(&mut spec.networks);
     if let Some(task) = spec.task.as_mut().filter(|task| task.networks.is_empty()) {
-        task.networks = beside;
+        task.networks = legacy;
     }
     for attached in spec.task.iter_mut().flat_map(|task| &mut task.networks) {
         if !NODE_NETWORKS.contains(&attached.target.as_str())
@@ -198,7 +198,7 @@ fn set_credentials(spec: &mut ServiceSpec, auth: &str) {
     }
 }
 
-fn name_unless_named(spec: &mut ServiceSpec, name: String) {
+fn default_name(spec: &mut ServiceSpec, name: String) {
     let annotations = spec.annotations.get_or_insert_default();
     if annotations.name.is_empty() {
         annotations.name = name;

@@ -20,7 +20,7 @@ const FILTERS: &str = "ancestor before expose exited health id is-task isolation
                        network node publish since status volume";
 
 /// Filters that only an engine can evaluate. They exclude all rows that are derived from tasks.
-const OF_ENGINE: [&str; 7] = [
+const ENGINE_FILTERS: [&str; 7] = [
     "before",
     "expose",
     "health",
@@ -68,7 +68,7 @@ impl Listing {
             nodes: nodes.collect::<Result<_>>()?,
             names: filters.patterns("name")?,
             labels: filters.labels("label"),
-            is_task: filters.switches("is-task")?,
+            is_task: filters.booleans("is-task")?,
             all: query.flag("all") || limit.is_some() || !filters.get("status").is_empty(),
             size: query.flag("size"),
             limit,
@@ -79,14 +79,14 @@ impl Listing {
 
     /// Returns the path to request from the local engine, or `None` if the filters exclude its
     /// node.
-    pub fn engine_path(&self, here: NodeId) -> Option<String> {
-        any(&self.nodes, |node| *node == here).then(|| self.path(&self.filters))
+    pub fn engine_path(&self, local_node: NodeId) -> Option<String> {
+        any(&self.nodes, |node| *node == local_node).then(|| self.path(&self.filters))
     }
 
     /// Returns the path to request from remote engines, and the nodes with standalone containers.
-    pub fn of_others(&self, here: Option<NodeId>) -> (String, BTreeSet<NodeId>) {
+    pub fn remote_query(&self, local_node: Option<NodeId>) -> (String, BTreeSet<NodeId>) {
         let mut nodes = standalone::nodes(&self.state);
-        nodes.retain(|id| Some(*id) != here && any(&self.nodes, |node| node == id));
+        nodes.retain(|id| Some(*id) != local_node && any(&self.nodes, |node| node == id));
         (self.path(&self.filters.of_standalone()), nodes)
     }
 
@@ -104,31 +104,37 @@ impl Listing {
     pub fn rows(
         self,
         local: Option<(NodeId, Vec<Value>)>,
-        mut answers: BTreeMap<NodeId, Vec<Value>>,
+        mut responses: BTreeMap<NodeId, Vec<Value>>,
         now: Timestamp,
     ) -> Items {
-        let here = local.as_ref().map(|(here, _)| *here);
+        let local_node = local.as_ref().map(|(local_node, _)| *local_node);
         let known: BTreeSet<_> = standalone::tasks(&self.state)
             .map(|task| id(task))
             .collect();
         // Hide containers without a task, because no other command could resolve them.
         let is_known = |row: &Value| row["Id"].as_str().is_some_and(|id| known.contains(id));
-        answers.values_mut().for_each(|rows| rows.retain(is_known));
-        let is_told = |task: &Task| {
-            let has_answered = task.node_id.is_some_and(|node| answers.contains_key(&node));
-            task.node_id == here || (has_answered && task.is_standalone())
+        responses
+            .values_mut()
+            .for_each(|rows| rows.retain(is_known));
+        let is_listed = |task: &Task| {
+            let has_answered = task
+                .node_id
+                .is_some_and(|node| responses.contains_key(&node));
+            task.node_id == local_node || (has_answered && task.is_standalone())
         };
-        let has_tasks = OF_ENGINE.iter().all(|key| self.filters.get(key).is_empty());
+        let has_tasks = ENGINE_FILTERS
+            .iter()
+            .all(|key| self.filters.get(key).is_empty());
         let tasks = self.state.tasks().iter();
-        let tasks = tasks.filter(|task| has_tasks && !is_told(task) && self.passes(task));
+        let tasks = tasks.filter(|task| has_tasks && !is_listed(task) && self.passes(task));
         let tasks = tasks.map(|task| (task.meta.created_at.secs(), Row::Task(task.clone())));
         let tasks: Vec<_> = tasks.collect();
-        let told = local.into_iter().chain(answers).flat_map(|(node, rows)| {
+        let listed = local.into_iter().chain(responses).flat_map(|(node, rows)| {
             let created = |row: &Value| row["Created"].as_u64().unwrap_or(0);
             rows.into_iter()
                 .map(move |row| (created(&row), Row::Engine(node, row)))
         });
-        let mut rows: Vec<_> = told.chain(tasks).collect();
+        let mut rows: Vec<_> = listed.chain(tasks).collect();
         rows.sort_by_key(|(created, _)| Reverse(*created));
         rows.truncate(self.limit.unwrap_or(usize::MAX));
         let state = self.state;
@@ -144,7 +150,7 @@ impl Listing {
     }
 
     fn passes(&self, task: &Task) -> bool {
-        let (filters, word) = (&self.filters, show::state_word(&self.state, task));
+        let (filters, word) = (&self.filters, show::container_state(&self.state, task));
         let is_named = |pattern: &Regex| {
             let name = task_name(task);
             pattern.is_match(&name) || pattern.is_match(&format!("/{name}"))

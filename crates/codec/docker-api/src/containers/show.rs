@@ -15,7 +15,7 @@ pub(crate) const LABEL_NODE_NAME: &str = "com.docker.swarm.node.name";
 
 /// Returns the container state in Docker's terms. It is `dead` if unknown: while the node is down,
 /// and for a standalone container, whose state only its engine knows.
-pub(super) fn state_word(state: &State, task: &Task) -> &'static str {
+pub(super) fn container_state(state: &State, task: &Task) -> &'static str {
     match task.status.state {
         TaskState::Orphaned => "dead",
         ended if ended.is_terminal() => "exited",
@@ -76,7 +76,7 @@ fn networks(task: &Task) -> Value {
 /// A row of `docker ps`.
 pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
     let since = duration(now.since(task.status.timestamp));
-    let word = state_word(state, task);
+    let word = container_state(state, task);
     let status = match word {
         "running" => format!("Up {since}"),
         "exited" => format!("Exited ({}) {since} ago", exit_code(task)),
@@ -112,7 +112,7 @@ pub(super) fn row(state: &State, task: &Task, now: Timestamp) -> Value {
 /// Returns the fallback inspect response for an unreachable engine, with `why` as the node's error.
 pub fn inspection(state: &State, task: &Task, why: &str) -> Value {
     let spec = task.spec().container().cloned().unwrap_or_default();
-    let word = state_word(state, task);
+    let word = container_state(state, task);
     let at = |holds: bool| match holds {
         true => task.status.timestamp.to_string(),
         false => "0001-01-01T00:00:00Z".to_owned(),
@@ -150,7 +150,7 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
     {
         ports
             .values_mut()
-            .for_each(|bound| locate(node, bound, "HostIp"));
+            .for_each(|bound| set_host_ip(node, bound, "HostIp"));
     }
     if let (Some(node), Some(shown)) = (node(state, task), shown.as_object_mut()) {
         let resources = node.description.as_ref().map(|d| &d.resources);
@@ -168,7 +168,7 @@ pub fn add_to_inspection(state: &State, task: &Task, shown: &mut Value) {
 }
 
 /// Replaces `0.0.0.0` in port bindings with the node's address, so that clients can connect.
-fn locate(node: &Node, ports: &mut Value, key: &str) {
+fn set_host_ip(node: &Node, ports: &mut Value, key: &str) {
     let ports = ports.as_array_mut().into_iter().flatten();
     for (port, ip) in ports
         .filter(|port| port[key] == "0.0.0.0")
@@ -186,16 +186,16 @@ pub fn add_to_event(node: &str, event: &mut Value) {
 }
 
 /// Adds the node and the cluster's network names to a row from an engine.
-pub(super) fn add_to_row(state: &State, here: &Node, row: &mut Value) {
+pub(super) fn add_to_row(state: &State, local_node: &Node, row: &mut Value) {
     if row["Labels"][standalone::LABEL].is_string() {
-        locate(here, &mut row["Ports"], "IP");
+        set_host_ip(local_node, &mut row["Ports"], "IP");
     }
     let task = row["Labels"][types::naming::LABEL_TASK_ID].as_str();
     if let Some(task) = task.and_then(|id| state.tasks().get(id.parse().ok()?)) {
         rename_networks(task, row);
     }
     if let Some(labels) = row.get_mut("Labels").and_then(Value::as_object_mut) {
-        labels.insert(LABEL_NODE_NAME.into(), here.name().into());
+        labels.insert(LABEL_NODE_NAME.into(), local_node.name().into());
     }
 }
 
@@ -217,11 +217,14 @@ const NANOS: i64 = 1_000_000_000;
 
 /// Adds the totals of all nodes to `/info`. Lists the nodes in `DriverStatus`, which the Docker CLI
 /// prints verbatim.
-pub fn add_to_info(state: &State, here: Option<NodeId>, info: &mut Value) {
+pub fn add_to_info(state: &State, local_node: Option<NodeId>, info: &mut Value) {
     let mut add = |key: &str, more: i64| {
         info[key] = (info[key].as_i64().unwrap_or(0).saturating_add(more)).into();
     };
-    let others = state.tasks().iter().filter(|task| task.node_id != here);
+    let others = state
+        .tasks()
+        .iter()
+        .filter(|task| task.node_id != local_node);
     let others = others.filter(|task| !id(task).is_empty());
     let (standalone, others): (Vec<_>, Vec<_>) = others.partition(|task| task.is_standalone());
     add(
@@ -230,7 +233,7 @@ pub fn add_to_info(state: &State, here: Option<NodeId>, info: &mut Value) {
     );
     let (running, all) = others.into_iter().fold((0, 0), |(running, all), task| {
         (
-            running + i64::from(state_word(state, task) == "running"),
+            running + i64::from(container_state(state, task) == "running"),
             all + 1,
         )
     });

@@ -9,7 +9,7 @@ use types::{Annotations, NodeId, ServiceSpec, TaskId, Timestamp};
 
 use super::*;
 use crate::Query;
-use crate::events::Selection;
+use crate::events::EventFilter;
 
 /// Host name, version of the agent, state, and the id of the container of the node's task.
 const NODES: [(&str, Option<&str>, NodeState, &str); 4] = [
@@ -55,7 +55,7 @@ fn draft() -> Draft {
 }
 
 #[test]
-fn a_reference_reaches_another_node_only_if_it_can_mean_nothing_else() {
+fn resolves_remote_container_only_if_unambiguous() {
     let state = draft().finish().2;
     let chosen = |wanted: &str, local: Option<Value>| {
         let task = choose(wanted, candidates(&state, wanted), local.as_ref());
@@ -71,7 +71,7 @@ fn a_reference_reaches_another_node_only_if_it_can_mean_nothing_else() {
 }
 
 #[test]
-fn a_node_that_cannot_be_asked_is_named_with_the_reason() {
+fn unreachable_node_error_names_the_reason() {
     let state = draft().finish().2;
     let asked = |id| reachable(&state, candidates(&state, id)[0].node_id).map_err(|e| e.message);
     assert_eq!(asked("cafe01"), Ok("new"));
@@ -81,14 +81,16 @@ fn a_node_that_cannot_be_asked_is_named_with_the_reason() {
 }
 
 #[test]
-fn rows_are_filtered_as_by_an_engine_and_none_stands_twice() {
+fn filters_rows_without_duplicates() {
     let state = Arc::new(draft().finish().2);
-    let here = find::object(state.nodes(), "new").unwrap().id;
+    let local_node = find::object(state.nodes(), "new").unwrap().id;
     let listed = |query: &str| {
         let listing = Listing::new(state.clone(), &Query::parse(query))?;
-        let local = listing.engine_path(here).map(|_| json!({"Id": "local"}));
+        let local = listing
+            .engine_path(local_node)
+            .map(|_| json!({"Id": "local"}));
         let rows = listing.rows(
-            Some((here, Vec::from_iter(local))),
+            Some((local_node, Vec::from_iter(local))),
             <_>::default(),
             Timestamp::ZERO,
         );
@@ -119,8 +121,8 @@ fn rows_are_filtered_as_by_an_engine_and_none_stands_twice() {
 #[test]
 fn containers_have_events_only_in_the_cluster_view_and_not_twice() {
     let (_, commit, state) = draft().finish();
-    let mut selection = Selection::new(&Query::default(), false).unwrap();
-    let starts = |of: &Selection| {
+    let mut selection = EventFilter::new(&Query::default(), false).unwrap();
+    let starts = |of: &EventFilter| {
         let lines = of.lines(&commit, &state);
         lines.matches(r#""Action":"start""#).count()
     };

@@ -5,7 +5,7 @@ use scheduler::constraint;
 use scheduler::expression::{ParseError, Problem};
 use store::State;
 
-use super::Demand;
+use super::PlacementRequest;
 use crate::{ApiError, Result, containers};
 
 /// The environment variable prefix and the label of each kind of expression.
@@ -13,33 +13,41 @@ const CONSTRAINTS: (&str, &str) = ("constraint:", "com.docker.swarm.constraints"
 const AFFINITIES: (&str, &str) = ("affinity:", "com.docker.swarm.affinities");
 
 /// Unsupported features of classic Swarm, with their alternatives. They are rejected, not ignored.
-const NOT_OFFERED: [(&str, &str); 2] = [
+const UNSUPPORTED: [(&str, &str); 2] = [
     ("reschedule:on-node-failure", "make a service of it"),
     ("whitelist:", "write constraint:node==/^(a|b)$/"),
 ];
 
 /// Takes the expressions out of the variables and the labels; returns the other variables.
-pub(super) fn read(demand: &mut Demand, state: &State, env: Vec<String>) -> Result<Vec<String>> {
-    for (word, instead) in NOT_OFFERED {
+pub(super) fn read(
+    placement: &mut PlacementRequest,
+    state: &State,
+    env: Vec<String>,
+) -> Result<Vec<String>> {
+    for (word, instead) in UNSUPPORTED {
         if let Some(given) = env.iter().find(|variable| variable.starts_with(word)) {
             return Err(ApiError::unsupported(format!(
                 "{given} is not offered; {instead}"
             )));
         }
     }
-    for text in given(demand, &env, CONSTRAINTS)? {
-        add_constraint(demand, state, &text)?;
+    for text in given(placement, &env, CONSTRAINTS)? {
+        add_constraint(placement, state, &text)?;
     }
-    for text in given(demand, &env, AFFINITIES)? {
-        add_affinity(demand, state, &text)?;
+    for text in given(placement, &env, AFFINITIES)? {
+        add_affinity(placement, state, &text)?;
     }
     let is_ours = |v: &String| v.starts_with(CONSTRAINTS.0) || v.starts_with(AFFINITIES.0);
     Ok(env.into_iter().filter(|v| !is_ours(v)).collect())
 }
 
-fn given(demand: &Demand, env: &[String], (prefix, label): (&str, &str)) -> Result<Vec<String>> {
+fn given(
+    placement: &PlacementRequest,
+    env: &[String],
+    (prefix, label): (&str, &str),
+) -> Result<Vec<String>> {
     let wrong = |_| ApiError::invalid(format!(r#"label {label}: expected JSON like ["a==b"]"#));
-    let listed = demand
+    let listed = placement
         .labels
         .get(label)
         .map(|list| serde_json::from_str(list));
@@ -93,7 +101,7 @@ fn parse<T>(
     parsed.map_err(|error| ApiError::invalid(ParseError { text, ..error }))
 }
 
-fn add_constraint(demand: &mut Demand, state: &State, text: &str) -> Result<()> {
+fn add_constraint(placement: &mut PlacementRequest, state: &State, text: &str) -> Result<()> {
     let (key, ..) = split(text);
     let mut nodes = state.nodes().iter();
     let labels = match nodes.any(|node| node.spec.annotations.labels.contains_key(key)) {
@@ -102,13 +110,13 @@ fn add_constraint(demand: &mut Demand, state: &State, text: &str) -> Result<()> 
     };
     let constraint = parse(text, (&["node.", "engine."], labels), constraint::parse)?;
     if !constraint.is_soft() {
-        demand.asked.push(format!("constraint:{text}"));
+        placement.requirements.push(format!("constraint:{text}"));
     }
-    demand.constraints().push(constraint.to_string());
+    placement.constraints().push(constraint.to_string());
     Ok(())
 }
 
-fn add_affinity(demand: &mut Demand, state: &State, text: &str) -> Result<()> {
+fn add_affinity(placement: &mut PlacementRequest, state: &State, text: &str) -> Result<()> {
     let keys = (&["service.", "container."][..], "container.labels.");
     let affinity = parse(text, keys, affinity::parse)?;
     let (_, operator, value) = split(text);
@@ -116,20 +124,20 @@ fn add_affinity(demand: &mut Demand, state: &State, text: &str) -> Result<()> {
     // The scheduler knows tasks by their names, and not by the ids of their containers.
     let expression = match containers::candidates(state, value)[..] {
         _ if *affinity.key() == affinity::Key::Image => {
-            demand.image_affinities.push(affinity);
+            placement.image_affinities.push(affinity);
             return Ok(());
         }
         _ if is_one && operator == "==" => {
-            demand.beside.push(value.to_owned());
+            placement.colocate_with.push(value.to_owned());
             return Ok(());
         }
         [task] if is_one => format!("task{operator}{}", task.id),
         _ => affinity.to_string(),
     };
     if !affinity.is_soft() {
-        demand.asked.push(format!("affinity:{text}"));
+        placement.requirements.push(format!("affinity:{text}"));
     }
-    let affinities = &mut demand.spec.options.affinities;
+    let affinities = &mut placement.spec.options.affinities;
     if !affinities.contains(&expression) {
         affinities.push(expression);
     }

@@ -6,12 +6,12 @@ use docker_json::read::{FromJson, Json, ReadError};
 use types::Resources;
 use types::service::{EndpointSpec, PortConfig, Protocol, PublishMode};
 
-use super::Demand;
+use super::PlacementRequest;
 
 type Result<T> = std::result::Result<T, ReadError>;
 
 /// The prefix of a mode that shares a namespace with another container.
-pub(super) const OF_CONTAINER: &str = "container:";
+pub(super) const CONTAINER_MODE_PREFIX: &str = "container:";
 
 /// The period of an engine's CPU quota, in microseconds, unless another is given.
 const CPU_PERIOD_DEFAULT: i64 = 100_000;
@@ -36,15 +36,19 @@ impl FromJson for Mount {
     }
 }
 
-pub(super) fn read(demand: &mut Demand, container: &Json<'_>) -> Result<()> {
+pub(super) fn read(placement: &mut PlacementRequest, container: &Json<'_>) -> Result<()> {
     let host = container.field("HostConfig")?;
-    read_ports(demand, container, &host)?;
-    read_reservations(demand, &host)?;
-    read_mounts(demand, &host)?;
-    read_neighbours(demand, &host)
+    read_ports(placement, container, &host)?;
+    read_reservations(placement, &host)?;
+    read_mounts(placement, &host)?;
+    read_neighbours(placement, &host)
 }
 
-fn read_ports(demand: &mut Demand, container: &Json<'_>, host: &Json<'_>) -> Result<()> {
+fn read_ports(
+    placement: &mut PlacementRequest,
+    container: &Json<'_>,
+    host: &Json<'_>,
+) -> Result<()> {
     let mut fixed = BTreeSet::new();
     if host.get::<String>("NetworkMode")? == "host" {
         let exposed = container.field("ExposedPorts")?;
@@ -60,7 +64,9 @@ fn read_ports(demand: &mut Demand, container: &Json<'_>, host: &Json<'_>) -> Res
         fixed.extend(given.iter().filter_map(|Binding(number)| port(number, key)));
     }
     let named = |(number, protocol): &(u16, Protocol)| format!("port {number}/{}", protocol.name());
-    demand.asked.extend(fixed.iter().take(3).map(named));
+    placement
+        .requirements
+        .extend(fixed.iter().take(3).map(named));
     let config = |(number, protocol): (u16, _)| PortConfig {
         name: String::new(),
         protocol,
@@ -68,7 +74,7 @@ fn read_ports(demand: &mut Demand, container: &Json<'_>, host: &Json<'_>) -> Res
         published_port: number.into(),
         publish_mode: PublishMode::Host,
     };
-    demand.spec.endpoint = (!fixed.is_empty()).then(|| EndpointSpec {
+    placement.spec.endpoint = (!fixed.is_empty()).then(|| EndpointSpec {
         ports: fixed.into_iter().map(config).collect(),
         ..EndpointSpec::default()
     });
@@ -84,16 +90,16 @@ fn port(number: &str, of_container: &str) -> Option<(u16, Protocol)> {
 }
 
 /// `docker run` cannot reserve CPUs, so the limit is used as the reservation, as in classic Swarm.
-fn read_reservations(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+fn read_reservations(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let given = |key| Ok::<_, ReadError>(Some(host.get::<i64>(key)?).filter(|value| *value > 0));
     let period = given("CpuPeriod")?.unwrap_or(CPU_PERIOD_DEFAULT);
     let quota = given("CpuQuota")?.map(|quota| quota.saturating_mul(NANOS) / period);
     let cpus = given("NanoCpus")?.or(quota);
     let memory = given("MemoryReservation")?.or(given("Memory")?);
-    let asked = &mut demand.asked;
-    asked.extend(cpus.map(|nanos| format!("{} CPUs", nanos as f64 / NANOS as f64)));
-    asked.extend(memory.map(|bytes| format!("{} MiB", bytes >> 20)));
-    demand.spec.task.resources.reservations = cpus.or(memory).map(|_| Resources {
+    let requirements = &mut placement.requirements;
+    requirements.extend(cpus.map(|nanos| format!("{} CPUs", nanos as f64 / NANOS as f64)));
+    requirements.extend(memory.map(|bytes| format!("{} MiB", bytes >> 20)));
+    placement.spec.task.resources.reservations = cpus.or(memory).map(|_| Resources {
         nano_cpus: cpus.unwrap_or(0),
         memory_bytes: memory.unwrap_or(0),
         generic: Vec::new(),
@@ -101,7 +107,7 @@ fn read_reservations(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
     Ok(())
 }
 
-fn read_mounts(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+fn read_mounts(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let bind = |text: &String| {
         let (source, _) = text.split_once(':')?;
         let kind = if source.starts_with('/') {
@@ -115,18 +121,18 @@ fn read_mounts(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
     let mounts: Vec<Mount> = host.get("Mounts")?;
     for Mount(kind, source) in binds.iter().filter_map(bind).chain(mounts) {
         let list = match kind.as_str() {
-            "bind" => &mut demand.paths,
-            "volume" => &mut demand.volumes,
+            "bind" => &mut placement.paths,
+            "volume" => &mut placement.volumes,
             _ => continue,
         };
         list.extend(Some(source).filter(|source| !source.is_empty()));
     }
-    demand.volumes.sort();
-    demand.volumes.dedup();
+    placement.volumes.sort();
+    placement.volumes.dedup();
     Ok(())
 }
 
-fn read_neighbours(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
+fn read_neighbours(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let mut named: Vec<String> = host.get("VolumesFrom")?;
     // On any other network, a link is only a DNS alias.
     if ["", "default", "bridge"].contains(&host.get::<String>("NetworkMode")?.as_str()) {
@@ -134,11 +140,11 @@ fn read_neighbours(demand: &mut Demand, host: &Json<'_>) -> Result<()> {
     }
     for key in ["NetworkMode", "PidMode", "IpcMode"] {
         let mode: String = host.get(key)?;
-        named.extend(mode.strip_prefix(OF_CONTAINER).map(str::to_owned));
+        named.extend(mode.strip_prefix(CONTAINER_MODE_PREFIX).map(str::to_owned));
     }
     let names = named.iter().filter_map(|text| text.split(':').next());
-    demand
-        .beside
+    placement
+        .colocate_with
         .extend(names.map(|name| name.trim_start_matches('/').to_owned()));
     Ok(())
 }

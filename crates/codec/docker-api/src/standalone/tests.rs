@@ -24,13 +24,13 @@ fn draft() -> Draft {
     draft
 }
 
-fn read(draft: &Draft, mut body: Value) -> Result<Demand> {
+fn read(draft: &Draft, mut body: Value) -> Result<PlacementRequest> {
     body["Image"] = "busybox".into();
-    Demand::read(draft.state(), &Query::default(), body, Timestamp::ZERO)
+    PlacementRequest::read(draft.state(), &Query::default(), body, Timestamp::ZERO)
 }
 
 #[test]
-fn classic_expressions_become_the_schedulers() {
+fn translates_classic_expressions() {
     let draft = draft();
     for (variable, expected) in [
         ("constraint:size=xxl", "node.labels.size==xxl"),
@@ -45,26 +45,26 @@ fn classic_expressions_become_the_schedulers() {
             "container.labels.com.a.tier!=~front",
         ),
     ] {
-        let mut demand = read(&draft, json!({"env": ["A=b", variable]})).unwrap();
-        let said = [
-            demand.constraints().clone(),
-            demand.spec.options.affinities.clone(),
+        let mut placement = read(&draft, json!({"env": ["A=b", variable]})).unwrap();
+        let parsed = [
+            placement.constraints().clone(),
+            placement.spec.options.affinities.clone(),
         ];
-        assert_eq!(said.concat(), [expected]);
-        let body = demand.body(TaskId::MIN);
+        assert_eq!(parsed.concat(), [expected]);
+        let body = placement.body(TaskId::MIN);
         assert_eq!(
             (&body["Env"], &body["env"]),
             (&json!(["A=b"]), &Value::Null)
         );
     }
     let labels = json!({"com.docker.swarm.affinities": r#"["image!=nginx", "container==db"]"#});
-    let demand = read(&draft, json!({"Labels": labels})).unwrap();
-    assert_eq!(demand.image_affinities[0].to_string(), "image!=nginx");
-    assert_eq!(demand.beside, ["db"]);
+    let placement = read(&draft, json!({"Labels": labels})).unwrap();
+    assert_eq!(placement.image_affinities[0].to_string(), "image!=nginx");
+    assert_eq!(placement.colocate_with, ["db"]);
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_as_it_was_written() {
+fn rejects_invalid_requests_and_quotes_the_input() {
     for (body, expected) in [
         (
             json!({"Env": ["constraint:size"]}),
@@ -99,7 +99,7 @@ fn what_cannot_be_meant_is_refused_as_it_was_written() {
 }
 
 #[test]
-fn whatever_expression_is_taken_the_leader_takes_too() {
+fn leader_accepts_every_parsed_expression() {
     const PIECES: [&str; 12] = [
         "size",
         "node",
@@ -120,8 +120,8 @@ fn whatever_expression_is_taken_the_leader_takes_too() {
         let (kind, key) = (["constraint:", "affinity:"][draw(2)], PIECES[draw(3)]);
         let rest: String = (0..draw(6)).map(|_| PIECES[draw(PIECES.len())]).collect();
         let (mut draft, variable) = (draft(), format!("{kind}{key}{rest}"));
-        if let Ok(demand) = read(&draft, json!({"Env": [variable]})) {
-            let request = demand.request(draft.state());
+        if let Ok(placement) = read(&draft, json!({"Env": [variable]})) {
+            let request = placement.request(draft.state());
             let placed = place(&mut draft, request, &mut SeededEntropy::new(1));
             assert!(placed.is_ok(), "{variable:?}: {placed:?}");
             taken += 1;
@@ -131,7 +131,7 @@ fn whatever_expression_is_taken_the_leader_takes_too() {
 }
 
 #[test]
-fn the_host_config_says_what_a_node_must_have() {
+fn reads_requirements_from_host_config() {
     let bound = |port: &str| json!([{"HostPort": port}, {"HostIp": "::", "HostPort": port}]);
     let host = json!({
         "PortBindings": {"80/tcp": bound("8080"), "53/udp": bound("53"), "1/tcp": bound("7-9")},
@@ -140,17 +140,17 @@ fn the_host_config_says_what_a_node_must_have() {
         "Mounts": [{"Type": "volume", "Source": "data"}, {"Type": "volume"}, {"Type": "tmpfs"}],
         "Links": ["only:name"],
     });
-    let demand = read(&draft(), json!({"HostConfig": host})).unwrap();
+    let placement = read(&draft(), json!({"HostConfig": host})).unwrap();
     assert_eq!(
-        demand.refusal("no node").message,
+        placement.unschedulable("no node").message,
         "no node; the container needs port 53/udp, port 8080/tcp, 0.5 CPUs, 64 MiB"
     );
-    assert_eq!(demand.beside, ["db", "vpn"]);
+    assert_eq!(placement.colocate_with, ["db", "vpn"]);
     assert_eq!(
-        (demand.volumes, demand.paths),
+        (placement.volumes, placement.paths),
         (vec!["data".into()], vec!["/etc/a".into()])
     );
-    assert!(demand.engine_networks.is_empty());
+    assert!(placement.engine_networks.is_empty());
 }
 
 #[test]
@@ -158,8 +158,8 @@ fn a_container_of_compose_replaces_the_one_with_its_number() {
     let mut draft = draft();
     let request = |draft: &Draft, values: [&str; 4]| {
         let labels: Value = COMPOSE_IDENTITY.into_iter().zip(values).collect();
-        let demand = read(draft, json!({"Labels": labels})).unwrap();
-        demand.request(draft.state())
+        let placement = read(draft, json!({"Labels": labels})).unwrap();
+        placement.request(draft.state())
     };
     let first = request(&draft, ["shop", "web", "1", "False"]);
     let id = place(&mut draft, first, &mut SeededEntropy::new(1)).unwrap();

@@ -43,11 +43,11 @@ from_json! {
         level: j.get("Level")?,
     };
     privileges::SeccompOpts => |j| Self {
-        mode: j.word("Mode", SeccompMode::Default, SeccompMode::as_str_name)?,
+        mode: j.enum_value("Mode", SeccompMode::Default, SeccompMode::as_str_name)?,
         profile: j.bytes("Profile")?,
     };
     privileges::AppArmorOpts => |j| Self {
-        mode: j.word("Mode", AppArmorMode::Default, AppArmorMode::as_str_name)?,
+        mode: j.enum_value("Mode", AppArmorMode::Default, AppArmorMode::as_str_name)?,
     };
 
     api::Mount => |j| Self {
@@ -55,13 +55,13 @@ from_json! {
         source: j.get("Source")?,
         target: j.get("Target")?,
         readonly: j.get("ReadOnly")?,
-        consistency: j.word("Consistency", Consistency::Default, Consistency::as_str_name)?,
+        consistency: j.enum_value("Consistency", Consistency::Default, Consistency::as_str_name)?,
         bind_options: j.get("BindOptions")?,
         volume_options: j.nonempty("VolumeOptions")?,
         tmpfs_options: j.nonempty("TmpfsOptions")?,
     };
     mount::BindOptions => |j| Self {
-        propagation: j.word("Propagation", Propagation::Rprivate, Propagation::as_str_name)?,
+        propagation: j.enum_value("Propagation", Propagation::Rprivate, Propagation::as_str_name)?,
         nonrecursive: j.get("NonRecursive")?,
         createmountpoint: j.get("CreateMountpoint")?,
         readonlynonrecursive: j.get("ReadOnlyNonRecursive")?,
@@ -118,7 +118,7 @@ fn mount_type(json: &Json<'_>) -> Result<i32> {
     let given = json.get::<String>("Type")?.to_lowercase();
     json.refuse(given == "image", "Type", "mounts of images")?;
     json.refuse(given == "cluster", "Type", "cluster volumes (CSI)")?;
-    json.word("Type", mount::Type::Bind, mount::Type::as_str_name)
+    json.enum_value("Type", mount::Type::Bind, mount::Type::as_str_name)
 }
 
 /// SwarmKit stores the list as a JSON string.

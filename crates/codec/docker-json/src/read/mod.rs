@@ -123,10 +123,10 @@ impl<'a> Json<'a> {
     }
 
     /// Parses a field as a protobuf enum, or returns `default` if it is empty.
-    pub(crate) fn word<E>(
+    pub(crate) fn enum_value<E>(
         &self,
         name: &str,
-        usual: E,
+        default: E,
         proto_name: fn(&E) -> &'static str,
     ) -> Result<i32>
     where
@@ -135,7 +135,7 @@ impl<'a> Json<'a> {
         let field = self.field(name)?;
         let given: String = field.or_default()?;
         if given.is_empty() {
-            return Ok(usual.into());
+            return Ok(default.into());
         }
         let values = (0..).map_while(|number| E::try_from(number).ok());
         let words: Vec<_> = values
@@ -177,8 +177,8 @@ impl<'a> Json<'a> {
     ///
     /// # Errors
     /// Fails if `is_requested` is true.
-    pub fn refuse(&self, is_asked: bool, name: &str, what: &str) -> Result<()> {
-        if !is_asked {
+    pub fn refuse(&self, is_requested: bool, name: &str, what: &str) -> Result<()> {
+        if !is_requested {
             return Ok(());
         }
         let path = self.field(name)?.path;

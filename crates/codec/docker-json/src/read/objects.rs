@@ -64,7 +64,7 @@ fn flat_driver(json: &Json<'_>) -> Result<api::Driver> {
 ///
 /// # Errors
 /// Fails if a value has the wrong type, or if the spec is partial, which would drop the labels.
-pub fn node_spec(json: &Json<'_>, present: &api::NodeSpec) -> Result<api::NodeSpec> {
+pub fn node_spec(json: &Json<'_>, current: &api::NodeSpec) -> Result<api::NodeSpec> {
     for name in ["Role", "Availability"] {
         if json.get::<String>(name)?.is_empty() {
             return Err(json
@@ -74,13 +74,13 @@ pub fn node_spec(json: &Json<'_>, present: &api::NodeSpec) -> Result<api::NodeSp
     }
     Ok(api::NodeSpec {
         annotations: FromJson::from_json(json)?,
-        desired_role: json.word("Role", NodeRole::Worker, NodeRole::as_str_name)?,
-        availability: json.word(
+        desired_role: json.enum_value("Role", NodeRole::Worker, NodeRole::as_str_name)?,
+        availability: json.enum_value(
             "Availability",
             Availability::Active,
             Availability::as_str_name,
         )?,
-        membership: present.membership,
+        membership: current.membership,
     })
 }
 

@@ -30,21 +30,21 @@ from_json! {
     api::UpdateConfig => |j| Self {
         parallelism: j.get("Parallelism")?,
         delay: Some(j.get("Delay")?),
-        failure_action: j.word("FailureAction", FailureAction::Pause, FailureAction::as_str_name)?,
+        failure_action: j.enum_value("FailureAction", FailureAction::Pause, FailureAction::as_str_name)?,
         monitor: j.nonempty("Monitor")?,
         max_failure_ratio: j.get("MaxFailureRatio")?,
-        order: j.word("Order", UpdateOrder::StopFirst, UpdateOrder::as_str_name)?,
+        order: j.enum_value("Order", UpdateOrder::StopFirst, UpdateOrder::as_str_name)?,
     };
     api::EndpointSpec => |j| Self {
-        mode: j.word("Mode", ResolutionMode::Vip, ResolutionMode::as_str_name)?,
+        mode: j.enum_value("Mode", ResolutionMode::Vip, ResolutionMode::as_str_name)?,
         ports: j.get("Ports")?,
     };
     api::PortConfig => |j| Self {
         name: j.get("Name")?,
-        protocol: j.word("Protocol", Protocol::Tcp, Protocol::as_str_name)?,
+        protocol: j.enum_value("Protocol", Protocol::Tcp, Protocol::as_str_name)?,
         target_port: j.get("TargetPort")?,
         published_port: j.get("PublishedPort")?,
-        publish_mode: j.word("PublishMode", PublishMode::Ingress, PublishMode::as_str_name)?,
+        publish_mode: j.enum_value("PublishMode", PublishMode::Ingress, PublishMode::as_str_name)?,
     };
 
     api::TaskSpec => |j| Self {
@@ -58,7 +58,7 @@ from_json! {
         resource_references: Vec::new(),
     };
     api::RestartPolicy => |j| Self {
-        condition: j.word("Condition", RestartCondition::Any, RestartCondition::as_str_name)?,
+        condition: j.enum_value("Condition", RestartCondition::Any, RestartCondition::as_str_name)?,
         delay: j.get("Delay")?,
         max_attempts: j.get("MaxAttempts")?,
         window: j.get("Window")?,

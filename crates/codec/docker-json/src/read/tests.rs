@@ -36,7 +36,7 @@ fn no_key_of_a_spec_is_lost() {
 }
 
 #[test]
-fn a_value_of_another_kind_is_refused_with_its_path_wherever_it_is() {
+fn type_errors_include_the_path() {
     for pointer in pointers(&every_key(), "") {
         let mut body = every_key();
         let value = body.pointer_mut(&pointer).unwrap();
@@ -56,7 +56,7 @@ fn a_value_of_another_kind_is_refused_with_its_path_wherever_it_is() {
 }
 
 #[test]
-fn the_ways_in_which_clients_say_nothing_give_one_spec() {
+fn empty_and_absent_fields_are_equivalent() {
     let short = json!({"tasktemplate": {"containerspec": {"image": "a"}}, "Unknown": 1});
     let long = json!({"Labels": null, "Mode": {"Replicated": {}}, "TaskTemplate": {
         "ContainerSpec": {"Image": "a", "DNSConfig": {}, "Privileges": {"CredentialSpec": null}},
@@ -66,7 +66,7 @@ fn the_ways_in_which_clients_say_nothing_give_one_spec() {
 }
 
 #[test]
-fn an_unknown_word_is_refused_with_those_that_there_are() {
+fn unknown_enum_error_lists_the_values() {
     let error = service(&json!({"UpdateConfig": {"Order": "any"}})).unwrap_err();
     let expected = r#"UpdateConfig.Order: "any" is not one of stop-first, start-first"#;
     assert_eq!(error.to_string(), expected);

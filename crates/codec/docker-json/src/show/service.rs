@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_of_an_update_are_dockers_words() {
+    fn update_states_match_docker() {
         for (state, word) in [
             (UpdateState::Updating, "updating"),
             (UpdateState::RollbackStarted, "rollback_started"),

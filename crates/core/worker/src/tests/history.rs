@@ -102,13 +102,13 @@ pub(super) fn check_end(rig: &Rig) {
         wanted.len(),
         "nothing is left to be removed"
     );
-    for id in rig.things.keys() {
+    for id in rig.containers.keys() {
         assert!(rig.tasks.contains_key(id), "remains of {id}");
     }
     for (task, status) in rig.worker.tasks() {
         let id = task.id;
         assert_eq!(rig.tasks[&id].status.state, status.state, "reported");
-        let is_running = rig.things.get(&id) == Some(&Thing::Running);
+        let is_running = rig.containers.get(&id) == Some(&Container::Running);
         assert_eq!(
             is_running,
             status.state == TaskState::Running,
@@ -125,7 +125,7 @@ pub(super) fn check_end(rig: &Rig) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn any_history_with_crashes_ends_as_the_managers_want(
+    fn any_history_with_crashes_converges(
         ops in proptest::collection::vec(op(), 1..150)
     ) {
         let mut rig = Rig::new();

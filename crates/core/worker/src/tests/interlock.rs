@@ -22,7 +22,7 @@ enum Access {
 }
 use Access::{Exclusive, Read, Write};
 
-fn member(n: u128, service: u128, slot: u64, volumes: &[(&str, Access)]) -> Task {
+fn slot_task(n: u128, service: u128, slot: u64, volumes: &[(&str, Access)]) -> Task {
     let mut task = task(task_id(n), &[]);
     (task.service_id, task.slot) = (ServiceId::from_u128(service + 1), slot);
     let mount = |(name, access): &(&str, Access)| Mount {
@@ -64,20 +64,20 @@ fn try_new(rig: &mut Rig) -> String {
 
 #[test]
 fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
-    let old = member(OLD, 0, 1, &[("data-1", Write), ("shared", Read)]);
+    let old = slot_task(OLD, 0, 1, &[("data-1", Write), ("shared", Read)]);
     let name = types::naming::task_name(&old);
     let slot = format!("waiting for task {name}, which has the same slot, to stop");
     let volume = format!("waiting for task {name}, which writes to volume \"data-1\", to stop");
     for (new, expected) in [
-        (member(NEW, 0, 1, &[]), &*slot),
-        (member(NEW, 1, 1, &[("data-1", Write)]), &volume),
+        (slot_task(NEW, 0, 1, &[]), &*slot),
+        (slot_task(NEW, 1, 1, &[("data-1", Write)]), &volume),
         (
-            member(NEW, 1, 1, &[("data-{{.Task.Slot}}", Write)]),
+            slot_task(NEW, 1, 1, &[("data-{{.Task.Slot}}", Write)]),
             &volume,
         ),
-        (member(NEW, 0, 2, &[("data-{{.Task.Slot}}", Write)]), ""),
-        (member(NEW, 1, 1, &[("data-1", Read)]), ""),
-        (member(NEW, 1, 1, &[("shared", Write), ("", Write)]), ""),
+        (slot_task(NEW, 0, 2, &[("data-{{.Task.Slot}}", Write)]), ""),
+        (slot_task(NEW, 1, 1, &[("data-1", Read)]), ""),
+        (slot_task(NEW, 1, 1, &[("shared", Write), ("", Write)]), ""),
     ] {
         for is_removed in [false, true] {
             let mut rig = running(old.clone());
@@ -95,26 +95,26 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
 
 #[test]
 fn the_host_name_counts_in_the_name_of_a_volume() {
-    let mut rig = running(member(OLD, 0, 1, &[("on-{{.Node.Hostname}}", Write)]));
+    let mut rig = running(slot_task(OLD, 0, 1, &[("on-{{.Node.Hostname}}", Write)]));
     rig.input(Input::Described {
         hostname: "n1".into(),
         platform: Default::default(),
     });
     rig.remove(task_id(OLD));
-    rig.assign(member(NEW, 1, 1, &[("on-n1", Write)]));
+    rig.assign(slot_task(NEW, 1, 1, &[("on-n1", Write)]));
     assert!(try_new(&mut rig).contains("volume \"on-n1\""));
 }
 
 #[test]
 fn a_start_first_update_overlaps_unless_its_volume_is_exclusive() {
     for volumes in [&[][..], &[("data", Write)], &[("data", Read)]] {
-        let mut rig = running(member(OLD, 0, 1, &[("data", Write)]));
-        rig.assign(member(NEW, 0, 1, volumes));
+        let mut rig = running(slot_task(OLD, 0, 1, &[("data", Write)]));
+        rig.assign(slot_task(NEW, 0, 1, volumes));
         assert_eq!(try_new(&mut rig), "");
         assert_eq!(rig.running().len(), 2);
     }
-    let mut rig = running(member(OLD, 0, 1, &[("data", Write)]));
-    rig.assign(member(NEW, 1, 1, &[("data", Exclusive)]));
+    let mut rig = running(slot_task(OLD, 0, 1, &[("data", Write)]));
+    rig.assign(slot_task(NEW, 1, 1, &[("data", Exclusive)]));
     assert!(try_new(&mut rig).starts_with("waiting for exclusive volume \"data\""));
     rig.exit(task_id(OLD), 0);
     rig.finish(task_id(OLD));
@@ -123,9 +123,9 @@ fn a_start_first_update_overlaps_unless_its_volume_is_exclusive() {
 
 #[test]
 fn the_wait_outlasts_a_failed_stop_a_failed_kill_and_a_restart_of_the_agent() {
-    let mut rig = running(member(OLD, 0, 1, &[]));
+    let mut rig = running(slot_task(OLD, 0, 1, &[]));
     rig.remove(task_id(OLD));
-    rig.assign(member(NEW, 0, 1, &[]));
+    rig.assign(slot_task(NEW, 0, 1, &[]));
     rig.fail(task_id(OLD), Failure::Retry("no answer".into()));
     // An odd time, at which the rig's abandoned commands have no effect.
     rig.pass(Duration::from_nanos(1));
@@ -141,8 +141,8 @@ fn the_wait_outlasts_a_failed_stop_a_failed_kill_and_a_restart_of_the_agent() {
 
 #[test]
 fn a_start_that_is_retried_waits_for_a_task_that_began_to_stop_meanwhile() {
-    let mut rig = running(member(OLD, 0, 1, &[]));
-    rig.assign(member(NEW, 0, 1, &[]));
+    let mut rig = running(slot_task(OLD, 0, 1, &[]));
+    rig.assign(slot_task(NEW, 0, 1, &[]));
     rig.finish(task_id(NEW));
     rig.fail(task_id(NEW), Failure::Retry("no network yet".into()));
     rig.desire(task_id(OLD), Shutdown);
@@ -155,10 +155,10 @@ fn a_start_that_is_retried_waits_for_a_task_that_began_to_stop_meanwhile() {
 #[test]
 fn a_found_task_without_a_record_holds_back_starts_until_it_stops_or_survives_a_kill() {
     for (volumes, starts_after_kill) in [(&[][..], true), (&[("data", Write)], false)] {
-        let mut rig = running(member(OLD, 0, 1, &[("data", Write)]));
+        let mut rig = running(slot_task(OLD, 0, 1, &[("data", Write)]));
         rig.crash(usize::MAX, false);
         rig.remove(task_id(OLD));
-        rig.assign(member(NEW, 1, 1, volumes));
+        rig.assign(slot_task(NEW, 1, 1, volumes));
         rig.connect();
         assert!(try_new(&mut rig).ends_with("found on this node, to stop"));
         rig.pass(Duration::from_nanos(1));
@@ -173,7 +173,7 @@ fn nothing_starts_before_the_executor_has_listed_what_runs() {
     let mut rig = Rig::new();
     rig.worker = Worker::default();
     rig.connect();
-    rig.assign(member(NEW, 0, 1, &[]));
+    rig.assign(slot_task(NEW, 0, 1, &[]));
     rig.settle();
     assert_eq!(rig.state(task_id(NEW)), Ready);
     rig.input(Input::Found(Vec::new()));
@@ -182,12 +182,12 @@ fn nothing_starts_before_the_executor_has_listed_what_runs() {
 
 #[test]
 fn a_change_of_a_volume_label_ends_a_pause_and_leaves_a_running_task_alone() {
-    let mut rig = running(member(OLD, 0, 1, &[("data", Write)]));
-    rig.assign(member(NEW, 1, 1, &[("other", Write)]));
+    let mut rig = running(slot_task(OLD, 0, 1, &[("data", Write)]));
+    rig.assign(slot_task(NEW, 1, 1, &[("other", Write)]));
     rig.fail(task_id(NEW), Failure::Retry("the volume is missing".into()));
     rig.commands.clear();
-    rig.assign(member(OLD, 0, 1, &[("data", Exclusive)]));
-    rig.assign(member(NEW, 1, 1, &[("other", Exclusive)]));
+    rig.assign(slot_task(OLD, 0, 1, &[("data", Exclusive)]));
+    rig.assign(slot_task(NEW, 1, 1, &[("other", Exclusive)]));
     assert_eq!(rig.commands, [(task_id(NEW), "prepare")]);
 }
 
@@ -210,7 +210,7 @@ struct Run {
     rig: Rig,
     shapes: BTreeMap<TaskId, Shape>,
     /// The tasks for which an agent has issued a stop command.
-    told_to_stop: BTreeSet<TaskId>,
+    stopping: BTreeSet<TaskId>,
 }
 
 impl Run {
@@ -218,7 +218,7 @@ impl Run {
         if let Op::Assign(n, is_ready) = op {
             let shape = shapes[self.shapes.len() % shapes.len()];
             let id = (self.shapes.len() as u128 + 1) * 6 + n;
-            let mut task = member(id, 0, shape.0, &[(["a", "b"][shape.1], shape.2)]);
+            let mut task = slot_task(id, 0, shape.0, &[(["a", "b"][shape.1], shape.2)]);
             task.desired_state = if is_ready { Ready } else { Running };
             self.shapes.insert(task.id, shape);
             self.rig.assign(task);
@@ -226,8 +226,9 @@ impl Run {
             if matches!(op, Op::Crash(..) | Op::LoseDatabase) {
                 // A failure that was neither stored nor reported is forgotten, and its stop too.
                 let tasks = &self.rig.tasks;
-                let goes_on = |id: &TaskId| tasks.get(id).is_some_and(|task| task.is_runnable());
-                self.told_to_stop.retain(|id| !goes_on(id));
+                let is_runnable =
+                    |id: &TaskId| tasks.get(id).is_some_and(|task| task.is_runnable());
+                self.stopping.retain(|id| !is_runnable(id));
             }
             history::run(&mut self.rig, &mut 0, op);
         }
@@ -236,10 +237,10 @@ impl Run {
 
     fn check_starts(&mut self) {
         let stops = self.rig.commands.drain(..).filter(|(_, c)| *c == "stop");
-        self.told_to_stop.extend(stops.map(|(id, _)| id));
+        self.stopping.extend(stops.map(|(id, _)| id));
         for (id, running) in self.rig.ran_at_start.drain(..) {
             for other in running {
-                let is_stopping = self.told_to_stop.contains(&other);
+                let is_stopping = self.stopping.contains(&other);
                 let (own, theirs) = (self.shapes[&id], self.shapes[&other]);
                 assert!(!must_wait(own, theirs, is_stopping), "{id} beside {other}");
             }
@@ -274,7 +275,7 @@ proptest! {
         let mut rig = Rig::new();
         rig.adopts = true;
         rig.connect();
-        let mut run = Run { rig, shapes: BTreeMap::new(), told_to_stop: BTreeSet::new() };
+        let mut run = Run { rig, shapes: BTreeMap::new(), stopping: BTreeSet::new() };
         for op in ops {
             run.apply(op, &shapes);
         }

@@ -18,7 +18,7 @@ fn connected() -> Rig {
 }
 
 #[test]
-fn a_task_goes_up_step_by_step_and_its_states_are_said_in_words() {
+fn task_advances_through_states_with_messages() {
     let mut rig = connected();
     rig.assign(task(task_id(1), &[]));
     let id = task_id(1);
@@ -44,7 +44,7 @@ fn a_task_goes_up_step_by_step_and_its_states_are_said_in_words() {
 }
 
 #[test]
-fn a_task_stays_ready_until_more_is_wanted() {
+fn task_stays_ready_until_desired_running() {
     let mut rig = connected();
     let mut waiting = task(task_id(1), &[]);
     waiting.desired_state = Ready;
@@ -70,15 +70,15 @@ fn a_fatal_error_rejects_before_starting_and_fails_from_then_on() {
         assert_eq!((status.state, &*status.err), (expected, "cannot"));
         rig.settle();
         assert_ne!(
-            rig.things.get(&id),
-            Some(&Thing::Running),
+            rig.containers.get(&id),
+            Some(&Container::Running),
             "nothing is left running"
         );
     }
 }
 
 #[test]
-fn an_engine_that_is_away_for_a_while_leaves_no_complaint_on_what_runs_on() {
+fn engine_outage_sets_no_error_on_running_task() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[]));
@@ -108,7 +108,7 @@ fn an_exit_is_complete_or_failed_with_its_code() {
 }
 
 #[test]
-fn a_passing_error_is_tried_again_ever_slower_and_its_reason_is_seen() {
+fn transient_error_is_reported_and_retried_with_backoff() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[]));
@@ -119,7 +119,7 @@ fn a_passing_error_is_tried_again_ever_slower_and_its_reason_is_seen() {
         assert_eq!(&*rig.tasks[&id].status.err, "engine does not answer");
         assert_eq!(rig.state(id), Preparing);
         let since = rig.now;
-        while !rig.under_way.contains_key(&id) {
+        while !rig.in_flight.contains_key(&id) {
             rig.pass(Duration::from_secs(1));
         }
         pauses.push(rig.now.since(since).as_secs());
@@ -130,7 +130,7 @@ fn a_passing_error_is_tried_again_ever_slower_and_its_reason_is_seen() {
 }
 
 #[test]
-fn a_pause_after_which_nothing_is_to_do_leaves_no_alarm() {
+fn expired_backoff_clears_its_timer() {
     let mut rig = connected();
     let mut held = task(task_id(1), &[]);
     held.desired_state = Ready;
@@ -147,7 +147,7 @@ fn a_pause_after_which_nothing_is_to_do_leaves_no_alarm() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_the_pause_of_a_failing_start() {
+fn stop_interrupts_backoff() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[]));
@@ -163,7 +163,7 @@ fn a_stop_replaces_a_running_prepare_and_late_answers_are_ignored() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[]));
-    let prepare = rig.under_way[&id].attempt;
+    let prepare = rig.in_flight[&id].attempt;
     rig.desire(id, Shutdown);
     rig.answer(id, prepare, CommandOutcome::Prepared);
     assert_eq!(rig.state(id), Preparing);
@@ -194,12 +194,12 @@ fn a_removed_task_is_stopped_then_removed_then_forgotten() {
     rig.remove(id);
     rig.settle();
     assert_eq!(rig.commands, [(id, "stop"), (id, "remove")]);
-    assert!(rig.worker.is_empty() && rig.things.is_empty());
+    assert!(rig.worker.is_empty() && rig.containers.is_empty());
     assert!(matches!(rig.writes.last(), Some(Write::Forget(_))));
 }
 
 #[test]
-fn a_task_given_up_by_the_managers_is_stopped() {
+fn orphaned_task_is_stopped() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[]));
@@ -208,18 +208,18 @@ fn a_task_given_up_by_the_managers_is_stopped() {
     given_up.status.state = Orphaned;
     rig.assign(given_up);
     rig.settle();
-    assert_eq!(rig.things[&id], Thing::Exited(143));
+    assert_eq!(rig.containers[&id], Container::Exited(143));
     assert_eq!(rig.state(id), Orphaned);
 }
 
 #[test]
-fn a_task_waits_in_words_for_its_secret_until_a_manager_has_sent_everything() {
+fn task_waits_for_secret_until_complete_set() {
     let mut rig = connected();
     let id = task_id(1);
     rig.assign(task(id, &[3]));
     rig.crash(0, false);
     assert!(rig.status(id).err.contains("waiting for secret \"s3\""));
-    assert!(rig.under_way.is_empty());
+    assert!(rig.in_flight.is_empty());
     rig.connect();
     rig.settle();
     assert_eq!(rig.state(id), Running);
@@ -251,11 +251,11 @@ fn a_task_that_lost_its_secret_while_it_started_fails_and_is_stopped() {
     rig.settle();
     assert_eq!(rig.state(id), Failed);
     assert_eq!(rig.commands, [(id, "stop")]);
-    assert_eq!(rig.things[&id], Thing::Exited(143));
+    assert_eq!(rig.containers[&id], Container::Exited(143));
 }
 
 #[test]
-fn a_gap_in_the_chain_is_noticed_once_and_nothing_is_applied() {
+fn missed_assignment_triggers_one_resync() {
     let mut rig = connected();
     rig.sequence = 7;
     rig.increment(vec![Change::UpdateTask(task(task_id(1), &[]).into())]);
@@ -319,10 +319,10 @@ fn a_refused_report_is_sent_again_after_a_pause() {
 }
 
 #[test]
-fn remains_that_no_manager_claims_go_only_after_a_complete_set() {
+fn leftovers_are_removed_only_after_complete_set() {
     let mut rig = Rig::new();
-    rig.things.insert(task_id(1), Thing::Running);
-    rig.things.insert(task_id(2), Thing::Running);
+    rig.containers.insert(task_id(1), Container::Running);
+    rig.containers.insert(task_id(2), Container::Running);
     rig.boot();
     rig.pass(Duration::from_secs(1000));
     assert!(rig.commands.is_empty());
@@ -331,8 +331,8 @@ fn remains_that_no_manager_claims_go_only_after_a_complete_set() {
     rig.tasks.insert(task_id(2), known.into());
     rig.connect();
     rig.settle();
-    assert_eq!(rig.things.keys().collect::<Vec<_>>(), [&task_id(2)]);
-    assert_eq!(rig.things[&task_id(2)], Thing::Running, "adopted");
+    assert_eq!(rig.containers.keys().collect::<Vec<_>>(), [&task_id(2)]);
+    assert_eq!(rig.containers[&task_id(2)], Container::Running, "adopted");
     assert_eq!(rig.starts.get(&task_id(2)), None, "not started anew");
 }
 
@@ -347,10 +347,10 @@ fn a_task_without_its_credentials_waits_for_a_manager_before_it_is_prepared() {
         incomplete: true,
     }]);
     rig.input(Input::Found(Vec::new()));
-    assert!(rig.under_way.is_empty());
+    assert!(rig.in_flight.is_empty());
     rig.tasks.insert(known.id, known.into());
     rig.connect();
-    assert!(rig.under_way.contains_key(&task_id(1)));
+    assert!(rig.in_flight.contains_key(&task_id(1)));
 }
 
 /// Starts a task, calls `meanwhile`, delivers `outcome`, and returns the reason that results.
@@ -359,7 +359,7 @@ fn reason_after(outcome: &CommandOutcome, meanwhile: fn(&mut Rig)) -> Option<typ
     rig.assign(task(id, &[]));
     rig.settle();
     meanwhile(&mut rig);
-    let attempt = rig.under_way.remove(&id).unwrap().attempt;
+    let attempt = rig.in_flight.remove(&id).unwrap().attempt;
     rig.answer(id, attempt, outcome.clone());
     let (_, status) = rig.worker.tasks().next().unwrap();
     assert_eq!(status.stated_reason, status.reason());
@@ -367,7 +367,7 @@ fn reason_after(outcome: &CommandOutcome, meanwhile: fn(&mut Rig)) -> Option<typ
 }
 
 #[test]
-fn what_is_lost_has_failed_only_under_an_agent_that_saw_it_run() {
+fn missing_task_fails_only_if_this_agent_saw_it_run() {
     use types::TaskReason::{Interrupted, Lost};
     let missing = CommandOutcome::Failed(Failure::Missing("gone".into()));
     for outcome in [missing, CommandOutcome::Lost(Ended::default())] {
@@ -383,7 +383,7 @@ fn what_is_lost_has_failed_only_under_an_agent_that_saw_it_run() {
 }
 
 #[test]
-fn every_end_states_its_reason() {
+fn every_terminal_state_has_a_reason() {
     use types::TaskReason as Why;
     let exit = |success| Ended {
         success,

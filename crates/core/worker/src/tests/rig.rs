@@ -16,13 +16,13 @@ use crate::*;
 
 /// The state of a simulated container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Thing {
+pub(super) enum Container {
     Prepared,
     Running,
     Exited(i32),
 }
 
-pub(super) struct UnderWay {
+pub(super) struct InFlight {
     pub attempt: Attempt,
     pub command: Command,
 }
@@ -31,10 +31,10 @@ pub(super) struct Rig {
     pub worker: Worker,
     pub now: Timestamp,
     /// The containers on the node, which survive agent restarts.
-    pub things: BTreeMap<TaskId, Thing>,
+    pub containers: BTreeMap<TaskId, Container>,
     /// The total number of starts of each task.
     pub starts: BTreeMap<TaskId, u32>,
-    pub under_way: BTreeMap<TaskId, UnderWay>,
+    pub in_flight: BTreeMap<TaskId, InFlight>,
     pub writes: Vec<Write>,
     pub reports: Vec<(u64, Vec<(TaskId, TaskStatus)>)>,
     /// The managers' copies of the assigned tasks.
@@ -116,9 +116,9 @@ impl Rig {
         let mut rig = Self {
             worker: Worker::default(),
             now: Timestamp::from_secs(1000),
-            things: BTreeMap::new(),
+            containers: BTreeMap::new(),
             starts: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             writes: Vec::new(),
             reports: Vec::new(),
             tasks: BTreeMap::new(),
@@ -144,19 +144,22 @@ impl Rig {
         if self.adopts {
             self.input(Input::Adopted(self.running()));
         }
-        self.input(Input::Found(self.things.keys().copied().collect()));
+        self.input(Input::Found(self.containers.keys().copied().collect()));
     }
 
     pub(super) fn running(&self) -> Vec<TaskId> {
-        let running = self.things.iter().filter(|(_, t)| **t == Thing::Running);
+        let running = self
+            .containers
+            .iter()
+            .filter(|(_, t)| **t == Container::Running);
         running.map(|(id, _)| *id).collect()
     }
 
     /// Crashes the agent. `applied` is whether the commands in flight took effect.
     pub(super) fn crash(&mut self, lost_writes: usize, applied: bool) {
-        for (id, doing) in std::mem::take(&mut self.under_way) {
+        for (id, pending) in std::mem::take(&mut self.in_flight) {
             if applied {
-                self.execute(id, &doing.command);
+                self.execute(id, &pending.command);
             }
         }
         let kept = self.writes.len().saturating_sub(lost_writes);
@@ -171,7 +174,7 @@ impl Rig {
                     task,
                     attempt,
                     command,
-                } => self.launch(task, UnderWay { attempt, command }),
+                } => self.launch(task, InFlight { attempt, command }),
                 Effect::Persist(write) => self.writes.push(write),
                 Effect::Report { report, statuses } => self.reports.push((report, statuses)),
                 Effect::Resync => {
@@ -182,10 +185,10 @@ impl Rig {
         }
     }
 
-    fn launch(&mut self, task: TaskId, new: UnderWay) {
+    fn launch(&mut self, task: TaskId, new: InFlight) {
         self.commands.push((task, name(&new.command)));
         if matches!(new.command, Command::Start(_))
-            && self.things.get(&task) == Some(&Thing::Prepared)
+            && self.containers.get(&task) == Some(&Container::Prepared)
         {
             self.ran_at_start.push((task, self.running()));
         }
@@ -196,7 +199,7 @@ impl Rig {
             assert_eq!(allowed, given, "a task gets what it references and no more");
         }
         // An abandoned command may have had its effect, and its answer may come late.
-        if let Some(old) = self.under_way.insert(task, new)
+        if let Some(old) = self.in_flight.insert(task, new)
             && self.now.0.is_multiple_of(2)
             && let Some(outcome) = self.execute(task, &old.command)
         {
@@ -206,31 +209,31 @@ impl Rig {
 
     /// Applies a command as a real executor would.
     fn execute(&mut self, id: TaskId, command: &Command) -> Option<CommandOutcome> {
-        let thing = self.things.get(&id).copied();
-        Some(match (command, thing) {
+        let container = self.containers.get(&id).copied();
+        Some(match (command, container) {
             (Command::Prepare(_), _) => {
-                self.things.entry(id).or_insert(Thing::Prepared);
+                self.containers.entry(id).or_insert(Container::Prepared);
                 CommandOutcome::Prepared
             }
-            (Command::Start(_), Some(Thing::Prepared)) => {
+            (Command::Start(_), Some(Container::Prepared)) => {
                 *self.starts.entry(id).or_default() += 1;
-                self.things.insert(id, Thing::Running);
+                self.containers.insert(id, Container::Running);
                 started()
             }
-            (Command::Start(_), Some(Thing::Running)) => started(),
-            (Command::Start(_) | Command::Wait, Some(Thing::Exited(code))) => ended(code),
+            (Command::Start(_), Some(Container::Running)) => started(),
+            (Command::Start(_) | Command::Wait, Some(Container::Exited(code))) => ended(code),
             (Command::Start(_) | Command::Wait, None) => {
                 CommandOutcome::Failed(Failure::Missing("nothing of it is here".into()))
             }
             (Command::Wait, _) => return None,
-            (Command::Stop | Command::Kill, thing) => {
-                if thing == Some(Thing::Running) {
-                    self.things.insert(id, Thing::Exited(143));
+            (Command::Stop | Command::Kill, container) => {
+                if container == Some(Container::Running) {
+                    self.containers.insert(id, Container::Exited(143));
                 }
                 CommandOutcome::Stopped
             }
             (Command::Remove, _) => {
-                self.things.remove(&id);
+                self.containers.remove(&id);
                 CommandOutcome::Removed
             }
         })
@@ -238,13 +241,13 @@ impl Rig {
 
     /// Completes a task's command. Returns `false` if there is none or it is still waiting.
     pub(super) fn finish(&mut self, id: TaskId) -> bool {
-        let Some(doing) = self.under_way.remove(&id) else {
+        let Some(pending) = self.in_flight.remove(&id) else {
             return false;
         };
-        match self.execute(id, &doing.command) {
-            Some(outcome) => self.answer(id, doing.attempt, outcome),
+        match self.execute(id, &pending.command) {
+            Some(outcome) => self.answer(id, pending.attempt, outcome),
             None => {
-                self.under_way.insert(id, doing);
+                self.in_flight.insert(id, pending);
                 return false;
             }
         }
@@ -252,8 +255,8 @@ impl Rig {
     }
 
     pub(super) fn fail(&mut self, id: TaskId, failure: Failure) {
-        if let Some(doing) = self.under_way.remove(&id) {
-            self.answer(id, doing.attempt, CommandOutcome::Failed(failure));
+        if let Some(pending) = self.in_flight.remove(&id) {
+            self.answer(id, pending.attempt, CommandOutcome::Failed(failure));
         }
     }
 
@@ -267,8 +270,8 @@ impl Rig {
 
     /// Simulates the exit of a running container.
     pub(super) fn exit(&mut self, id: TaskId, code: i32) {
-        if self.things.get(&id) == Some(&Thing::Running) {
-            self.things.insert(id, Thing::Exited(code));
+        if self.containers.get(&id) == Some(&Container::Running) {
+            self.containers.insert(id, Container::Exited(code));
         }
     }
 
@@ -382,7 +385,7 @@ impl Rig {
     /// Completes all commands and reports until the node is idle.
     pub(super) fn settle(&mut self) {
         for _ in 0..200 {
-            let busy: Vec<_> = self.under_way.keys().copied().collect();
+            let busy: Vec<_> = self.in_flight.keys().copied().collect();
             let mut moved = false;
             for id in busy {
                 moved |= self.finish(id);

@@ -10,7 +10,7 @@ use crate::input::Run;
 
 /// The secrets and configs that are assigned to this node.
 #[derive(Debug, Default)]
-pub(crate) struct Objects {
+pub(crate) struct Dependencies {
     pub(crate) secrets: BTreeMap<SecretId, Arc<Secret>>,
     pub(crate) configs: BTreeMap<ConfigId, Arc<Config>>,
     /// A complete set has arrived, and no message was missed since. Managers send a dependency no
@@ -20,19 +20,19 @@ pub(crate) struct Objects {
 
 /// A secret or config that a task references is missing.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Absent {
+pub(crate) enum MissingDependency {
     /// It may still arrive.
-    Awaited(String),
+    Pending(String),
     /// It was removed from the cluster.
     Gone(String),
 }
 
-impl Objects {
+impl Dependencies {
     /// Returns a task with the secrets and configs that it references.
     ///
     /// # Errors
     /// Describes the first one that is missing.
-    pub(crate) fn restrict(&self, task: &Arc<Task>) -> Result<Run, Absent> {
+    pub(crate) fn restrict(&self, task: &Arc<Task>) -> Result<Run, MissingDependency> {
         let mut run = Run {
             task: task.clone(),
             secrets: Vec::new(),
@@ -41,12 +41,14 @@ impl Objects {
         if let Some(container) = task.spec().container() {
             for reference in &container.secrets {
                 let secret = self.secrets.get(&reference.secret_id);
-                let secret = secret.ok_or_else(|| self.absent("secret", &reference.secret_name))?;
+                let secret =
+                    secret.ok_or_else(|| self.missing("secret", &reference.secret_name))?;
                 run.secrets.push(secret.clone());
             }
             for reference in &container.configs {
                 let config = self.configs.get(&reference.config_id);
-                let config = config.ok_or_else(|| self.absent("config", &reference.config_name))?;
+                let config =
+                    config.ok_or_else(|| self.missing("config", &reference.config_name))?;
                 run.configs.push(config.clone());
             }
         }
@@ -54,12 +56,14 @@ impl Objects {
         Ok(run)
     }
 
-    fn absent(&self, kind: &str, name: &str) -> Absent {
+    fn missing(&self, kind: &str, name: &str) -> MissingDependency {
         if self.is_complete {
-            return Absent::Gone(format!("{kind} {name:?} was removed from the cluster"));
+            return MissingDependency::Gone(format!(
+                "{kind} {name:?} was removed from the cluster"
+            ));
         }
         let text = format!("waiting for {kind} {name:?}, which has not arrived on this node");
-        Absent::Awaited(text)
+        MissingDependency::Pending(text)
     }
 
     /// Adds the spec's resource references. The runtime itself reports any that are missing.
