@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use manager_client::root;
+use manager_client::root_ca;
 use wire::api;
 
 use crate::client::{Client, afresh, call};
@@ -46,12 +46,12 @@ pub(crate) struct CaArgs {
 /// Rotates the root CA if requested, and prints its certificate.
 pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     if !args.rotate && !args.abort {
-        return root::show(client).await;
+        return root_ca::show(client).await;
     }
     let given = api::CaConfig {
-        signing_ca_cert: root::read_flag_file("ca-cert", args.ca_cert.as_deref())?,
-        signing_ca_key: root::read_flag_file("ca-key", args.ca_key.as_deref())?,
-        external_cas: root::external_cas(&args.external_ca)?,
+        signing_ca_cert: root_ca::read_flag_file("ca-cert", args.ca_cert.as_deref())?,
+        signing_ca_key: root_ca::read_flag_file("ca-key", args.ca_key.as_deref())?,
+        external_cas: root_ca::external_cas(&args.external_ca)?,
         node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
         force_rotate: 0,
     };
@@ -61,7 +61,7 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     }
     match args.wait.detach {
         true => Ok(()),
-        false => root::follow(client, &args.wait, outgoing.as_deref()).await,
+        false => root_ca::follow(client, &args.wait, outgoing.as_deref()).await,
     }
 }
 

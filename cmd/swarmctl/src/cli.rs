@@ -10,10 +10,10 @@ use provision::context::{self, Selection};
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::payload::Kind;
+use crate::secret_config::Kind;
 use crate::{
-    ca, cluster, completion, compose, exec, help, hints, join_token, leave, network, node, payload,
-    service, ssh, stack, task, version,
+    ca, cluster, completion, compose, exec, help, hints, join_token, leave, network, node,
+    secret_config, service, ssh, stack, task, version,
 };
 
 /// The default path of the control socket.
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
     /// Serve the web console on this machine and print a one-time link, or publish it
-    Console(crate::web::ConsoleArgs),
+    Console(crate::console::ConsoleArgs),
     /// Show what happened to tasks, services, nodes, volumes and certificates, and why
     Events(crate::events::EventsArgs),
     /// Show a live table of nodes and tasks with their CPU, memory and restarts
@@ -100,10 +100,10 @@ pub(crate) enum Command {
     Ca(ca::CaArgs),
     /// Manage secrets
     #[command(subcommand)]
-    Secret(payload::Command),
+    Secret(secret_config::Command),
     /// Manage configs
     #[command(subcommand)]
-    Config(payload::Command),
+    Config(secret_config::Command),
     /// Run the application of a compose file, as docker compose does
     Compose(compose::ComposeArgs),
     /// Deploy compose files, list and remove what they declare
@@ -126,7 +126,7 @@ pub(crate) enum Command {
     Volume(crate::volume::Command),
     /// Manage backup targets, and list backups of volumes and the cluster state
     #[command(subcommand)]
-    Backup(crate::backup::Command),
+    Backup(crate::volume::backup::Command),
     /// Manage users, their roles and their credentials
     #[command(subcommand)]
     User(crate::user::Command),
@@ -298,7 +298,7 @@ impl Command {
             Self::Task(command) => Box::pin(task::run(&client, command)).await,
             Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Self::Console(args) => Box::pin(crate::web::run(&client, args)).await,
+            Self::Console(args) => Box::pin(crate::console::run(&client, args)).await,
             Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
             Self::Names { words } => {
@@ -307,15 +307,19 @@ impl Command {
             Self::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
             Self::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
             Self::Ca(args) => Box::pin(ca::run(&client, &args)).await,
-            Self::Secret(command) => Box::pin(payload::run(&client, Kind::Secret, command)).await,
-            Self::Config(command) => Box::pin(payload::run(&client, Kind::Config, command)).await,
+            Self::Secret(command) => {
+                Box::pin(secret_config::run(&client, Kind::Secret, command)).await
+            }
+            Self::Config(command) => {
+                Box::pin(secret_config::run(&client, Kind::Config, command)).await
+            }
             Self::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Self::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Self::Network(command) => Box::pin(network::run(&client, command)).await,
             Self::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
             Self::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
             Self::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
-            Self::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
+            Self::Backup(command) => Box::pin(crate::volume::backup::run(&client, command)).await,
             Self::User(command) => Box::pin(crate::user::run(&client, command)).await,
             Self::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
             Self::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,

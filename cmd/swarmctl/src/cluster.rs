@@ -1,11 +1,11 @@
 //! `cluster …`.
 
-mod backup;
+mod autolock;
 pub(crate) mod encryption;
-mod key_change;
-mod lock;
 mod rebalance;
+mod state_backup;
 pub(crate) mod status;
+mod unlock_key_change;
 mod update;
 
 use clap::Subcommand;
@@ -28,11 +28,11 @@ pub(crate) enum Command {
     /// Spread tasks evenly across the nodes and wait until they are running
     Rebalance(rebalance::RebalanceArgs),
     /// Back up the cluster state, including keys and secrets, for `swarmd restore`
-    Backup(backup::BackupArgs),
+    Backup(state_backup::BackupArgs),
     /// Unlock a manager with the key from the terminal or standard input
     Unlock,
     /// Show or rotate the key that unlocks managers
-    UnlockKey(lock::UnlockKeyArgs),
+    UnlockKey(autolock::UnlockKeyArgs),
     /// Rotate the WireGuard keys that encrypt the traffic between tasks
     RotateTrafficKeys,
     /// Transfer leadership to another manager
@@ -52,9 +52,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         }
         Command::Update(args) => update::run(client, &args).await,
         Command::Rebalance(args) => rebalance::run(client, &args).await,
-        Command::Backup(args) => backup::run(client, args).await,
-        Command::Unlock => lock::unlock(client).await,
-        Command::UnlockKey(args) => lock::unlock_key(client, &args).await,
+        Command::Backup(args) => state_backup::run(client, args).await,
+        Command::Unlock => autolock::unlock(client).await,
+        Command::UnlockKey(args) => autolock::unlock_key(client, &args).await,
         Command::RotateTrafficKeys => encryption::rotate(client).await,
         Command::Status(args) => status::run(client, &args).await,
         Command::TransferLeadership { node } => transfer(client, node.as_deref()).await,

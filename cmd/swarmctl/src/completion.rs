@@ -9,8 +9,8 @@ use clap_complete::Shell;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::parse::filter::Filters;
-use crate::payload::Kind;
 use crate::resolve::Named;
+use crate::secret_config::Kind;
 use crate::{help, list, out};
 
 // The generated scripts know commands and flags; these additions ask the cluster for names.

@@ -12,9 +12,9 @@ use wire::swarm::v1::{
     ListRoutesRequest, ProxyStatus, RouteStatus,
 };
 
-use crate::backup::show::{collect, table};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::listing::{collect, table};
 use crate::out;
 use crate::out::listing::ListArgs;
 

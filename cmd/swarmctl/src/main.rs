@@ -1,12 +1,12 @@
 //! `swarmctl`, the command-line client. It reaches a manager over its control socket, SSH or HTTPS.
 
 mod alert;
-mod backup;
 mod ca;
 mod cli;
 mod cluster;
 mod completion;
 mod compose;
+mod console;
 mod doctor;
 mod events;
 mod exec;
@@ -15,11 +15,12 @@ mod hints;
 mod image;
 mod ingress;
 mod join_token;
+mod listing;
 #[cfg(test)]
 mod manual;
 mod network;
 mod node;
-mod payload;
+mod secret_config;
 mod service;
 mod stack;
 mod task;
@@ -27,7 +28,6 @@ mod top;
 mod user;
 mod version;
 mod volume;
-mod web;
 
 use std::process::ExitCode;
 

@@ -1,6 +1,8 @@
 //! `volume …` and `backup …`: named volumes, their backups, and moves between nodes.
 
-pub(crate) mod relocate;
+pub(crate) mod backup;
+pub(crate) mod moves;
+mod operation;
 pub(crate) mod rm;
 mod show;
 pub(crate) mod warn;
@@ -8,7 +10,7 @@ pub(crate) mod warn;
 use clap::{Args, Subcommand};
 use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, PinVolumeRequest};
 
-use crate::backup::operation;
+use self::backup::{create, restore};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out::inspect::{self, InspectArgs};
@@ -36,11 +38,11 @@ pub(crate) enum Command {
     Pin(PinArgs),
     /// Copy a volume to another node while its tasks run, then restart them there
     #[command(alias = "mv")]
-    Move(relocate::MoveArgs),
+    Move(moves::MoveArgs),
     /// Back up a volume to a backup target, and print the ID of the snapshot
-    Backup(operation::BackupArgs),
+    Backup(create::BackupArgs),
     /// Replace the data of a volume with a backup, on any node, and restart its tasks there
-    Restore(operation::RestoreArgs),
+    Restore(restore::RestoreArgs),
     /// Delete volumes and their data
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
@@ -75,9 +77,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             inspect::print(found, &args)
         }
         Command::Pin(args) => pin(client, args).await,
-        Command::Move(args) => Box::pin(relocate::run(client, args)).await,
-        Command::Backup(args) => Box::pin(operation::backup(client, args)).await,
-        Command::Restore(args) => Box::pin(operation::restore(client, args)).await,
+        Command::Move(args) => Box::pin(moves::run(client, args)).await,
+        Command::Backup(args) => Box::pin(create::run(client, args)).await,
+        Command::Restore(args) => Box::pin(restore::run(client, args)).await,
         Command::Rm(args) => rm::run(client, &args).await,
     }
 }
@@ -91,7 +93,7 @@ pub(crate) async fn list(
     request: ListLocalVolumesRequest,
 ) -> Result<Vec<LocalVolume>> {
     let mut volumes = client.volumes();
-    let all = crate::backup::show::collect(volumes.list(request));
+    let all = crate::listing::collect(volumes.list(request));
     call("list volumes", all).await
 }
 

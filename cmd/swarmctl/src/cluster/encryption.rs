@@ -113,7 +113,7 @@ pub(super) async fn set(client: &Client, value: &str) -> Result<bool> {
     if status.mode() == TrafficEncryption::On {
         return Ok(set.changed);
     }
-    crate::node::trouble::warn_of_all(client).await;
+    crate::node::problems::warn_of_all(client).await;
     Err(CliError::NotConverged(format!(
         "traffic is not encrypted yet: these nodes do not reach all others through WireGuard: \
          {}\nhint: open {}/udp between the nodes, and encryption starts by itself; use \

@@ -27,11 +27,11 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     let status = fetch(client).await?;
     out::print_formatted(&status, args.format.as_deref(), text, value)?;
     if status.has_quorum {
-        crate::node::trouble::warn_of_all(client).await;
+        crate::node::problems::warn_of_all(client).await;
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
-        crate::node::trouble::warn_of_disks(&status.nodes_with_full_disk);
+        crate::node::problems::warn_of_disks(&status.nodes_with_full_disk);
         crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
-        crate::backup::show::warn(&crate::backup::show::health(client).await);
+        crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);
         crate::ingress::warn(client).await;
     }
     Ok(())

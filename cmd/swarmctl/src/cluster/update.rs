@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use manager_client::root;
+use manager_client::root_ca;
 use types::level::{POLICY_LABEL, Policy};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
@@ -11,8 +11,8 @@ use wire::swarm::v1::{
     SetImagePolicyRequest, SetNodeRemovalRequest, SetVolumePolicyRequest, VolumePolicy,
 };
 
-use super::key_change::{KeyChange, KeyChangeReason};
-use super::{lock, the_cluster};
+use super::unlock_key_change::{KeyChange, KeyChangeReason};
+use super::{autolock, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -106,9 +106,9 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
         let done = update(&KeyChange::default()).await?;
         return out::print(if has_new_policy { UPDATED } else { done });
     }
-    let key = KeyChange::begin(client, KeyChangeReason::Autolock, &lock::instructions).await?;
+    let key = KeyChange::begin(client, KeyChangeReason::Autolock, &autolock::instructions).await?;
     out::print(
-        key.finish(client, update(&key).await, &lock::instructions)
+        key.finish(client, update(&key).await, &autolock::instructions)
             .await?,
     )
 }
@@ -203,7 +203,7 @@ fn changed(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {
     }
     if !args.external_ca.is_empty() {
         spec.ca_config.get_or_insert_default().external_cas =
-            root::external_cas(&args.external_ca)?;
+            root_ca::external_cas(&args.external_ca)?;
     }
     if let Some(period) = args.dispatcher_heartbeat {
         let dispatcher = spec.dispatcher.get_or_insert_default();

@@ -8,7 +8,7 @@ use wire::api::raft_member_status::Reachability;
 use wire::api::{self, Node, NodeRole};
 use wire::swarm::v1::EncryptionStatus;
 
-use super::trouble;
+use super::problems;
 use crate::client::{Client, call};
 use crate::cluster::encryption;
 use crate::error::Result;
@@ -74,8 +74,8 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     add_encryption(&mut listing, &nodes, &encryption);
     out::list(&listing, &args.list)?;
     encryption::warn(&encryption);
-    trouble::warn(&nodes);
-    trouble::warn_of_disks(&status.nodes_with_full_disk);
+    problems::warn(&nodes);
+    problems::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
 }
 
@@ -155,7 +155,7 @@ fn row(node: &Node, own: &str) -> Row {
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());
     row.insert(
         "NetworkTrouble".into(),
-        trouble::network_problem(node).unwrap_or_default().into(),
+        problems::network_problem(node).unwrap_or_default().into(),
     );
     row
 }

@@ -1,7 +1,7 @@
 //! `node …`.
 
 mod ls;
-pub(crate) mod trouble;
+pub(crate) mod problems;
 mod update;
 
 use clap::Subcommand;

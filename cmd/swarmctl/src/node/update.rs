@@ -14,7 +14,7 @@ use crate::out::human;
 use crate::out::inspect::all_of;
 use crate::parse::{keyed, scalar};
 use crate::resolve::{self, Named};
-use crate::wait::{WaitArgs, removed};
+use crate::wait::{WaitArgs, removal};
 use crate::{out, show};
 
 /// The polling interval while waiting for a node.
@@ -230,9 +230,9 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
             ..WaitArgs::default()
         };
         let what = format!("node {}", args.node);
-        removed::wait_until_stopped(
+        removal::wait_until_stopped(
             client,
-            &removed::Tasks::OnNodes(vec![node.id]),
+            &removal::Tasks::OnNodes(vec![node.id]),
             &what,
             &wait,
         )
@@ -253,7 +253,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
     }
     // Before the drain, so that a task whose move fails can start again where it was.
     if args.move_volumes {
-        Box::pin(crate::volume::relocate::evacuate(client, &ids)).await?;
+        Box::pin(crate::volume::moves::evacuate(client, &ids)).await?;
     }
     crate::volume::warn::of_drain(client, &ids).await;
     for name in &args.nodes {
@@ -265,7 +265,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
         update(client, &drained).await?;
     }
     let what = format!("node {}", args.nodes.join(", "));
-    removed::wait_until_stopped(client, &removed::Tasks::OnNodes(ids), &what, &args.wait).await
+    removal::wait_until_stopped(client, &removal::Tasks::OnNodes(ids), &what, &args.wait).await
 }
 
 async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {

@@ -1,13 +1,16 @@
 //! `service …`.
 
+mod autoscale;
 pub(crate) mod change;
 pub(crate) mod create;
 pub(crate) mod logs;
 pub(crate) mod ls;
 mod plan;
+mod promote;
 pub(crate) mod ps;
 pub(crate) mod rm;
-mod scaling;
+mod rollback;
+mod scale;
 pub(crate) mod update;
 
 use clap::Subcommand;
@@ -31,13 +34,13 @@ pub(crate) enum Command {
     /// Preview an update of a service (same as `update --dry-run`)
     Plan(Box<update::UpdateArgs>),
     /// Set the number of replicas of one or more services
-    Scale(change::ScaleArgs),
+    Scale(scale::ScaleArgs),
     /// Roll back to the previous spec; a second rollback undoes the first
-    Rollback(change::RollbackArgs),
+    Rollback(rollback::RollbackArgs),
     /// Let a canary update replace the remaining tasks
-    Promote(scaling::PromoteArgs),
+    Promote(promote::PromoteArgs),
     /// Show the autoscaled services, or why one of them was scaled
-    Autoscale(scaling::AutoscaleArgs),
+    Autoscale(autoscale::AutoscaleArgs),
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsArgs),
@@ -76,10 +79,10 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Create(args) => create::run(client, *args).await,
         Command::Update(args) => update::run(client, &args).await,
         Command::Plan(args) => update::run(client, &args.with_dry_run()).await,
-        Command::Scale(args) => change::scale(client, &args).await,
-        Command::Rollback(args) => change::rollback(client, &args).await,
-        Command::Promote(args) => scaling::promote(client, &args).await,
-        Command::Autoscale(args) => scaling::show(client, &args).await,
+        Command::Scale(args) => scale::run(client, &args).await,
+        Command::Rollback(args) => rollback::run(client, &args).await,
+        Command::Promote(args) => promote::run(client, &args).await,
+        Command::Autoscale(args) => autoscale::show(client, &args).await,
         Command::Ls(args) => ls::run(client, &args).await,
         Command::Ps(args) => ps::run(client, &args).await,
         Command::Rm(args) => rm::run(client, &args).await,

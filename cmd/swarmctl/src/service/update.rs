@@ -120,7 +120,7 @@ async fn changed(client: &Client, args: &UpdateArgs, image: Option<&Pinned>) -> 
     let mut spec = service.spec.clone().unwrap_or_default();
     build::update(&mut spec, &changes)?;
     if args.spec.replicas.is_some() {
-        super::scaling::check_manual(&args.service, &spec)?;
+        super::autoscale::check_manual(&args.service, &spec)?;
     }
     if let Some(image) = image {
         image.apply(&mut spec)?;

@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 use wire::swarm::v1::{BackupHealth, LocalVolume, VolumeLocation};
 
+use super::backup;
 use crate::client::Client;
 use crate::error::Result;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
-use crate::{backup, out, show};
+use crate::{out, show};
 
 fn status(location: &VolumeLocation) -> String {
     show::dashed(location.status().as_str_name())

@@ -13,7 +13,7 @@ use wire::swarm::v1::{
     StreamTasksRequest, StreamTasksResponse, TaskOrder, WatchServiceRequest,
 };
 
-use crate::fake::{CommandOutput, Script, ended, open, run, run_at, run_unread};
+use crate::fake_manager::{CommandOutput, Script, ended, open, run, run_at, run_unread};
 
 const CREATE: &str = "/docker.swarmkit.v1.Control/CreateService";
 const UPDATE: &str = "/docker.swarmkit.v1.Control/UpdateService";

@@ -1,6 +1,6 @@
 //! Completion scripts and manual pages, as packaging asks for them.
 
-use crate::fake::run_at;
+use crate::fake_manager::run_at;
 
 #[tokio::test]
 async fn completion_scripts_know_the_flags() {

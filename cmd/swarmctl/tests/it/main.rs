@@ -3,7 +3,7 @@
 mod commands;
 mod completions;
 #[cfg(test)]
-mod fake;
-mod foreign_text;
+mod fake_manager;
 mod manual;
 mod stacks;
+mod untrusted_text;

@@ -7,7 +7,7 @@ use wire::api::*;
 use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
 
 use crate::commands::{LIST, NODES, RESOLVE};
-use crate::fake::{Script, run, run_at};
+use crate::fake_manager::{Script, run, run_at};
 
 const FILE: &str = "
 services:

@@ -5,7 +5,7 @@ use wire::api::{self, Service, ServiceSpec};
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::inspect::all_of;
-use crate::wait::{WaitArgs, removed};
+use crate::wait::{WaitArgs, removal};
 use crate::{level, out, resolve};
 
 /// Creates a service.
@@ -52,9 +52,9 @@ pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> R
         }
     }
     if !ids.is_empty() {
-        let tasks = removed::Tasks::OfServices(ids);
+        let tasks = removal::Tasks::OfServices(ids);
         errors.extend(
-            removed::wait_until_stopped(client, &tasks, "stopping", wait)
+            removal::wait_until_stopped(client, &tasks, "stopping", wait)
                 .await
                 .err(),
         );

@@ -8,7 +8,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
-use manager_client::wait::removed::{self, Tasks};
+use manager_client::wait::removal::{self, Tasks};
 use wire::api::node_spec::Availability;
 use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest};
 use wire::swarm::v1::volume_location::Status;
@@ -133,7 +133,7 @@ async fn remove(
         timeout: Some(args.timeout),
         ..WaitArgs::default()
     };
-    removed::wait_until_stopped(client, &Tasks::OnNodes(vec![id.to_owned()]), name, &wait).await?;
+    removal::wait_until_stopped(client, &Tasks::OnNodes(vec![id.to_owned()]), name, &wait).await?;
     // A task may have created a volume since the first check.
     check_volumes(client, node, leaving, args).await?;
     if node.role() == NodeRole::Manager || node.manager_status.is_some() {

@@ -7,7 +7,7 @@ use control::filter::Common;
 use control::service::{Counts, runtime_name};
 use control::task::TaskFilter;
 use docker_json::object::printed;
-use docker_json::show::{self, Fields, payload};
+use docker_json::show::{self, Fields, secret_config};
 use serde_json::{Value, json};
 use store::{Record, State, Table};
 use types::{Config, Node, NodeId, Secret, Service, Task};
@@ -277,13 +277,13 @@ fn task(task: &Task) -> Value {
 fn secret(secret: &Secret) -> Value {
     let secret = wire::convert::secret_without_data(secret);
     show::begin(&secret.id, secret.meta.as_ref())
-        .maybe("Spec", secret.spec.as_ref().map(payload::secret_spec))
+        .maybe("Spec", secret.spec.as_ref().map(secret_config::secret_spec))
         .done()
 }
 
 fn config(config: &Config) -> Value {
     let config = api::Config::from(config);
     show::begin(&config.id, config.meta.as_ref())
-        .maybe("Spec", config.spec.as_ref().map(payload::config_spec))
+        .maybe("Spec", config.spec.as_ref().map(secret_config::config_spec))
         .done()
 }

@@ -9,7 +9,7 @@ use docker_api::{ApiError, Result};
 use docker_json::object::Printed;
 use futures_util::{Stream, StreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -37,6 +37,10 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) type Body = UnsyncBoxBody<Bytes, io::Error>;
 pub(crate) type Request = http::Request<Body>;
 pub(crate) type Response = http::Response<Body>;
+
+pub(crate) fn uri(path: String) -> Result<Uri> {
+    path.try_into().map_err(ApiError::invalid)
+}
 
 pub(crate) fn incoming(body: Incoming) -> Body {
     body.map_err(io::Error::other).boxed_unsync()

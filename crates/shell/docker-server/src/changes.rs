@@ -21,7 +21,7 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
     let state = cx.view().await?.state;
     let auth = request
         .headers()
-        .get(crate::remote::REGISTRY_AUTH)
+        .get(crate::cluster_view::remote::REGISTRY_AUTH)
         .map_or(Ok(""), |auth| auth.to_str());
     let input = Input {
         state: &state,

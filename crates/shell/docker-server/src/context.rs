@@ -18,13 +18,13 @@ use transport::PeerInfo;
 use types::NodeId;
 use wire::api::control_client::ControlClient;
 
-use crate::barrier::Barrier;
+use crate::authorization::{self, Grant};
 use crate::body::{Request, Response};
-use crate::cut_execs::InterruptedExecs;
 use crate::engine::Engine;
+use crate::interrupted_execs::InterruptedExecs;
 use crate::node_list::NodeList;
 use crate::phase::{LOCKED, Phase};
-use crate::rights::{self, Grant};
+use crate::read_barrier::Barrier;
 use crate::socket::Access;
 
 /// Scripts match this message of dockerd.
@@ -70,7 +70,7 @@ impl Context {
     ) -> Result<(Self, Route)> {
         let (route, version) = Route::parse(request.method(), request.uri().path())?;
         let phase = shared.phase.borrow().clone();
-        let grant = rights::admit(&phase, (&peer, access), &route, request).await?;
+        let grant = authorization::admit(&phase, (&peer, access), &route, request).await?;
         let (given, _) = route::split(request.uri().path());
         let context = Self {
             shared,
@@ -121,14 +121,26 @@ impl Context {
         let manager = self.manager()?;
         let view = self.shared.barrier.view(manager.clone()).await?;
         let state = self.reader_of(&manager).mask(view.state);
-        let state = state.map_err(|_| rights::unknown_user())?;
+        let state = state.map_err(|_| authorization::unknown_user())?;
         Ok(View { state, ..view })
+    }
+
+    /// Returns the cluster state on a manager. Without a leader it may be stale, because the
+    /// engine's networks must stay usable.
+    pub(crate) async fn best_effort_state(&self) -> Option<Arc<State>> {
+        let manager = self.manager().ok()?;
+        if manager.knows_leader()
+            && let Ok(view) = self.view().await
+        {
+            return Some(view.state);
+        }
+        self.local_state().ok()
     }
 
     /// Returns this manager's possibly stale state, masked for the peer.
     pub(crate) fn local_state(&self) -> Result<Arc<State>> {
         let state = self.reader_of(&self.manager()?).state();
-        state.map_err(|_| rights::unknown_user())
+        state.map_err(|_| authorization::unknown_user())
     }
 
     /// Returns the unmasked store, only to callers that have access to every engine anyway.

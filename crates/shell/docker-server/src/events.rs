@@ -21,10 +21,10 @@ use serde_json::Value;
 use store::Change;
 use types::{NodeId, Timestamp};
 
+use crate::authorization;
 use crate::body::{self, Body, JSON, Request, Response, Sink};
+use crate::cluster_view::engines::{self, Engines};
 use crate::context::Context;
-use crate::engines::{self, Engines};
-use crate::rights;
 
 /// The delay before reconnecting to another node's event stream.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub(crate) async fn stream(cx: &Context, request: Request) -> Result<Response> {
         return cx.forward(request).await;
     };
     let followed = cx.reader_of(&manager).follow(selection.wants_past());
-    let (past, feed) = followed.map_err(|_| rights::unknown_user())?;
+    let (past, feed) = followed.map_err(|_| authorization::unknown_user())?;
     let local = match cx.engine().filter(|_| selection.wants_engine()) {
         Some(engine) => Some(
             engine

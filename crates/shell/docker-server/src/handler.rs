@@ -9,14 +9,12 @@ use hyper::body::Incoming;
 use transport::PeerInfo;
 
 use crate::body::{self, Request, Response};
+use crate::cluster_view::engines::Engines;
+use crate::cluster_view::{containers, images, standalone, volumes};
 use crate::context::{Context, Shared};
 use crate::engine;
-use crate::engines::Engines;
 use crate::socket::Access;
-use crate::{
-    changes, containers, events, images, lock, logs, membership, networks, objects, standalone,
-    system, volumes,
-};
+use crate::{autolock, changes, events, logs, membership, networks, objects, system};
 
 pub(crate) async fn handle(
     shared: Arc<Shared>,
@@ -53,8 +51,8 @@ async fn dispatch(cx: &mut Context, route: Route, request: Request) -> Result<Re
         }
         Route::Logs(kind, name) => logs::stream(cx, kind, &name).await,
         Route::Change(change) => changes::apply(cx, &change, request).await,
-        Route::UnlockKey => lock::key(cx).await,
-        Route::Unlock => lock::unlock(cx, request).await,
+        Route::UnlockKey => autolock::key(cx).await,
+        Route::Unlock => autolock::unlock(cx, request).await,
         Route::Init => membership::init(cx, request).await,
         Route::Join => membership::join(cx, request).await,
         Route::Leave => membership::leave(cx).await,

@@ -7,19 +7,17 @@
 //! In the cluster view, requests for a task's container go to the engine that has it, and the
 //! scheduler places new containers.
 
-mod barrier;
+mod authorization;
+mod autolock;
 mod body;
 mod changes;
+mod cluster_view;
 mod connection;
-mod containers;
 mod context;
-mod cut_execs;
 mod engine;
-mod engines;
 mod events;
 mod handler;
-mod images;
-mod lock;
+mod interrupted_execs;
 mod log_end;
 mod logs;
 mod membership;
@@ -27,17 +25,14 @@ mod networks;
 mod node_list;
 mod objects;
 mod phase;
-mod remote;
+mod read_barrier;
 mod rewrite;
-mod rights;
 mod serve;
 mod server;
 mod socket;
-mod standalone;
 mod system;
 mod tls;
-mod users;
-mod volumes;
+mod user_port;
 
 pub use context::MembershipRequest;
 pub use phase::Phase;

@@ -10,12 +10,12 @@ use http::{StatusCode, Uri};
 use node::Handle;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use store::{Record, State};
+use store::Record;
 use types::Network;
 use types::network::OLD_LEADERS_REFUSAL;
 use wire::api;
 
-use crate::body::{self, Request, Response};
+use crate::body::{self, Request, Response, uri};
 use crate::context::Context;
 
 /// How long a removal waits for tasks to end. `docker stack rm` removes networks right after
@@ -29,20 +29,8 @@ const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 /// How long a worker waits for managers before it creates a local network.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the cluster state on a manager. Without a leader it may be stale, because the engine's
-/// networks must stay usable.
-pub(crate) async fn best_effort_state(cx: &Context) -> Option<Arc<State>> {
-    let manager = cx.manager().ok()?;
-    if manager.knows_leader()
-        && let Ok(view) = cx.view().await
-    {
-        return Some(view.state);
-    }
-    cx.local_state().ok()
-}
-
 pub(crate) async fn list(cx: &Context, request: Request) -> Result<Response> {
-    let mut all = match (best_effort_state(cx).await, attached_networks(cx)) {
+    let mut all = match (cx.best_effort_state().await, attached_networks(cx)) {
         (Some(state), _) => networks::list(&state, &cx.query)?,
         (None, known) if known.is_empty() => return cx.forward(request).await,
         (None, known) => networks::list_of_worker(&known, &cx.query)?,
@@ -76,7 +64,7 @@ pub(crate) async fn inspect(cx: &Context, name: &str, request: Request) -> Resul
             None if cx.manager().is_err() && is_on_node(cx, name) => (None, None),
             None => (Some(cx.view().await?.state), None),
         },
-        "" => (best_effort_state(cx).await, inspect_local(cx, name).await),
+        "" => (cx.best_effort_state().await, inspect_local(cx, name).await),
         _ => (None, None),
     };
     // A local network takes precedence, unless it matches only by ID prefix.
@@ -128,7 +116,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
 }
 
 pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result<Response> {
-    let Some(state) = best_effort_state(cx).await else {
+    let Some(state) = cx.best_effort_state().await else {
         return cx.forward(request).await;
     };
     let local = inspect_local(cx, name).await;
@@ -147,7 +135,7 @@ pub(crate) async fn remove(cx: &Context, name: &str, request: Request) -> Result
 }
 
 pub(crate) async fn prune(cx: &Context, request: Request) -> Result<Response> {
-    let Some(state) = best_effort_state(cx).await else {
+    let Some(state) = cx.best_effort_state().await else {
         return cx.forward(request).await;
     };
     let unused = networks::to_prune(&state, &cx.query)?;
@@ -223,7 +211,7 @@ async fn inspect_on_worker(cx: &Context, name: &str, may_ask: bool) -> Option<Va
 /// engine must stay usable without managers, so a worker asks them only briefly.
 async fn reject_duplicate_name(cx: &Context, name: &str) -> Result<()> {
     let is_named = |network: &Network| network.name() == name;
-    let is_taken = match best_effort_state(cx).await {
+    let is_taken = match cx.best_effort_state().await {
         Some(state) => state.networks().by_name(name).any(|n| is_named(n)),
         None if has_name(cx, name) => true,
         None => {
@@ -252,8 +240,4 @@ async fn remove_from_cluster(cx: &Context, network: &Network) -> Result<()> {
 async fn inspect_local(cx: &Context, name: &str) -> Option<Value> {
     let path = format!("/networks/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
     cx.engine()?.get_json(uri(path).ok()?).await.ok()
-}
-
-pub(crate) fn uri(path: String) -> Result<Uri> {
-    path.try_into().map_err(ApiError::invalid)
 }

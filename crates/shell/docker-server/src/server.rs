@@ -10,16 +10,16 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use transport::{BindError, Closer, Incoming};
 
-use crate::barrier::Barrier;
 use crate::context::{MembershipRequest, Shared};
-use crate::cut_execs::InterruptedExecs;
 use crate::engine::Engine;
+use crate::interrupted_execs::InterruptedExecs;
 use crate::node_list::NodeList;
 use crate::phase::Phase;
+use crate::read_barrier::Barrier;
 use crate::serve::serve_http;
 use crate::socket::{Access, Socket, SocketError};
 use crate::tls::Configs;
-use crate::users;
+use crate::user_port;
 
 /// The connection limit of a read-only socket. Its untrusted clients must not exhaust a manager's
 /// file descriptors or memory.
@@ -62,12 +62,12 @@ impl Server {
         if let Some(addr) = socket.tcp {
             let listener = TcpListener::bind(addr).await;
             let listener = listener.map_err(|error| BindError::new(addr.to_string(), error))?;
-            let port = users::Port {
+            let port = user_port::Port {
                 shared: self.shared.clone(),
                 access: socket.access(),
                 configs: Configs::new(socket.names.clone()),
             };
-            self.listeners.spawn(users::accept(listener, port));
+            self.listeners.spawn(user_port::accept(listener, port));
             tracing::info!(%addr, "serving users");
             return Ok(());
         }

@@ -1,15 +1,15 @@
 //! Waits for services to converge, and shows their progress.
 
-mod drive;
-pub mod removed;
-mod state;
+mod convergence;
+pub mod removal;
 mod view;
+mod watch;
 
 use std::time::Duration;
 
 use wire::api::service_spec::Mode;
 
-pub use drive::converge;
+pub use watch::converge;
 
 use docker_cli::parse::scalar;
 

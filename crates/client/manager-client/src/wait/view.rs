@@ -6,7 +6,7 @@ use wire::api::TaskState;
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, TaskProgress};
 
-use super::state::{Convergence, Verdict};
+use super::convergence::{Convergence, Verdict};
 use crate::out::human;
 
 /// The total number of task rows, which fits a 24-line terminal.

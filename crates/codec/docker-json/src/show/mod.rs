@@ -4,7 +4,7 @@ pub mod cluster;
 pub mod container;
 pub mod network;
 pub mod node;
-pub mod payload;
+pub mod secret_config;
 pub mod service;
 pub mod task;
 

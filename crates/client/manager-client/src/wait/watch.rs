@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
-use super::state::{Convergence, Verdict, crash_loop};
+use super::convergence::{Convergence, Verdict, crash_loop};
 use super::{Target, WaitArgs, view};
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};

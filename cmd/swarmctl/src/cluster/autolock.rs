@@ -10,7 +10,7 @@ use wire::Refusal;
 use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 
-use super::key_change::{KeyChange, KeyChangeReason};
+use super::unlock_key_change::{KeyChange, KeyChangeReason};
 use super::{status, the_cluster};
 use crate::client::{Client, afresh, call};
 use crate::error::{CliError, Result};

@@ -8,10 +8,12 @@ use serde_json::json;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{self as pb, TargetChanges, TargetCredential};
 
-use super::{RepositoryArgs, operation, show};
+use super::RepositoryArgs;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::listing::table;
 use crate::out::listing::ListArgs;
+use crate::volume::operation;
 use crate::{input, out};
 
 /// Commands for backup targets.
@@ -262,7 +264,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
         ("Keep", "KEEP"),
         ("Status", "STATUS"),
     ];
-    show::table(columns, all.targets.into_iter().map(row), args)
+    table(columns, all.targets.into_iter().map(row), args)
 }
 
 #[cfg(test)]

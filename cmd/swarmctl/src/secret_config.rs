@@ -13,7 +13,7 @@ use crate::out::{self, human, object};
 use crate::parse::filter::Filters;
 use crate::parse::keyed;
 use crate::{input, show};
-pub(crate) use manager_client::payload::{Entry, Kind, New};
+pub(crate) use manager_client::secret_config::{Entry, Kind, New};
 
 /// The client's size limit, which is above the cluster's limits for secrets and configs.
 const DATA_BYTES_MAX: usize = 2 << 20;

@@ -11,7 +11,7 @@ use wire::api::{self, TaskState};
 use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
 use super::WaitArgs;
-use super::drive::OUTAGE_TIMEOUT;
+use super::watch::OUTAGE_TIMEOUT;
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::list;

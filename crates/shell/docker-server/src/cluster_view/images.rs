@@ -9,9 +9,9 @@ use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 use types::NodeId;
 
+use super::engines::{self, Engines, Responses, error_for_status, escape, gather};
+use super::remote::REGISTRY_AUTH;
 use crate::body::{self, JSON, Request, Response, Sink};
-use crate::engines::{self, Engines, Responses, error_for_status, escape, gather};
-use crate::remote::REGISTRY_AUTH;
 
 fn missing(name: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, format!("No such image: {name}"))

@@ -6,7 +6,7 @@ use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ListLocalVolumesRequest, StartOperationRequest};
 
-use crate::backup::operation::perform;
+use super::operation::perform;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::{out, resolve};
@@ -47,11 +47,11 @@ pub(super) async fn run(client: &Client, args: MoveArgs) -> Result<()> {
         let attempt = format!("move volume {}", args.volume);
         return out::print(&call(&attempt, client.backups().start(request)).await?.id);
     }
-    relocate(client, request).await?;
+    move_and_wait(client, request).await?;
     out::print(&args.volume)
 }
 
-async fn relocate(client: &Client, request: StartOperationRequest) -> Result<()> {
+async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Result<()> {
     let attempt = format!("move volume {}", request.volume);
     let done = perform(client, &attempt, request).await?;
     let (from, to) = (&done.source_hostname, &done.hostname);
@@ -85,6 +85,6 @@ pub(crate) async fn evacuate(client: &Client, node_ids: &[String]) -> Result<()>
             return Ok(());
         };
         request.avoided_node_ids = node_ids.to_vec();
-        relocate(client, request).await?;
+        move_and_wait(client, request).await?;
     }
 }

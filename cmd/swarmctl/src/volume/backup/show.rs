@@ -2,62 +2,22 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use tonic::{Response, Status, Streaming};
+use serde_json::json;
 use types::Timestamp;
-use wire::swarm::v1::{
-    BackupHealth, BackupSnapshot, ListBackupHealthRequest, ListOperationsRequest, OperationPhase,
-    OperationStatus,
-};
+use wire::swarm::v1::{BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus};
 
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
-use crate::out::listing::{ListArgs, Listing, Row};
+use crate::error::Result;
+use crate::listing::{collect, table, time};
+use crate::out::listing::ListArgs;
 use crate::out::{self, human};
+use crate::volume::operation::{list_operations, progress};
 
 /// Maximum number of problems that are printed beside other output.
 const PROBLEMS_MAX: usize = 10;
 
 /// The health needs a leader, and the commands that warn must not wait for one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(crate) type Columns = &'static [(&'static str, &'static str)];
-
-/// Prints rows, each of which is an object with the field `ID`.
-pub(crate) fn table(
-    columns: Columns,
-    rows: impl Iterator<Item = Value>,
-    args: &ListArgs,
-) -> Result<()> {
-    if !args.filter.is_empty() {
-        return Err(CliError::Usage("this list has no filters".to_owned()));
-    }
-    let rows: Vec<Row> = rows.filter_map(|row| row.as_object().cloned()).collect();
-    let has_id = columns.iter().any(|(field, _)| *field == "ID");
-    let listing = Listing {
-        columns,
-        extra: if has_id { &[] } else { &[("ID", "ID")] },
-        table: None,
-        rows,
-    };
-    out::list(&listing, args)
-}
-
-/// Collects a server stream into a single response.
-pub(crate) async fn collect<T>(
-    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
-) -> Result<Response<Vec<T>>, Status> {
-    let (mut stream, mut all) = (opened.await?.into_inner(), Vec::new());
-    while let Some(item) = stream.message().await? {
-        all.push(item);
-    }
-    Ok(Response::new(all))
-}
-
-/// Formats a timestamp in UTC, to the second.
-pub(crate) fn time(nanos: u64) -> String {
-    format!("{:.19}Z", Timestamp(nanos).to_string())
-}
 
 fn age(nanos: u64) -> String {
     match nanos {
@@ -99,24 +59,6 @@ pub(super) fn snapshots(all: &[BackupSnapshot], args: &ListArgs) -> Result<()> {
         ("Node", "NODE"),
     ];
     table(columns, all.iter().rev().map(row), args)
-}
-
-/// Returns one operation, or all operations if `id` is empty.
-pub(super) async fn list_operations(client: &Client, id: &str) -> Result<Vec<OperationStatus>> {
-    let (mut backups, id) = (client.backups(), id.to_owned());
-    let opened = backups.list_operations(ListOperationsRequest { id });
-    call("list operations", collect(opened)).await
-}
-
-/// Describes the progress of a move's live copy.
-pub(super) fn progress(operation: &OperationStatus) -> Option<String> {
-    let outcome = operation.outcome.as_ref()?;
-    let [copied, total] = [outcome.copied_bytes, outcome.total_bytes].map(human::bytes);
-    let is_copying = operation.phase() == OperationPhase::Running && outcome.total_bytes > 0;
-    is_copying.then(|| match outcome.copied_bytes < outcome.total_bytes {
-        true => format!("copied {copied} of {total}"),
-        false => format!("copied {total}; catching up with changes"),
-    })
 }
 
 pub(super) async fn operations(client: &Client, args: &ListArgs) -> Result<()> {

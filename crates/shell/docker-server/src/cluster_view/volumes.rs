@@ -7,8 +7,8 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use types::NodeId;
 
+use super::engines::{Engines, Responses, escape};
 use crate::body::{self, Request, Response};
-use crate::engines::{Engines, Responses, escape};
 
 /// The locations of a named volume.
 pub(crate) struct Volume {

@@ -10,7 +10,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response};
 use wire::api;
 
-use super::lock::{AUTOLOCK_OFF, cluster_key};
+use super::autolock::{AUTOLOCK_OFF, cluster_key};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;

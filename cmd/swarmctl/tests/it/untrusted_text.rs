@@ -6,7 +6,7 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ExplainRequest, ExplainResponse, WatchServiceRequest};
 
 use crate::commands::{LOGS, NODES, WATCH, creates, line, progress, task, with_tasks, with_web};
-use crate::fake::{Script, ended, open, run};
+use crate::fake_manager::{Script, ended, open, run};
 
 const TEXT: &str = "w1\x1b]0;title\x07\u{9b}2J\u{202e}\r\x08\nFORGED";
 

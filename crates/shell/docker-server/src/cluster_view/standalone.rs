@@ -20,10 +20,10 @@ use wire::api::RemoveTaskRequest;
 use wire::swarm::v1::RenameContainerRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
+use super::engines::{self, Engines, escape};
+use super::volumes::Volume;
 use crate::body::{self, Request, Response};
 use crate::context::Context;
-use crate::engines::{self, Engines, escape};
-use crate::volumes::Volume;
 
 /// The timeout for a status update from the scheduler, and then from the node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,7 +164,7 @@ async fn constrain_by_references(
     let (cx, state) = (&engines.cx, &engines.state);
     for name in placement.colocate_with.clone() {
         let path = format!("/containers/{}/json", escape(&name));
-        let nodes = match crate::containers::find(cx, &name).await? {
+        let nodes = match super::containers::find(cx, &name).await? {
             Some((_, task)) => BTreeSet::from_iter(task.node_id),
             None => engines
                 .get_each(cx.local_node().into_iter().collect(), &path)
@@ -224,7 +224,7 @@ async fn prepare(
 ) -> Result<NodeId> {
     let node = wait_for_node(cx, placement, task).await?;
     let engines = Engines::of(cx).await?;
-    Box::pin(crate::images::provide(&engines, node, &placement.image)).await?;
+    Box::pin(super::images::provide(&engines, node, &placement.image)).await?;
     for volume in volumes {
         volume.materialize(&engines, node).await?;
     }
@@ -332,7 +332,7 @@ pub(crate) async fn rename(
         };
         let mut cluster = ClusterClient::new(cx.channel()?);
         cluster.rename_container(to(cx.query.text("name"))).await?;
-        let response = crate::containers::send(&cx, &state, &task, "rename", request).await;
+        let response = super::containers::send(&cx, &state, &task, "rename", request).await;
         if !response.as_ref().is_ok_and(|a| a.status().is_success()) {
             cluster.rename_container(to(task.name())).await?;
         }
@@ -350,7 +350,7 @@ pub(crate) async fn attach(
 ) -> Result<Response> {
     let mut body = body::read_json(&mut request).await?;
     let name: String = Json::new(&body).get("Container")?;
-    let found = crate::containers::find(&engines.cx, &name).await?;
+    let found = super::containers::find(&engines.cx, &name).await?;
     let Some((_, task)) = found.filter(|(_, task)| task.is_standalone()) else {
         return engines.cx.forward(request).await;
     };

@@ -11,7 +11,7 @@ use node::LocalManager;
 use tokio::sync::{mpsc, oneshot};
 use wire::api::{self, control_client::ControlClient};
 
-use crate::rights::{DAEMON, unknown_user};
+use crate::authorization::{DAEMON, unknown_user};
 
 /// The maximum number of reads that share one request to the leader.
 const BATCH_MAX: usize = 1_024;

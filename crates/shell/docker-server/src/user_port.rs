@@ -29,9 +29,9 @@ use transport::PeerInfo;
 use types::access::{Login, Role};
 use types::image::Sha256;
 
+use crate::authorization;
 use crate::context::Shared;
 use crate::phase::Phase;
-use crate::rights;
 use crate::serve::serve_http;
 use crate::socket::Access;
 use crate::tls::{ALPN_GRPC, Configs};
@@ -98,7 +98,9 @@ async fn serve(
         node.manager().ok_or_else(no_manager)?,
     );
     // The daemon reads its own keys; the peer is not known before the handshake.
-    let state = manager.reader(&rights::DAEMON, &port.shared.masks).state();
+    let state = manager
+        .reader(&authorization::DAEMON, &port.shared.masks)
+        .state();
     let config = port.configs.of(
         &*state.map_err(io::Error::other)?,
         &node,
@@ -172,7 +174,7 @@ async fn call(
     request: http::Request<Body>,
 ) -> Result<http::Response<Body>, Infallible> {
     if policy::row(request.uri().path()).is_some_and(policy::Row::needs_confirmed_user)
-        && let Err(refusal) = rights::confirm(&manager, &peer).await
+        && let Err(refusal) = authorization::confirm(&manager, &peer).await
     {
         return Ok(refusal.into_http());
     }
@@ -229,7 +231,7 @@ fn is_admin(manager: &LocalManager, login: Login) -> bool {
 async fn unconfirmed(manager: &LocalManager, peer: &PeerInfo) {
     loop {
         sleep(EXPIRY_PERIOD).await;
-        if rights::confirm(manager, peer).await.is_err() {
+        if authorization::confirm(manager, peer).await.is_err() {
             return;
         }
     }

@@ -1,26 +1,16 @@
-//! `service promote` and `service autoscale`.
+//! `service autoscale`.
 
 use clap::Args;
 use serde_json::json;
 use wire::api::ServiceSpec;
-use wire::swarm::v1::{AutoscalerStatus, ListAutoscalersRequest, PromoteServiceRequest};
+use wire::swarm::v1::{AutoscalerStatus, ListAutoscalersRequest};
 
-use crate::backup::show::{collect, table, time};
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::listing::{collect, table, time};
 use crate::out::listing::ListArgs;
 use crate::spec::options;
-use crate::wait::{self, Target, WaitArgs};
 use crate::{out, resolve};
-
-/// Flags of `service promote`.
-#[derive(Debug, Args)]
-pub(crate) struct PromoteArgs {
-    #[command(flatten)]
-    wait: WaitArgs,
-    /// Name or ID
-    service: String,
-}
 
 /// Flags of `service autoscale`.
 #[derive(Debug, Args)]
@@ -29,24 +19,6 @@ pub(crate) struct AutoscaleArgs {
     list: ListArgs,
     /// Name or ID of a service, to show its latest decisions
     service: Option<String>,
-}
-
-/// Lets a canary update continue, prints the name of the service and waits.
-///
-/// # Errors
-/// If there is no such update, or the service does not converge.
-pub(crate) async fn promote(client: &Client, args: &PromoteArgs) -> Result<()> {
-    let mut target = Target::of(&resolve::service(client, &args.service).await?);
-    let request = PromoteServiceRequest {
-        service_id: target.id.clone(),
-        version: None,
-    };
-    let attempt = format!("promote service {}", target.name);
-    target.version = call(&attempt, client.scaling().promote(request))
-        .await?
-        .version;
-    out::print(&target.name)?;
-    wait::converge(client, vec![target], &args.wait).await
 }
 
 async fn autoscalers(client: &Client) -> Result<Vec<AutoscalerStatus>> {

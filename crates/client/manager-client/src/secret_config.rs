@@ -116,12 +116,12 @@ entry!(
         .as_ref()
         .map(|d| d.name.clone())
         .unwrap_or_default(),
-    show::payload::secret_spec
+    show::secret_config::secret_spec
 );
 entry!(
     api::Config,
     |_: &api::ConfigSpec| String::new(),
-    show::payload::config_spec
+    show::secret_config::config_spec
 );
 
 fn driver(name: String) -> api::Driver {

@@ -1,6 +1,7 @@
 //! `backup …`: backup targets, snapshots and operations.
 
-pub(crate) mod operation;
+pub(crate) mod create;
+pub(super) mod restore;
 pub(crate) mod show;
 mod target;
 
@@ -8,6 +9,7 @@ use clap::{Args, Subcommand};
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{CancelOperationRequest, StartOperationRequest};
 
+use super::operation;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out;

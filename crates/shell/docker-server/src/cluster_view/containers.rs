@@ -13,11 +13,11 @@ use store::State;
 use tokio::time::timeout;
 use types::Task;
 
-use crate::body::{self, JSON, Request, Response};
+use super::engines::Engines;
+use super::{remote, standalone};
+use crate::body::{self, JSON, Request, Response, uri};
 use crate::context::Context;
-use crate::engines::Engines;
-use crate::networks::{best_effort_state, uri};
-use crate::{logs, remote, standalone};
+use crate::logs;
 
 /// How long an inspect request waits for an engine before it falls back to the cluster state.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ pub(crate) async fn exec(
 
 /// Resolves a container name or ID to its task, if it has one.
 pub(crate) async fn find(cx: &Context, wanted: &str) -> Result<Option<(Arc<State>, Arc<Task>)>> {
-    let Some(state) = best_effort_state(cx).await else {
+    let Some(state) = cx.best_effort_state().await else {
         return Ok(None);
     };
     let candidates = containers::candidates(&state, wanted);

@@ -13,10 +13,9 @@ use store::State;
 use tokio::time::timeout;
 use types::{NodeId, NodeRole};
 
-use crate::body::{self, Request, Response};
+use super::remote;
+use crate::body::{self, Request, Response, uri};
 use crate::context::Context;
-use crate::networks::{best_effort_state, uri};
-use crate::remote;
 
 /// The maximum number of engines that one request queries concurrently.
 pub(crate) const CONCURRENCY_MAX: usize = 64;
@@ -90,7 +89,10 @@ pub(crate) async fn error_for_status(response: Response) -> Result<Response> {
 impl Engines {
     pub(crate) async fn of(cx: &Context) -> Result<Self> {
         let store = cx.store()?;
-        let state = best_effort_state(cx).await.unwrap_or_else(|| store.state());
+        let state = cx
+            .best_effort_state()
+            .await
+            .unwrap_or_else(|| store.state());
         let cx = cx.clone();
         Ok(Self { cx, state })
     }

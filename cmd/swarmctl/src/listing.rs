@@ -1,0 +1,47 @@
+//! Helpers for commands that read a server stream and print it as a table.
+
+use serde_json::Value;
+use tonic::{Response, Status, Streaming};
+use types::Timestamp;
+
+use crate::error::{CliError, Result};
+use crate::out;
+use crate::out::listing::{ListArgs, Listing, Row};
+
+pub(crate) type Columns = &'static [(&'static str, &'static str)];
+
+/// Prints rows, each of which is an object with the field `ID`.
+pub(crate) fn table(
+    columns: Columns,
+    rows: impl Iterator<Item = Value>,
+    args: &ListArgs,
+) -> Result<()> {
+    if !args.filter.is_empty() {
+        return Err(CliError::Usage("this list has no filters".to_owned()));
+    }
+    let rows: Vec<Row> = rows.filter_map(|row| row.as_object().cloned()).collect();
+    let has_id = columns.iter().any(|(field, _)| *field == "ID");
+    let listing = Listing {
+        columns,
+        extra: if has_id { &[] } else { &[("ID", "ID")] },
+        table: None,
+        rows,
+    };
+    out::list(&listing, args)
+}
+
+/// Collects a server stream into a single response.
+pub(crate) async fn collect<T>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+) -> Result<Response<Vec<T>>, Status> {
+    let (mut stream, mut all) = (opened.await?.into_inner(), Vec::new());
+    while let Some(item) = stream.message().await? {
+        all.push(item);
+    }
+    Ok(Response::new(all))
+}
+
+/// Formats a timestamp in UTC, to the second.
+pub(crate) fn time(nanos: u64) -> String {
+    format!("{:.19}Z", Timestamp(nanos).to_string())
+}

@@ -1,0 +1,26 @@
+//! `service rollback`.
+
+use clap::Args;
+
+use super::change::{Update, send};
+use crate::client::Client;
+use crate::error::Result;
+use crate::wait::{self, WaitArgs};
+use crate::{out, resolve};
+
+/// Flags of `service rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct RollbackArgs {
+    #[command(flatten)]
+    wait: WaitArgs,
+    /// Name or ID
+    service: String,
+}
+
+/// Rolls a service back, prints its name and waits for it to converge.
+pub(crate) async fn run(client: &Client, args: &RollbackArgs) -> Result<()> {
+    let service = resolve::service(client, &args.service).await?;
+    let target = send(client, Update::rollback(&service)).await?;
+    out::print(&target.name)?;
+    wait::converge(client, vec![target], &args.wait).await
+}

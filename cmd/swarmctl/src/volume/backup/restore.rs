@@ -1,0 +1,69 @@
+//! `volume restore`: restores a volume from a snapshot.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use wire::swarm::v1::StartOperationRequest;
+use wire::swarm::v1::start_operation_request::Kind;
+
+use super::RepositoryArgs;
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::volume::operation::perform;
+use crate::{listing, out, resolve};
+
+/// Flags of `volume restore`. An empty value, as from an unset variable, must not mean the default.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// ID of the snapshot, or a prefix of it (default: the newest)
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    snapshot: Option<String>,
+    /// Restore into a new volume of this name, and leave the volume as it is
+    #[arg(long = "as", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    new_name: Option<String>,
+    /// Node to restore on (default: the node of the volume)
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Confirm that this unreachable node, which holds the volume, is off
+    #[arg(long, value_name = "NODE")]
+    abandon: Option<String>,
+    /// Print the ID of the operation instead of waiting for it
+    #[arg(short, long)]
+    detach: bool,
+    /// Name of the volume that was backed up
+    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
+    volume: String,
+}
+
+/// Restores a volume, and prints its name.
+pub(crate) async fn run(client: &Client, args: RestoreArgs) -> Result<()> {
+    let id_of = async |node: &Option<String>| match node {
+        Some(name) => resolve::node(client, name).await.map(|node| node.id),
+        None => Ok(String::new()),
+    };
+    let request = StartOperationRequest {
+        snapshot: args.snapshot.unwrap_or_default(),
+        new_name: args.new_name.unwrap_or_default(),
+        node_id: id_of(&args.node).await?,
+        abandoned_node_id: id_of(&args.abandon).await?,
+        ..args.repository.request(Kind::Restore, &args.volume)
+    };
+    let attempt = format!("restore volume {}", args.volume);
+    if args.detach {
+        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+    }
+    let done = perform(client, &attempt, request).await?;
+    let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
+    for snapshot in &outcome.snapshots {
+        let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
+        out::note(&format!(
+            "restored snapshot {id:.8} of {time} on node {node}"
+        ));
+    }
+    if !outcome.previous_volume.is_empty() {
+        let kept = outcome.previous_volume;
+        out::note(&format!("the previous data is kept in volume {kept}"));
+    }
+    out::print(&done.volume)
+}
