@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
@@ -42,7 +43,7 @@ pub(crate) struct TaskMachine {
     /// The task cannot be prepared until a manager resends its registry credentials.
     pub(crate) incomplete: bool,
     activity: Activity,
-    failures: u32,
+    backoff: Backoff,
     /// The task is known to have no running processes.
     stopped: bool,
     /// This agent prepared, started or adopted the task, so a reboot cannot explain its loss.
@@ -147,7 +148,7 @@ impl TaskMachine {
             reassignment: None,
             incomplete: false,
             activity: Activity::Idle,
-            failures: 0,
+            backoff: Backoff::new(RETRY_PAUSE, RETRY_PAUSE_MAX),
             stopped: false,
             watched: false,
             awaits_dependency: false,
@@ -420,7 +421,7 @@ impl TaskMachine {
         };
         self.activity = Activity::Idle;
         if !matches!(outcome, CommandOutcome::Failed(_)) {
-            self.failures = 0;
+            self.backoff.reset();
         }
         self.watched |= matches!(
             outcome,
@@ -531,9 +532,7 @@ impl TaskMachine {
     }
 
     fn back_off(&mut self, now: Timestamp) {
-        let factor = 2u32.saturating_pow(self.failures.min(10));
-        let pause: Duration = RETRY_PAUSE.saturating_mul(factor).min(RETRY_PAUSE_MAX);
-        self.failures += 1;
+        let pause = self.backoff.next_delay();
         self.activity = Activity::BackingOff {
             until: now.plus(pause),
             goal: self.goal(),
