@@ -1,7 +1,7 @@
 //! `network …`: overlay networks.
 
 use clap::{Args, Subcommand};
-use manager_client::network::{make, remove};
+use manager_client::network::{self, remove};
 use serde_json::{Value, json};
 use tonic::Code;
 use types::network::OVERLAY;
@@ -156,7 +156,7 @@ fn shown(network: &api::Network) -> Value {
 }
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
-    out::print(&make(client, spec(args)?).await?)
+    out::print(&network::make(client, spec(args)?).await?)
 }
 
 /// Builds the spec from the flags.

@@ -57,8 +57,8 @@ pub(crate) struct CreateArgs {
 /// Creates the service, prints its ID and waits for it to converge.
 pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     args.read_env_files()?;
-    let made_up = || docker_json::names::made_up(args.image(), out::human::now());
-    let name = args.name.clone().unwrap_or_else(made_up);
+    let generated = || docker_json::names::made_up(args.image(), out::human::now());
+    let name = args.name.clone().unwrap_or_else(generated);
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
     let image = pin::image(client, args.image(), "", &args.spec).await?;

@@ -164,8 +164,8 @@ fn reason(status: &Status) -> String {
         Refusal::of(status) == Some(Refusal::NoQuorum) && !message.contains("--force-new-cluster");
     match status.code() {
         Code::Unavailable if needs_recovery_hint => format!(
-            "{message} (`swarmctl cluster status` shows the managers; if a majority of them is lost \
-             for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
+            "{message} (`swarmctl cluster status` shows the managers; if a majority of them is \
+             lost for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),
         Code::Unavailable => format!("{message} (`swarmctl cluster status` shows the managers)"),
         Code::Unimplemented if message.ends_with(UNKNOWN_METHOD) => format!(

@@ -119,7 +119,7 @@ lookup!(
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    node_by_name, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
+    other_node, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
 );
 
 /// Finds a node by host name or ID. `self` means the connected manager.
@@ -128,7 +128,7 @@ lookup!(
 /// Fails unless exactly one matches.
 pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
     if wanted != "self" {
-        return node_by_name(client, wanted).await;
+        return other_node(client, wanted).await;
     }
     let request = wire::swarm::v1::StatusRequest {};
     let status = call(
@@ -136,7 +136,7 @@ pub async fn node(client: &Client, wanted: &str) -> Result<api::Node> {
         client.cluster().status(request),
     )
     .await?;
-    node_by_name(client, &status.node_id).await
+    other_node(client, &status.node_id).await
 }
 
 /// Finds a task by ID or ID prefix, or the newest task of `SERVICE.SLOT`. The slots of global

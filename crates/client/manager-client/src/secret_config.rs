@@ -91,14 +91,14 @@ macro_rules! entry {
             fn from(object: $from) -> Self {
                 let spec = object.spec.unwrap_or_default();
                 let annotations = spec.annotations.clone().unwrap_or_default();
-                let moment = |of: fn(&api::Meta) -> Option<&prost_types::Timestamp>| {
+                let time = |of: fn(&api::Meta) -> Option<&prost_types::Timestamp>| {
                     human::moment(object.meta.as_ref().and_then(of))
                 };
                 Self {
                     id: object.id,
                     driver: $driver(&spec),
-                    created: moment(|m| m.created_at.as_ref()),
-                    updated: moment(|m| m.updated_at.as_ref()),
+                    created: time(|m| m.created_at.as_ref()),
+                    updated: time(|m| m.updated_at.as_ref()),
                     spec: $show(&spec),
                     name: annotations.name,
                     labels: annotations.labels,

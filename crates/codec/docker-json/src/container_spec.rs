@@ -52,7 +52,8 @@ fields! {
     dns_config "DNSConfig": nonempty(), maybe(dns_config.as_ref().map(dns));
     secrets "Secrets": get(), unless_empty(each(secrets, secret));
     configs "Configs": get(), unless_empty(each(configs, config));
-    isolation "Isolation": enum_value(Isolation::Default, |i| isolation_name(*i)), with(isolated(*isolation));
+    isolation "Isolation": enum_value(Isolation::Default, |i| isolation_name(*i)),
+        with(isolated(*isolation));
     init "Init": get(), maybe(init.map(Value::from));
     sysctls "Sysctls": get(), unless_empty(texts(sysctls));
     capability_add "CapabilityAdd": get(), unless_empty(capability_add.clone());

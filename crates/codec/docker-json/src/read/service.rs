@@ -30,7 +30,8 @@ from_json! {
     api::UpdateConfig => |j| Self {
         parallelism: j.get("Parallelism")?,
         delay: Some(j.get("Delay")?),
-        failure_action: j.enum_value("FailureAction", FailureAction::Pause, FailureAction::as_str_name)?,
+        failure_action:
+            j.enum_value("FailureAction", FailureAction::Pause, FailureAction::as_str_name)?,
         monitor: j.nonempty("Monitor")?,
         max_failure_ratio: j.get("MaxFailureRatio")?,
         order: j.enum_value("Order", UpdateOrder::StopFirst, UpdateOrder::as_str_name)?,
