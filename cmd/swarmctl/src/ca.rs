@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use manager_client::root;
+use manager_client::root_ca;
 use wire::api;
 
 use crate::client::{Client, afresh, call};
@@ -43,18 +43,15 @@ pub(crate) struct CaArgs {
     wait: WaitArgs,
 }
 
-/// Shows the root, after its rotation if that is asked for.
-///
-/// # Errors
-/// If the cluster refuses, or the time to wait is over.
+/// Rotates the root CA if requested, and prints its certificate.
 pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     if !args.rotate && !args.abort {
-        return root::show(client).await;
+        return root_ca::show(client).await;
     }
     let given = api::CaConfig {
-        signing_ca_cert: root::file("ca-cert", args.ca_cert.as_deref())?,
-        signing_ca_key: root::file("ca-key", args.ca_key.as_deref())?,
-        external_cas: root::authorities(&args.external_ca)?,
+        signing_ca_cert: root_ca::read_flag_file("ca-cert", args.ca_cert.as_deref())?,
+        signing_ca_key: root_ca::read_flag_file("ca-key", args.ca_key.as_deref())?,
+        external_cas: root_ca::external_cas(&args.external_ca)?,
         node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
         force_rotate: 0,
     };
@@ -64,11 +61,11 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
     }
     match args.wait.detach {
         true => Ok(()),
-        false => root::follow(client, &args.wait, outgoing.as_deref()).await,
+        false => root_ca::follow(client, &args.wait, outgoing.as_deref()).await,
     }
 }
 
-/// Returns the root that is on its way out, if one is.
+/// Starts or aborts a rotation. Returns the root that is being replaced, if any.
 async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
     let cluster = the_cluster(client).await?;
     let (roots, mut spec) = (
@@ -85,7 +82,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
         .force_rotate
         .wrapping_add(new.signing_ca_cert.is_empty().into());
     new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
-    // Those of the old root stay, for the way back; those of the new one are the ones given.
+    // Keep the old root's external CAs for a rollback. The flags replace those of the new root.
     let is_replaced = |authority: &api::ExternalCa| {
         !abort && pki::successor::is_same(&authority.ca_cert, &new.signing_ca_cert)
     };
@@ -109,7 +106,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
         .and_then(outgoing))
 }
 
-/// The trusted root, while a rotation can still go back to it.
+/// Returns the old root while the rotation can still be aborted.
 fn outgoing(roots: api::RootCa) -> Option<Vec<u8>> {
     (roots.root_rotation?.ca_cert != roots.ca_cert).then_some(roots.ca_cert)
 }

@@ -1,4 +1,4 @@
-//! The commands and what every one of them takes.
+//! Parses the command line, and dispatches to the subcommands.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -10,13 +10,13 @@ use provision::context::{self, Selection};
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::payload::Kind;
+use crate::secret_config::Kind;
 use crate::{
-    ca, cluster, completion, compose, exec, help, hints, join_token, leave, network, node, payload,
-    service, ssh, stack, task, version,
+    ca, cluster, completion, compose, exec, help, hints, join_token, leave, network, node,
+    secret_config, service, ssh, stack, task, version,
 };
 
-/// Where swarmd serves its control socket unless told otherwise.
+/// The default path of the control socket.
 pub(crate) const SOCKET_DEFAULT: &str = "/run/swarmd/control.sock";
 
 const EXIT_CODES: &str = "\
@@ -29,7 +29,7 @@ Exit codes:
 /// Deploy and manage services on a swarmd cluster
 #[derive(Debug, Parser)]
 #[command(name = "swarmctl", version, after_help = EXIT_CODES, max_term_width = 100)]
-// Of a flag with one value the last counts, as with docker.
+// As in Docker, the last value of a repeated single-value flag wins.
 #[command(args_override_self = true)]
 pub(crate) struct Cli {
     /// Control socket of the local manager
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// Show the logs of a service or task
     Logs(service::logs::LogsArgs),
     /// Serve the web console on this machine and print a one-time link, or publish it
-    Console(crate::web::ConsoleArgs),
+    Console(crate::console::ConsoleArgs),
     /// Show what happened to tasks, services, nodes, volumes and certificates, and why
     Events(crate::events::EventsArgs),
     /// Show a live table of nodes and tasks with their CPU, memory and restarts
@@ -100,10 +100,10 @@ pub(crate) enum Command {
     Ca(ca::CaArgs),
     /// Manage secrets
     #[command(subcommand)]
-    Secret(payload::Command),
+    Secret(secret_config::Command),
     /// Manage configs
     #[command(subcommand)]
-    Config(payload::Command),
+    Config(secret_config::Command),
     /// Run the application of a compose file, as docker compose does
     Compose(compose::ComposeArgs),
     /// Deploy compose files, list and remove what they declare
@@ -126,7 +126,7 @@ pub(crate) enum Command {
     Volume(crate::volume::Command),
     /// Manage backup targets, and list backups of volumes and the cluster state
     #[command(subcommand)]
-    Backup(crate::backup::Command),
+    Backup(crate::volume::backup::Command),
     /// Manage users, their roles and their credentials
     #[command(subcommand)]
     User(crate::user::Command),
@@ -162,7 +162,7 @@ pub(crate) enum Command {
 /// Lets flags have values that begin with a dash, such as `--tail -1`.
 fn with_dashed_values(command: clap::Command) -> clap::Command {
     let dashed = |arg: Arg| {
-        // One that may stand alone must not swallow the next flag.
+        // A flag with an optional value must not consume the next flag.
         let needs_value = arg.get_num_args().is_none_or(|n| n.min_values() > 0);
         if needs_value && !arg.is_positional() && arg.get_action().takes_values() {
             arg.allow_hyphen_values(true)
@@ -187,7 +187,7 @@ fn with_valued_switches(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_valued_switches)
 }
 
-/// The other machine, if any. Who names a socket means this one, whatever the environment says.
+/// Returns the remote manager, if any. `--socket` overrides `SWARMCTL_HOST`.
 fn remote(given: Option<ssh::Remote>, names_socket: bool) -> Result<Option<ssh::Remote>, String> {
     let variable = std::env::var("SWARMCTL_HOST").unwrap_or_default();
     match given {
@@ -211,7 +211,7 @@ impl Cli {
     /// Reads a command line that begins with the name of the program.
     ///
     /// # Errors
-    /// If it makes no sense, or asks for help or the version.
+    /// Fails if the command line is invalid, or requests help or the version.
     pub(crate) fn read<T: AsRef<OsStr>>(line: &[T]) -> Result<Self, clap::Error> {
         let read = |command: clap::Command| {
             let matches = command.try_get_matches_from(line)?;
@@ -222,7 +222,8 @@ impl Cli {
         };
         let command = with_dashed_values(Self::documented());
         match read(command.clone()) {
-            // Help and completions show switches without the values that few people give them.
+            // Accept `--flag=true` only on a second attempt, to keep it out of help and
+            // completions.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
                 read(with_valued_switches(command))
             }
@@ -255,10 +256,7 @@ impl Cli {
         }
     }
 
-    /// Does what the command line says.
-    ///
-    /// # Errors
-    /// If it cannot be done.
+    /// Runs the command.
     pub(crate) async fn run(self) -> Result<()> {
         if let Command::Service(command) = &self.command {
             command.check()?;
@@ -282,8 +280,8 @@ impl Cli {
             }
             Command::Version(args) => version::run(connect().await, &args).await,
             Command::Compose(args) => Box::pin(compose::run(connect, args)).await,
-            Command::Stack(stack::Command::Deploy(args)) if args.is_rehearsal() => {
-                Box::pin(args.rehearse(connect().await)).await
+            Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
+                Box::pin(args.preview(connect().await)).await
             }
             command => command.run_with(connect().await?).await,
         }
@@ -293,14 +291,14 @@ impl Cli {
 impl Command {
     /// Runs a command that needs a connection to a manager and nothing else.
     async fn run_with(self, client: Client) -> Result<()> {
-        // The commands differ much in size; a box each keeps the caller's frame small.
+        // Box each future, because their sizes vary widely and the largest would size this one.
         match self {
             Self::Service(command) => Box::pin(service::run(&client, command)).await,
             Self::Node(command) => Box::pin(node::run(&client, command)).await,
             Self::Task(command) => Box::pin(task::run(&client, command)).await,
             Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
             Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Self::Console(args) => Box::pin(crate::web::run(&client, args)).await,
+            Self::Console(args) => Box::pin(crate::console::run(&client, args)).await,
             Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
             Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
             Self::Names { words } => {
@@ -309,15 +307,19 @@ impl Command {
             Self::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
             Self::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
             Self::Ca(args) => Box::pin(ca::run(&client, &args)).await,
-            Self::Secret(command) => Box::pin(payload::run(&client, Kind::Secret, command)).await,
-            Self::Config(command) => Box::pin(payload::run(&client, Kind::Config, command)).await,
+            Self::Secret(command) => {
+                Box::pin(secret_config::run(&client, Kind::Secret, command)).await
+            }
+            Self::Config(command) => {
+                Box::pin(secret_config::run(&client, Kind::Config, command)).await
+            }
             Self::Stack(command) => Box::pin(stack::run(&client, command)).await,
             Self::Image(command) => Box::pin(crate::image::run(&client, command)).await,
             Self::Network(command) => Box::pin(network::run(&client, command)).await,
             Self::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
             Self::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
             Self::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
-            Self::Backup(command) => Box::pin(crate::backup::run(&client, command)).await,
+            Self::Backup(command) => Box::pin(crate::volume::backup::run(&client, command)).await,
             Self::User(command) => Box::pin(crate::user::run(&client, command)).await,
             Self::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
             Self::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,

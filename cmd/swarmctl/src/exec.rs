@@ -1,4 +1,4 @@
-//! `exec TASK COMMAND`: runs a command in a task, wherever that is.
+//! `exec TASK COMMAND`: runs a command in a task on any node.
 
 mod streams;
 mod terminal;
@@ -13,14 +13,14 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ExecCommand, ExecInput};
 
-use self::streams::{Feed, To, Writer};
-use self::terminal::Raw;
+use self::streams::{OutputStream, OutputWriter, StdinForwarder};
+use self::terminal::RawMode;
 use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::list;
-use crate::resolve::{self, Found, Named};
+use crate::resolve::{self, Named, ServiceOrTask};
 
-/// Messages that wait for the network.
+/// The capacity of the queue of outgoing messages.
 const QUEUE: usize = 32;
 
 /// Flags of `exec`.
@@ -45,15 +45,15 @@ pub(crate) struct ExecArgs {
     env: Vec<String>,
     /// Task ID, SERVICE.SLOT or a service (any of its tasks), followed by the command and its
     /// arguments
-    // One argument: two would let flags stand between them.
+    // A single argument, because clap would parse flags between two.
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "TASK")]
     target_and_command: Vec<String>,
 }
 
-/// Runs the command and passes on what it says until it ends.
+/// Runs the command and forwards its streams until it exits.
 ///
 /// # Errors
-/// If it cannot be run, or with its exit code if that is not 0.
+/// Fails if the command cannot be started or exits with a nonzero code.
 pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     if args.tty && args.interactive && !std::io::stdin().is_terminal() {
         let text = "--tty: standard input is not a terminal; omit the flag";
@@ -72,22 +72,24 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
         terminal: args.tty.then(terminal::size),
         takes_input: args.interactive,
     };
-    let (told, inputs) = mpsc::channel(QUEUE);
-    let _room = told.try_send(input(Input::Command(command)));
+    let (sender, inputs) = mpsc::channel(QUEUE);
+    let _never_full = sender.try_send(input(Input::Command(command)));
     let attempt = format!("run {} in {target}", words[0]);
     let mut exec = client.exec();
-    let mut said = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
+    let mut outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
     let _raw = (args.tty && args.interactive)
-        .then(Raw::begin)
+        .then(RawMode::start)
         .transpose()?;
-    let feed = args.interactive.then(|| Feed::begin(told.clone()));
-    let _sizes = args.tty.then(|| terminal::follow_size(told.clone()));
-    let writer = Writer::begin();
+    let forwarder = args
+        .interactive
+        .then(|| StdinForwarder::start(sender.clone()));
+    let _sizes = args.tty.then(|| terminal::follow_size(sender.clone()));
+    let writer = OutputWriter::start();
     let mut signals = terminal::signals()?;
     let ended = loop {
         let message = tokio::select! {
-            message = said.message() => message,
-            // Whoever is told to end does not wait for who reads.
+            message = outputs.message() => message,
+            // Exit immediately, without flushing output to a slow reader.
             signal = signals.recv() => {
                 return Err(CliError::Ended(128 + signal.unwrap_or_default()));
             }
@@ -96,11 +98,11 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
             Ok(message) => message.and_then(|message| message.output),
             Err(status) => break Err(CliError::call(&attempt, &lost(status))),
         };
-        let goes_on = match output {
-            Some(Output::Stdout(data)) => writer.write(To::Stdout, data).await,
-            Some(Output::Stderr(data)) => writer.write(To::Stderr, data).await,
+        let is_open = match output {
+            Some(Output::Stdout(data)) => writer.write(OutputStream::Stdout, data).await,
+            Some(Output::Stderr(data)) => writer.write(OutputStream::Stderr, data).await,
             Some(Output::Taken(_)) => {
-                feed.iter().for_each(Feed::taken);
+                forwarder.iter().for_each(StdinForwarder::acknowledge);
                 true
             }
             Some(Output::ExitCode(0)) => break Ok(()),
@@ -113,7 +115,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
                 break Err(CliError::Failed(text));
             }
         };
-        if !goes_on {
+        if !is_open {
             break Ok(());
         }
     };
@@ -121,11 +123,11 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
     ended
 }
 
-/// A task, or one of a service that runs.
+/// Resolves a task, or picks a running task of a service.
 async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     let service = match resolve::service_or_task(client, wanted).await? {
-        Found::Task(task) => return Ok(*task),
-        Found::Service(service) => service,
+        ServiceOrTask::Task(task) => return Ok(*task),
+        ServiceOrTask::Service(service) => service,
     };
     let slot_if_running = |task: &api::Task| {
         let runs = task.status.as_ref()?.state() == api::TaskState::Running;
@@ -140,7 +142,7 @@ async fn task(client: &Client, wanted: &str) -> Result<api::Task> {
     })
 }
 
-/// A variable without a value has the one that it has here.
+/// Completes a variable without a value from the local environment.
 fn variable(text: &str) -> Option<String> {
     match text.contains('=') {
         true => Some(text.to_owned()),

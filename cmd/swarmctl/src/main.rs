@@ -1,12 +1,12 @@
-//! The command line of a cluster: talks to a manager over its control socket.
+//! `swarmctl`, the command-line client. It reaches a manager over its control socket, SSH or HTTPS.
 
 mod alert;
-mod backup;
 mod ca;
 mod cli;
 mod cluster;
 mod completion;
 mod compose;
+mod console;
 mod doctor;
 mod events;
 mod exec;
@@ -15,11 +15,12 @@ mod hints;
 mod image;
 mod ingress;
 mod join_token;
+mod listing;
 #[cfg(test)]
 mod manual;
 mod network;
 mod node;
-mod payload;
+mod secret_config;
 mod service;
 mod stack;
 mod task;
@@ -27,7 +28,6 @@ mod top;
 mod user;
 mod version;
 mod volume;
-mod web;
 
 use std::process::ExitCode;
 
@@ -40,9 +40,9 @@ async fn main() -> ExitCode {
     let cli = cli::Cli::read(&line).unwrap_or_else(|error| error.exit());
     match cli.run().await {
         Ok(()) => ExitCode::from(error::EXIT_DONE),
-        // Whoever closed the output early has seen enough.
+        // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.is_closed_output() => ExitCode::from(error::EXIT_DONE),
-        // It has said itself what went wrong.
+        // The error has already been printed.
         Err(error::CliError::Ended(code)) => ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX)),
         Err(error) => {
             out::note_with_hints(&format!("swarmctl: {error}"));

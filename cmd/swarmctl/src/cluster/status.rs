@@ -12,7 +12,7 @@ use crate::out::table::align;
 use crate::out::{self, human};
 use crate::show;
 
-const WARN_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+const WARNING_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Flags of `cluster status`.
 #[derive(Debug, Args)]
@@ -22,25 +22,22 @@ pub(crate) struct StatusArgs {
     format: Option<String>,
 }
 
-/// Shows the status as the manager of this machine sees it.
-///
-/// # Errors
-/// If that manager does not answer or the format makes no sense.
+/// Prints the cluster status as the connected manager sees it.
 pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
-    let status = ask(client).await?;
-    out::answer(&status, args.format.as_deref(), text, value)?;
+    let status = fetch(client).await?;
+    out::print_formatted(&status, args.format.as_deref(), text, value)?;
     if status.has_quorum {
-        crate::node::trouble::warn_of_all(client).await;
+        crate::node::problems::warn_of_all(client).await;
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
-        crate::node::trouble::warn_of_disks(&status.nodes_with_full_disk);
+        crate::node::problems::warn_of_disks(&status.nodes_with_full_disk);
         crate::volume::warn::of_cluster(client, pins_volumes(&status)).await;
-        crate::backup::show::warn(&crate::backup::show::health(client).await);
+        crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);
         crate::ingress::warn(client).await;
     }
     Ok(())
 }
 
-pub(super) async fn ask(client: &Client) -> Result<StatusResponse> {
+pub(super) async fn fetch(client: &Client) -> Result<StatusResponse> {
     call(
         "ask for the status",
         client.cluster().status(StatusRequest {}),
@@ -76,7 +73,7 @@ fn text(s: &StatusResponse) -> String {
         },
         s.commit_index,
         s.applied_index,
-        tables(s),
+        state_consistency(s),
         s.disk.as_ref().map_or_else(|| "unknown".into(), disk),
         counts.nodes,
         counts.services,
@@ -103,25 +100,25 @@ fn text(s: &StatusResponse) -> String {
     text
 }
 
-/// How many more managers may fail before writes stop; a follower of 0.1.0 cannot tell.
-pub(crate) fn can_lose(s: &StatusResponse) -> Option<usize> {
+/// Returns how many more managers can fail without quorum loss. A 0.1.0 follower cannot tell.
+pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
     let is_silent = |m: &Member| m.version.is_empty();
     if s.has_quorum && s.leader_node_id != s.node_id && s.members.iter().all(is_silent) {
         return None;
     }
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
-    // A follower hears of the others only by asking them for their versions.
-    let is_there = |m: &&Member| match m.reachability() {
+    // A follower knows that a peer is reachable only if the peer reported its version.
+    let is_reachable = |m: &&Member| match m.reachability() {
         Reachability::Unspecified => !is_silent(m),
         known => known == Reachability::Reachable,
     };
-    let there = voters().filter(is_there).count();
-    let spare = there.saturating_sub(voters().count() / 2 + 1);
+    let reachable = voters().filter(is_reachable).count();
+    let spare = reachable.saturating_sub(voters().count() / 2 + 1);
     Some(if s.has_quorum { spare } else { 0 })
 }
 
 fn margin(s: &StatusResponse) -> String {
-    match can_lose(s) {
+    match fault_tolerance(s) {
         None => "unknown".into(),
         Some(0) => "can lose no manager".into(),
         Some(1) => "can lose 1 manager".into(),
@@ -155,8 +152,8 @@ fn problems(s: &StatusResponse) -> impl Iterator<Item = String> {
 
 /// Warns of the problems of managers, beside the output of another command.
 pub(crate) async fn warn(client: &Client) {
-    // A manager that hangs must not double the time until the command says so.
-    let status = tokio::time::timeout(WARN_TIME_MAX, ask(client)).await;
+    // A hung manager must not make the command wait for two full timeouts.
+    let status = tokio::time::timeout(WARNING_TIMEOUT, fetch(client)).await;
     for problem in status.iter().flatten().flat_map(problems) {
         out::note(&format!("warning: manager {problem}"));
     }
@@ -167,7 +164,7 @@ fn health(m: &Member) -> String {
     match m.disk.as_ref().map(DiskStatus::state) {
         _ if !kinds.is_empty() => kinds.join(","),
         Some(State::Ok) => "ok".into(),
-        // Managers of level 1 tell of their disk alone.
+        // Managers at feature level 1 report only their disk status.
         Some(State::Full) => "disk-full".into(),
         _ => "-".into(),
     }
@@ -196,7 +193,7 @@ fn row(m: &Member) -> Vec<String> {
         match m.reachability() {
             Reachability::Reachable => "yes".into(),
             Reachability::Unreachable => "no".into(),
-            // Only the leader hears of everybody.
+            // Only the leader is in contact with all members.
             Reachability::Unspecified => "-".into(),
         },
         log,
@@ -218,7 +215,7 @@ fn word(name: &str, unspecified: &str) -> String {
     }
 }
 
-fn tables(s: &StatusResponse) -> String {
+fn state_consistency(s: &StatusResponse) -> String {
     let own = s.members.iter().filter(|m| m.node_id == s.node_id);
     let has_diverged = own
         .flat_map(|m| &m.problems)
@@ -249,7 +246,7 @@ fn disk(disk: &DiskStatus) -> String {
     };
     let message = match disk.message.as_str() {
         "" => String::new(),
-        said => format!(" ({said})"),
+        detail => format!(" ({detail})"),
     };
     let free = match disk.free_bytes {
         0 => String::new(),
@@ -287,7 +284,7 @@ fn value(s: &StatusResponse) -> Value {
         "LeaderNodeID": s.leader_node_id,
         "Term": s.term,
         "HasQuorum": s.has_quorum,
-        "CanLose": can_lose(s),
+        "CanLose": fault_tolerance(s),
         "CommitIndex": s.commit_index,
         "AppliedIndex": s.applied_index,
         "FeatureLevel": s.feature_level,
@@ -337,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn the_margin_counts_voters_that_are_there() {
+    fn fault_tolerance_counts_reachable_voters() {
         let member = |letter| Member {
             role: if letter == 'l' {
                 Role::Learner
@@ -354,7 +351,7 @@ mod tests {
             version: if letter == 'a' { "1" } else { "" }.into(),
             ..Member::default()
         };
-        // Voter, learner, unreachable; on a follower: answers, is silent.
+        // v: voter, l: learner, x: unreachable. Seen from a follower, a: responds, s: does not.
         let cases = [
             ("v", 0),
             ("vvl", 0),
@@ -369,12 +366,12 @@ mod tests {
                 members: members.chars().map(member).collect(),
                 ..<_>::default()
             };
-            assert_eq!(can_lose(&status), Some(margin), "{members}");
+            assert_eq!(fault_tolerance(&status), Some(margin), "{members}");
         }
     }
 
     #[test]
-    fn tables_that_differ_are_told_with_what_to_do() {
+    fn diverged_state_is_reported_with_a_fix() {
         let mut status = StatusResponse {
             node_id: "a".into(),
             leader_node_id: "b".into(),

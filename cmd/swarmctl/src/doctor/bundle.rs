@@ -1,7 +1,7 @@
 //! The archive for a bug report.
 //!
-//! It is built from what is known to hold no secret: no spec, no task's output and no file of the
-//! state directory is read, except the daemon's log. That is filtered.
+//! It includes only sources that hold no secrets: no specs, no task output and no files from the
+//! state directory. The exception is the daemon's log, which is redacted.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::collect::Evidence;
-use super::report::{self, Report};
+use super::report::{self, DoctorReport};
 use crate::error::{CliError, Result};
 
 /// The only directory in the archive.
@@ -54,7 +54,7 @@ fn failed(path: &Path, why: impl std::fmt::Display) -> CliError {
     ))
 }
 
-/// A private file beside the bundle, so that a wrong path fails before the examination.
+/// Creates a private temporary file next to the bundle, so that an invalid path fails early.
 ///
 /// # Errors
 /// If the file exists, or its directory cannot be written to.
@@ -74,7 +74,7 @@ pub(super) async fn write(
     file: NamedTempFile,
     path: &Path,
     evidence: &Evidence,
-    report: &Report,
+    report: &DoctorReport,
     is_local: bool,
 ) -> Result<()> {
     let mut files = vec![
@@ -125,8 +125,8 @@ async fn output_of(line: &str) -> String {
 
 fn detached_log(evidence: &Evidence) -> io::Result<String> {
     let local = evidence.examined.get(&evidence.survey.node_id);
-    let told = local.and_then(|local| Some(local.state_disk.as_ref()?.path.clone()));
-    let dir = told.or_else(|| std::env::var("SWARMD_STATE_DIR").ok());
+    let reported = local.and_then(|local| Some(local.state_disk.as_ref()?.path.clone()));
+    let dir = reported.or_else(|| std::env::var("SWARMD_STATE_DIR").ok());
     let dir = Path::new(dir.as_deref().unwrap_or(STATE_DIR_DEFAULT));
     let mut file = File::open(dir.join("swarmd.log"))?;
     let start = file.metadata()?.len().saturating_sub(LOG_BYTES_MAX);
@@ -134,7 +134,7 @@ fn detached_log(evidence: &Evidence) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.take(LOG_BYTES_MAX).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    // A line that is cut may have lost the mark of its secret.
+    // Skip a truncated first line, which may have lost the prefix that marks a secret.
     let whole = text.split_inclusive('\n').skip(usize::from(start > 0));
     Ok(whole.collect())
 }

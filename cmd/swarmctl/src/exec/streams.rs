@@ -1,5 +1,5 @@
-//! Standard input and output of whoever runs a command elsewhere. Both may stand still for long, so
-//! each has its own thread: the connection must not stand still with them.
+//! Forwards the standard streams of `exec`. Input and output each have a thread, so that blocking
+//! on them does not stall the connection.
 
 use std::io::{self, Read, Write, stderr, stdin, stdout};
 use std::thread::JoinHandle;
@@ -9,93 +9,90 @@ use tokio::sync::mpsc;
 use wire::swarm::v1::ExecInput;
 use wire::swarm::v1::exec_input::Input;
 
-/// Most that is read from standard input at once.
+/// The size of an input chunk.
 const READ_BYTES_MAX: usize = 16 * 1024;
 
-/// Pieces of input that may be on their way; `exec.proto` says so.
-const ON_THEIR_WAY_MAX: usize = 16;
+/// The number of unacknowledged input chunks that `exec.proto` allows.
+const INPUT_WINDOW: usize = 16;
 
-/// Pieces of output that wait to be written. Then the command waits.
-const UNWRITTEN_MAX: usize = 16;
+/// The number of output chunks to queue before applying backpressure.
+const OUTPUT_QUEUE: usize = 16;
 
-/// Passes standard input on to its end, as fast as the command takes it.
-pub(super) struct Feed(mpsc::Sender<()>);
+/// Forwards standard input to the remote command, with flow control.
+pub(super) struct StdinForwarder(mpsc::Sender<()>);
 
-impl Feed {
-    /// Begins with it. Reading cannot be given up: nobody waits for the thread.
-    pub(super) fn begin(told: mpsc::Sender<ExecInput>) -> Self {
-        let (taken, mut places) = mpsc::channel(ON_THEIR_WAY_MAX);
-        let feed = Self(taken);
-        (0..ON_THEIR_WAY_MAX).for_each(|_| feed.taken());
+impl StdinForwarder {
+    /// Starts the reader thread. It is never joined, because a blocking read cannot be cancelled.
+    pub(super) fn start(sender: mpsc::Sender<ExecInput>) -> Self {
+        let (acks, mut permits) = mpsc::channel(INPUT_WINDOW);
+        let forwarder = Self(acks);
+        (0..INPUT_WINDOW).for_each(|_| forwarder.acknowledge());
         std::thread::spawn(move || {
             let mut buffer = vec![0; READ_BYTES_MAX];
-            while places.blocking_recv().is_some() {
+            while permits.blocking_recv().is_some() {
                 let next = match stdin().lock().read(&mut buffer) {
                     Ok(0) | Err(_) => Input::End(true),
                     Ok(length) => Input::Data(Bytes::copy_from_slice(&buffer[..length])),
                 };
                 let is_last = matches!(next, Input::End(_));
                 let next = ExecInput { input: Some(next) };
-                if told.blocking_send(next).is_err() || is_last {
+                if sender.blocking_send(next).is_err() || is_last {
                     return;
                 }
             }
         });
-        feed
+        forwarder
     }
 
-    /// The command took a piece.
-    pub(super) fn taken(&self) {
+    /// Records that the remote command has consumed a chunk.
+    pub(super) fn acknowledge(&self) {
         let _never_full = self.0.try_send(());
     }
 }
 
-/// Where a piece of output goes.
+/// The destination of an output chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum To {
+pub(super) enum OutputStream {
     /// Standard output.
     Stdout,
     /// Standard error.
     Stderr,
 }
 
-/// Writes what the command wrote.
-pub(super) struct Writer {
-    pieces: mpsc::Sender<(To, Bytes)>,
+/// Writes the remote command's output.
+pub(super) struct OutputWriter {
+    chunks: mpsc::Sender<(OutputStream, Bytes)>,
     thread: JoinHandle<io::Result<()>>,
 }
 
-impl Writer {
-    /// Begins with it.
-    pub(super) fn begin() -> Self {
-        let (pieces, mut queue) = mpsc::channel(UNWRITTEN_MAX);
+impl OutputWriter {
+    /// Starts the writer thread.
+    pub(super) fn start() -> Self {
+        let (chunks, mut queue) = mpsc::channel(OUTPUT_QUEUE);
         let thread = std::thread::spawn(move || {
             while let Some((to, data)) = queue.blocking_recv() {
                 let data: Bytes = data;
                 match to {
-                    To::Stdout => {
+                    OutputStream::Stdout => {
                         stdout().write_all(&data)?;
                         stdout().flush()?;
                     }
-                    To::Stderr => stderr().write_all(&data)?,
+                    OutputStream::Stderr => stderr().write_all(&data)?,
                 }
             }
             Ok(())
         });
-        Self { pieces, thread }
+        Self { chunks, thread }
     }
 
-    /// Has a piece written; returns whether anything is written any more.
-    pub(super) async fn write(&self, to: To, data: Bytes) -> bool {
-        self.pieces.send((to, data)).await.is_ok()
+    /// Queues a chunk. Returns `false` if the writer has failed.
+    pub(super) async fn write(&self, to: OutputStream, data: Bytes) -> bool {
+        self.chunks.send((to, data)).await.is_ok()
     }
 
-    /// Waits until all is written.
-    ///
-    /// # Errors
-    /// If something could not be.
+    /// Waits for the queued output, and returns the first write error.
     pub(super) fn finish(self) -> io::Result<()> {
-        drop(self.pieces);
+        drop(self.chunks);
         let lost = |_| Err(io::Error::other("the thread that writes failed by a bug"));
         self.thread.join().unwrap_or_else(lost)
     }

@@ -1,4 +1,4 @@
-//! The terminal of whoever runs a command elsewhere: its keys go there as they are.
+//! The local terminal during `exec`: raw mode, signals and resizing.
 
 use std::io::stdin;
 
@@ -12,15 +12,12 @@ use wire::swarm::v1::{ExecInput, TerminalSize};
 
 use crate::error::Result;
 
-/// The terminal passes every key on. It is as before when this is dropped.
-pub(super) struct Raw(Termios);
+/// Keeps the terminal in raw mode, and restores its settings when dropped.
+pub(super) struct RawMode(Termios);
 
-impl Raw {
-    /// Begins with it.
-    ///
-    /// # Errors
-    /// If standard input is no terminal.
-    pub(super) fn begin() -> Result<Self> {
+impl RawMode {
+    /// Enables raw mode. Fails if standard input is not a terminal.
+    pub(super) fn start() -> Result<Self> {
         let before = tcgetattr(stdin()).map_err(std::io::Error::from)?;
         let mut raw = before.clone();
         cfmakeraw(&mut raw);
@@ -29,36 +26,33 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
-        // A terminal that is gone has no settings.
+        // This fails only if the terminal was closed.
         let _gone = tcsetattr(stdin(), SetArg::TCSANOW, &self.0);
     }
 }
 
-/// The numbers of signals that end this process, as they come: the terminal has to be as before
-/// then.
-///
-/// # Errors
-/// If the system refuses.
+/// Catches termination signals and returns their numbers, so that the terminal can be restored
+/// before exit.
 pub(super) fn signals() -> Result<mpsc::Receiver<i32>> {
-    let (came, signals) = mpsc::channel(1);
+    let (caught, signals) = mpsc::channel(1);
     let kinds = [
         SignalKind::hangup(),
         SignalKind::interrupt(),
         SignalKind::terminate(),
     ];
     for kind in kinds {
-        let (mut signal, came) = (signal(kind)?, came.clone());
+        let (mut signal, caught) = (signal(kind)?, caught.clone());
         tokio::spawn(async move {
             signal.recv().await;
-            let _another_came = came.try_send(kind.as_raw_value());
+            let _already_caught = caught.try_send(kind.as_raw_value());
         });
     }
     Ok(signals)
 }
 
-/// How much the terminal shows.
+/// Returns the terminal's size.
 pub(super) fn size() -> TerminalSize {
     let (rows, columns) = Term::stdout().size();
     TerminalSize {
@@ -67,8 +61,8 @@ pub(super) fn size() -> TerminalSize {
     }
 }
 
-/// Tells of every other size that the terminal gets.
-pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
+/// Sends the terminal's size whenever it changes.
+pub(super) fn follow_size(sender: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else {
             return;
@@ -77,7 +71,7 @@ pub(super) fn follow_size(told: mpsc::Sender<ExecInput>) -> AbortOnDropHandle<()
             let size = ExecInput {
                 input: Some(Input::Size(size())),
             };
-            if told.send(size).await.is_err() {
+            if sender.send(size).await.is_err() {
                 return;
             }
         }

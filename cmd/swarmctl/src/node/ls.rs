@@ -8,7 +8,7 @@ use wire::api::raft_member_status::Reachability;
 use wire::api::{self, Node, NodeRole};
 use wire::swarm::v1::EncryptionStatus;
 
-use super::trouble;
+use super::problems;
 use crate::client::{Client, call};
 use crate::cluster::encryption;
 use crate::error::Result;
@@ -26,7 +26,7 @@ pub(crate) struct LsArgs {
 
 const FILTERS: [&str; 6] = ["id", "name", "label", "node.label", "role", "membership"];
 
-/// Marks this node; scripts that ask for a field get it without the mark.
+/// The default table. It adds the `*` for this node, so that the `ID` field stays unmarked.
 const TABLE: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Hostname}}\t{{.Status}}\t\
                      {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}";
 
@@ -36,9 +36,6 @@ const TABLE_WITH_ENCRYPTION: &str = "{{.ID}}{{if eq .Self true}} *{{end}}\t{{.Ho
                                      {{.EngineVersion}}\t{{.Encryption}}";
 
 /// Lists the nodes.
-///
-/// # Errors
-/// If a filter or the format makes no sense, or the cluster cannot be asked.
 pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let given = Filters::parse(&args.list.filter, &FILTERS)?;
     let filters = api::list_nodes_request::Filters {
@@ -77,8 +74,8 @@ pub(super) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     add_encryption(&mut listing, &nodes, &encryption);
     out::list(&listing, &args.list)?;
     encryption::warn(&encryption);
-    trouble::warn(&nodes);
-    trouble::warn_of_disks(&status.nodes_with_full_disk);
+    problems::warn(&nodes);
+    problems::warn_of_disks(&status.nodes_with_full_disk);
     Ok(())
 }
 
@@ -158,12 +155,12 @@ fn row(node: &Node, own: &str) -> Row {
     row.insert("Addr".into(), status.map_or("", |s| s.addr.as_str()).into());
     row.insert(
         "NetworkTrouble".into(),
-        trouble::of(node).unwrap_or_default().into(),
+        problems::network_problem(node).unwrap_or_default().into(),
     );
     row
 }
 
-/// In docker's words.
+/// Returns the certificate's state in Docker's terms.
 fn tls_status(state: Option<api::issuance_status::State>) -> &'static str {
     use api::issuance_status::State;
     match state {

@@ -18,18 +18,18 @@ use crate::client::{CALL_TIMEOUT, Client, lost};
 use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::parse::scalar;
-use crate::resolve::{self, Found};
+use crate::resolve::{self, ServiceOrTask};
 
-/// Whoever follows tries this long to go on after a stream broke: far longer than a vote takes.
-const RESUME_MAX: Duration = Duration::from_secs(60);
+/// How long `--follow` retries a broken stream. This is far longer than an election takes.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause before a stream that broke is taken up again.
-const RESUME_PAUSE: Duration = Duration::from_millis(200);
+/// The delay before resuming a broken stream.
+const RESUME_DELAY: Duration = Duration::from_millis(200);
 
-/// After this long without output, whoever follows looks whether more can come.
-const SILENCE: Duration = Duration::from_secs(2);
+/// After this time without output, `--follow` checks whether the tasks have ended.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Output that is held to be sorted by time; more is sorted in parts of this size.
+/// The size of the buffer for sorting lines by time. Longer output is sorted in batches.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// Flags that `service logs` and `compose logs` share.
@@ -77,7 +77,7 @@ pub(crate) struct LogsArgs {
     target: String,
 }
 
-/// Which lines from the end.
+/// The value of `--tail`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Tail {
     All,
@@ -85,7 +85,7 @@ enum Tail {
 }
 
 impl Tail {
-    /// The wire counts from the end with negative numbers, where -1 is none.
+    /// Returns the API's encoding: 0 for all lines, and `-1 - n` for the last `n`.
     fn number(self) -> i64 {
         match self {
             Self::All => 0,
@@ -106,29 +106,29 @@ fn tail(text: &str) -> std::result::Result<Tail, String> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Since {
-    Moment(Timestamp),
+    At(Timestamp),
     Ago(Duration),
 }
 
 impl Since {
-    pub(crate) fn moment(self) -> Timestamp {
+    pub(crate) fn timestamp(self) -> Timestamp {
         match self {
-            Self::Moment(moment) => moment,
+            Self::At(moment) => moment,
             Self::Ago(length) => human::now().minus(length),
         }
     }
 }
 
 pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
-    // As docker has it: from the beginning, not from now on.
+    // As in Docker, 0 is the epoch and not a duration.
     if text == "0" {
-        return Ok(Since::Moment(Timestamp::ZERO));
+        return Ok(Since::At(Timestamp::ZERO));
     }
     if let Ok(length) = scalar::duration(text) {
         return Ok(Since::Ago(length));
     }
     if let Ok(seconds) = text.parse::<u64>() {
-        return Ok(Since::Moment(Timestamp::from_secs(seconds)));
+        return Ok(Since::At(Timestamp::from_secs(seconds)));
     }
     let moment = text.parse::<prost_types::Timestamp>();
     let moment = moment.map_err(|_| "expected 2026-01-02T13:23:37Z, seconds or a duration ago")?;
@@ -138,15 +138,12 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
                    as +02:00 instead of Z";
         return Err(why.into());
     }
-    Ok(Since::Moment(human::moment(Some(&moment))))
+    Ok(Since::At(human::moment(Some(&moment))))
 }
 
 const ATTEMPT: &str = "read the logs";
 
-/// Shows output until there is no more.
-///
-/// # Errors
-/// If there is no such service or task, or the manager cannot be asked.
+/// Prints the logs of a service or task.
 pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
     let selector = selector(client, &args.target).await?;
     show(client, selector, args).await
@@ -163,23 +160,20 @@ pub(crate) struct ProjectLogsArgs {
 }
 
 impl ProjectLogsArgs {
-    /// Follows all output from a moment on.
+    /// Returns the flags for following all output since `since`.
     pub(crate) fn following(since: Timestamp) -> Self {
         Self {
             common: CommonArgs {
                 follow: true,
                 tail: Tail::All,
-                since: Some(Since::Moment(since)),
+                since: Some(Since::At(since)),
                 timestamps: false,
             },
             no_log_prefix: false,
         }
     }
 
-    /// Shows the output of the services with these ids.
-    ///
-    /// # Errors
-    /// If the manager cannot be asked.
+    /// Prints the logs of the services with these IDs.
     pub(crate) async fn run(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
         let args = LogsArgs {
             common: self.common,
@@ -200,7 +194,7 @@ impl ProjectLogsArgs {
 }
 
 async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> Result<()> {
-    let mut reading = Reading {
+    let mut reading = LogReader {
         follows: args.common.follow && !end::is_reached(client, &selector).await,
         client: client.clone(),
         selector,
@@ -217,38 +211,40 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
         seen: Seen::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
     };
-    let ended = reading.until_over().await;
+    let ended = reading.read_to_end().await;
     for line in std::mem::take(&mut reading.assembler).finish() {
         reading.printer.take(line).await?;
     }
     reading.printer.flush().await?;
     match ended {
-        Err(End::Status(status)) if Refusal::of(&status) == Some(Refusal::IncompleteLogs) => {
+        Err(StreamError::Status(status))
+            if Refusal::of(&status) == Some(Refusal::IncompleteLogs) =>
+        {
             out::note(status.message());
             Ok(())
         }
-        Err(End::Status(status)) => Err(CliError::call(ATTEMPT, &status)),
-        Err(End::Failed(error)) => Err(error),
+        Err(StreamError::Status(status)) => Err(CliError::call(ATTEMPT, &status)),
+        Err(StreamError::Failed(error)) => Err(error),
         Ok(()) => Ok(()),
     }
 }
 
-/// Why a stream of lines ended before its end.
-enum End {
-    /// The manager said so.
+/// The reason why a log stream ended early.
+enum StreamError {
+    /// The manager or the transport returned an error.
     Status(Status),
-    /// Something here.
+    /// A local error occurred.
     Failed(CliError),
 }
 
-impl From<CliError> for End {
+impl From<CliError> for StreamError {
     fn from(error: CliError) -> Self {
         Self::Failed(error)
     }
 }
 
-/// A reader of logs, over as many streams as it takes.
-struct Reading<'a> {
+/// The state of one log request, which can span several streams.
+struct LogReader<'a> {
     client: Client,
     selector: api::LogSelector,
     args: &'a LogsArgs,
@@ -260,62 +256,69 @@ struct Reading<'a> {
     follows: bool,
 }
 
-impl Reading<'_> {
-    /// Reads to the end; one who follows takes a stream that broke up again where it broke.
-    async fn until_over(&mut self) -> Result<(), End> {
-        let mut troubled: Option<Instant> = None;
+impl LogReader<'_> {
+    /// Reads to the end. With `--follow`, resumes a broken stream where it ended.
+    async fn read_to_end(&mut self) -> Result<(), StreamError> {
+        let mut failing_since: Option<Instant> = None;
         loop {
             let lines = self.seen.count();
             let followed = self.follows;
             let is_last = self.args.common.follow && !followed;
             let ended = self.one_stream().await;
             if followed && !self.follows {
-                // One last stream, which ends by itself, brings what was still on its way.
+                // A final stream without `follow` fetches the lines still in transit.
                 self.seen.interrupted();
                 continue;
             }
             if self.seen.count() > lines {
-                troubled = None;
+                failing_since = None;
             }
             let why = match ended {
-                Err(End::Status(status)) if self.args.common.follow && may_go_on(&status) => status,
-                // What was followed has been removed, so the last stream finds nothing.
-                Err(End::Status(status)) if is_last && status.code() == Code::NotFound => {
+                Err(StreamError::Status(status))
+                    if self.args.common.follow && is_transient(&status) =>
+                {
+                    status
+                }
+                // The service or task was removed, so the final stream cannot find it.
+                Err(StreamError::Status(status)) if is_last && status.code() == Code::NotFound => {
                     return Ok(());
                 }
                 ended => return ended,
             };
-            let since = *troubled.get_or_insert_with(Instant::now);
-            if since.elapsed() > RESUME_MAX {
-                return Err(End::Status(why));
+            let since = *failing_since.get_or_insert_with(Instant::now);
+            if since.elapsed() > RESUME_TIMEOUT {
+                return Err(StreamError::Status(why));
             }
             self.seen.interrupted();
-            tokio::time::sleep(RESUME_PAUSE).await;
+            tokio::time::sleep(RESUME_DELAY).await;
             // The daemon on this machine may have been restarted.
-            if let Ok(client) = self.client.again().await {
+            if let Ok(client) = self.client.reconnect().await {
                 self.client = client;
             }
         }
     }
 
-    async fn one_stream(&mut self) -> Result<(), End> {
+    async fn one_stream(&mut self) -> Result<(), StreamError> {
         let request = self.request();
         let mut logs = self.client.logs();
         let asked = tokio::time::timeout(CALL_TIMEOUT, logs.subscribe_logs(request));
         let answer = asked
             .await
             .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
-        let mut stream = answer.map_err(|e| End::Status(lost(e)))?.into_inner();
+        let mut stream = answer
+            .map_err(|e| StreamError::Status(lost(e)))?
+            .into_inner();
         self.is_first = false;
         loop {
-            let Ok(batch) = tokio::time::timeout(SILENCE, stream.message()).await else {
+            let Ok(batch) = tokio::time::timeout(IDLE_CHECK_INTERVAL, stream.message()).await
+            else {
                 if self.follows && end::is_reached(&self.client, &self.selector).await {
                     self.follows = false;
                     return Ok(());
                 }
                 continue;
             };
-            let batch = batch.map_err(|e| End::Status(lost(e)))?;
+            let batch = batch.map_err(|e| StreamError::Status(lost(e)))?;
             let Some(batch) = batch else { return Ok(()) };
             for message in batch.messages {
                 if !self.seen.is_new(&message) {
@@ -330,7 +333,7 @@ impl Reading<'_> {
 
     fn request(&self) -> api::SubscribeLogsRequest {
         let (tail, since) = if self.is_first {
-            let since = self.args.common.since.map(Since::moment);
+            let since = self.args.common.since.map(Since::timestamp);
             (self.args.common.tail.number(), since)
         } else {
             (Tail::All.number(), Some(self.seen.resume_from()))
@@ -347,19 +350,19 @@ impl Reading<'_> {
     }
 }
 
-/// Whether the stream broke for a reason that passes: the leader is gone, or the connection.
-fn may_go_on(status: &Status) -> bool {
+/// Returns whether the stream failed because the leader or the connection was lost.
+fn is_transient(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Aborted)
 }
 
 async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
     let mut selector = api::LogSelector::default();
     let spec = match resolve::service_or_task(client, target).await? {
-        Found::Service(service) => {
+        ServiceOrTask::Service(service) => {
             selector.service_ids.push(service.id);
             service.spec.and_then(|spec| spec.task)
         }
-        Found::Task(task) => {
+        ServiceOrTask::Task(task) => {
             selector.task_ids.push(task.id);
             task.spec
         }
@@ -376,7 +379,7 @@ async fn selector(client: &Client, target: &str) -> Result<api::LogSelector> {
 struct Printer<'a> {
     names: Names,
     args: &'a LogsArgs,
-    /// Lines that wait to be sorted: nodes send those of one task after the other.
+    /// Lines to sort by time, because nodes send the logs of one task after another.
     held: Vec<Line>,
     held_bytes: usize,
     /// A terminal is shown text and colours only; a file or pipe gets the bytes as they are.
@@ -451,20 +454,20 @@ mod tests {
     }
 
     #[test]
-    fn times_are_moments_or_lengths() {
+    fn since_accepts_timestamps_and_durations() {
         assert_eq!(since("42m"), Ok(Since::Ago(Duration::from_secs(2520))));
-        assert_eq!(since("1000"), Ok(Since::Moment(Timestamp::from_secs(1000))));
+        assert_eq!(since("1000"), Ok(Since::At(Timestamp::from_secs(1000))));
         let moment = Timestamp::from_secs(1_767_360_217);
-        assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::Moment(moment)));
+        assert_eq!(since("2026-01-02T13:23:37Z"), Ok(Since::At(moment)));
         assert!(since("yesterday").is_err());
     }
 
     #[test]
     fn a_time_needs_its_zone_and_0_is_the_beginning() {
-        assert_eq!(since("0"), Ok(Since::Moment(Timestamp::ZERO)));
+        assert_eq!(since("0"), Ok(Since::At(Timestamp::ZERO)));
         let moment = Timestamp::from_secs(1_767_360_217);
         let offset = since("2026-01-02T15:23:37+02:00");
-        assert_eq!(offset, Ok(Since::Moment(moment)));
+        assert_eq!(offset, Ok(Since::At(moment)));
         for local in ["2026-01-02T13:23:37", "2026-01-02 13:23:37", "2026-01-02"] {
             let error = since(local).unwrap_err();
             assert!(error.contains("no zone"), "{local}: {error}");

@@ -20,7 +20,7 @@ use crate::resolve::Named;
 use crate::show::rows::short;
 use crate::spec::{mode, options};
 
-/// Marks paused updates; scripts that ask for a field get it without the mark.
+/// The default table. It marks paused updates, so that the `Replicas` field stays unmarked.
 const TABLE: &str = "{{.ID}}\t{{.Name}}\t{{.Mode}}\t\
     {{.Replicas}}{{if eq .Paused true}} (update paused){{end}}\t{{.Image}}\t{{.Ports}}";
 
@@ -32,9 +32,6 @@ pub(crate) struct LsArgs {
 }
 
 /// Lists the services.
-///
-/// # Errors
-/// If a filter or the format makes no sense, or the cluster cannot be asked.
 pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.list.filter, &["id", "name", "label", "mode"])?;
     let wanted = api::list_services_request::Filters {
@@ -47,7 +44,7 @@ pub(crate) async fn run(client: &Client, args: &LsArgs) -> Result<()> {
     let mut services = Vec::new();
     let take = |service: Service| {
         if modes.is_empty() || modes.iter().any(|m| m == mode_name(&service)) {
-            services.push(Listed::of(&service, args.list.no_trunc, now));
+            services.push(ServiceRow::of(&service, args.list.no_trunc, now));
         }
     };
     list::each_service(client, wanted, take).await?;
@@ -78,13 +75,13 @@ fn mode_name(service: &Service) -> &'static str {
     mode::name(service.spec.as_ref().and_then(|s| s.mode.as_ref()))
 }
 
-/// What the list shows of a service. All are held for sorting, and whole ones are large.
-struct Listed {
+/// The listed fields of a service. All rows are buffered for sorting, and whole services are large.
+struct ServiceRow {
     id: String,
     name: String,
     mode: Option<Mode>,
-    /// Most tasks on one node; 0 for any number.
-    most: u64,
+    /// The maximum number of tasks per node, or 0 for no limit.
+    max_per_node: u64,
     next_run: Option<Timestamp>,
     image: String,
     ports: String,
@@ -92,7 +89,7 @@ struct Listed {
     is_paused: bool,
 }
 
-impl Listed {
+impl ServiceRow {
     fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
         let spec = service.spec.as_ref();
         let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
@@ -107,7 +104,7 @@ impl Listed {
             id: service.id.clone(),
             name: service.name().to_owned(),
             mode: spec.and_then(|s| s.mode),
-            most: placement.map_or(0, |p| p.max_replicas),
+            max_per_node: placement.map_or(0, |p| p.max_replicas),
             next_run: options::next_run(service, now),
             image: image(service, no_trunc),
             ports: ports.join(", "),
@@ -118,13 +115,13 @@ impl Listed {
 }
 
 fn render(
-    services: Vec<Listed>,
+    services: Vec<ServiceRow>,
     counts: &BTreeMap<String, ServiceStatus>,
     args: &ListArgs,
     now: Timestamp,
 ) -> Result<String> {
     let none = ServiceStatus::default();
-    let row = |service: Listed| {
+    let row = |service: ServiceRow| {
         let status = counts.get(&service.id).unwrap_or(&none);
         let replicas = with_next_run(replicas(&service, status), service.next_run, now);
         let id = if args.no_trunc {
@@ -159,9 +156,9 @@ fn render(
     Ok(listing.render_rows(services.into_iter().map(row), args)?)
 }
 
-fn replicas(service: &Listed, status: &ServiceStatus) -> String {
+fn replicas(service: &ServiceRow, status: &ServiceStatus) -> String {
     let (running, desired) = (status.running_tasks, status.desired_tasks);
-    let most = service.most;
+    let max_per_node = service.max_per_node;
     match &service.mode {
         Some(Mode::ReplicatedJob(job)) => {
             let (completed, total) = (status.completed_tasks, job.total_completions);
@@ -171,8 +168,8 @@ fn replicas(service: &Listed, status: &ServiceStatus) -> String {
             let (completed, total) = (status.completed_tasks, desired + status.completed_tasks);
             format!("{running}/{desired} ({completed}/{total} completed)")
         }
-        Some(Mode::Replicated(_)) if most > 0 => {
-            format!("{running}/{desired} (max {most} per node)")
+        Some(Mode::Replicated(_)) if max_per_node > 0 => {
+            format!("{running}/{desired} (max {max_per_node} per node)")
         }
         _ => format!("{running}/{desired}"),
     }
@@ -257,7 +254,7 @@ mod tests {
             },
         )];
         let now = Timestamp::ZERO;
-        let listed = vec![Listed::of(&services[0], false, now)];
+        let listed = vec![ServiceRow::of(&services[0], false, now)];
         let text = render(listed, &counts.into(), &ListArgs::default(), now);
         assert_eq!(
             text.unwrap(),
@@ -291,7 +288,7 @@ mod tests {
             ..<_>::default()
         };
         let job = service("job", Mode::ReplicatedJob(job));
-        let text = replicas(&Listed::of(&job, false, Timestamp::ZERO), &status);
+        let text = replicas(&ServiceRow::of(&job, false, Timestamp::ZERO), &status);
         assert_eq!(text, "1/2 (3/5 completed)");
     }
 }

@@ -15,7 +15,7 @@ use crate::error::{CliError, Result};
 use crate::out::escape::line;
 use crate::out::table::align;
 use crate::out::{self, human};
-use crate::resolve::{self, Found, Named};
+use crate::resolve::{self, Named, ServiceOrTask};
 use crate::show::rows::short;
 use crate::{list, show};
 
@@ -34,17 +34,14 @@ pub(crate) struct ExplainArgs {
 }
 
 /// Explains a task.
-///
-/// # Errors
-/// If there is no such task or the format makes no sense.
 pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let task = match resolve::service_or_task(client, &args.task).await? {
-        Found::Task(task) => *task,
-        Found::Service(service) => {
+        ServiceOrTask::Task(task) => *task,
+        ServiceOrTask::Service(service) => {
             if let Some(warning) = paused_update(&service) {
                 out::note(&warning);
             }
-            most_telling(client, &service).await?
+            most_relevant_task(client, &service).await?
         }
     };
     let request = ExplainRequest {
@@ -54,7 +51,7 @@ pub(super) async fn run(client: &Client, args: &ExplainArgs) -> Result<()> {
     let attempt = format!("explain task {}", args.task);
     let explained = call(&attempt, client.cluster().explain(request)).await?;
     let text = |explained: &ExplainResponse| text(explained, human::now());
-    out::answer(&explained, args.format.as_deref(), text, value)
+    out::print_formatted(&explained, args.format.as_deref(), text, value)
 }
 
 /// After a failed start-first update every slot still runs its old task, which explains nothing.
@@ -64,8 +61,8 @@ fn paused_update(service: &Service) -> Option<String> {
     is_paused.then(|| format!("warning: service {}: {}", service.name(), status.message))
 }
 
-/// A task that waits; else one that runs; else the last one that ended.
-async fn most_telling(client: &Client, service: &Service) -> Result<Task> {
+/// Picks the task to explain: a waiting one, else a running one, else the last that ended.
+async fn most_relevant_task(client: &Client, service: &Service) -> Result<Task> {
     let rank = |task: &Task| {
         let state = task.status.as_ref()?.state();
         let is_over = task.desired_state() > TaskState::Complete || state > TaskState::Running;
@@ -217,7 +214,7 @@ fn stage(stage: Stage) -> &'static str {
     }
 }
 
-/// A word for scripts; none where the manager names no reason.
+/// Returns the machine-readable reason, if the manager gave one.
 fn reason(reason: TaskReason) -> Option<String> {
     let name = reason.as_str_name().trim_start_matches("TASK_REASON_");
     (reason != TaskReason::Unspecified).then(|| show::dashed(name))

@@ -1,4 +1,4 @@
-//! What carries the calls of a client.
+//! The transport of a client: a connection or in-process calls.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -13,7 +13,7 @@ use tower::util::BoxCloneSyncService;
 /// The services of a manager in the same process.
 pub type Services = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// The way to a manager.
+/// The transport to a manager.
 #[derive(Clone)]
 pub enum Link {
     /// Over a socket, SSH or TLS.
@@ -38,8 +38,8 @@ impl Service<Request<Body>> for Link {
         match self {
             Self::Connection(channel) => Box::pin(channel.call(request)),
             Self::Direct(services) => {
-                let answer = services.call(request);
-                Box::pin(async move { answer.await.map_err(|never| match never {}) })
+                let response = services.call(request);
+                Box::pin(async move { response.await.map_err(|never| match never {}) })
             }
         }
     }

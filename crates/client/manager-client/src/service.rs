@@ -5,7 +5,7 @@ use wire::api::{self, Service, ServiceSpec};
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::inspect::all_of;
-use crate::wait::{WaitArgs, removed};
+use crate::wait::{WaitArgs, removal};
 use crate::{level, out, resolve};
 
 /// Creates a service.
@@ -21,7 +21,7 @@ pub async fn create(client: &Client, spec: ServiceSpec) -> Result<Service> {
     Ok(created.service.unwrap_or_default())
 }
 
-/// Updates a service or rolls it back; `attempt` is a verb with its object.
+/// Updates or rolls back a service. `attempt` describes the call in errors.
 ///
 /// # Errors
 /// If the cluster refuses.
@@ -52,8 +52,12 @@ pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> R
         }
     }
     if !ids.is_empty() {
-        let tasks = removed::Tasks::OfServices(ids);
-        errors.extend(removed::gone(client, &tasks, "stopping", wait).await.err());
+        let tasks = removal::Tasks::OfServices(ids);
+        errors.extend(
+            removal::wait_until_stopped(client, &tasks, "stopping", wait)
+                .await
+                .err(),
+        );
     }
     all_of(errors)
 }

@@ -1,5 +1,5 @@
-//! A manager on another machine: `ssh` runs `swarmctl dial-stdio` there, which joins its standard
-//! streams to the control socket. Who may do what is decided by the login and the socket's mode.
+//! Connects to a remote manager over SSH. `ssh` runs `swarmctl dial-stdio` there, which connects
+//! its standard streams to the control socket. The login and the socket's mode control access.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::error::Result;
 /// The line that says that the socket is open. Login scripts may write before it.
 const GREETING: &str = "swarmctl: connected\n";
 
-/// Most that they may write.
+/// The maximum output of login scripts before the greeting.
 const NOISE_BYTES_MAX: u64 = 64 << 10;
 
 /// `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a port for users: `https://HOST[:PORT]`.
@@ -40,7 +40,7 @@ impl FromStr for Remote {
         }
         let rest = text.strip_prefix("ssh://").ok_or(EXPECTED)?;
         let (host, socket) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        // The path is read by a shell over there.
+        // The remote shell interprets the path.
         let is_plain = |text: &str, more: &str| {
             text.chars()
                 .all(|c| c.is_alphanumeric() || more.contains(c))
@@ -57,7 +57,7 @@ impl FromStr for Remote {
 }
 
 impl Remote {
-    /// The same manager, reached through `sudo` if that is asked for.
+    /// Sets whether to connect through `sudo`.
     #[must_use]
     pub fn with_sudo(self, sudo: bool) -> Self {
         Self { sudo, ..self }
@@ -68,7 +68,8 @@ impl Remote {
         &self.url
     }
 
-    /// Logs in. `ssh` asks and complains on the terminal, and ends when its input is closed.
+    /// Starts `ssh`. It prompts and reports errors on the terminal, and exits when its input
+    /// closes.
     pub(crate) async fn dial(self) -> io::Result<Join<BufReader<ChildStdout>, ChildStdin>> {
         let mut ssh = Command::new("ssh")
             .args(["-T", "-o", "ConnectTimeout=30", "--", &self.url])
@@ -83,9 +84,9 @@ impl Remote {
         let failed = || io::Error::other("ssh must log in there and find swarmctl in the path");
         let (from, to) = ssh.stdout.take().zip(ssh.stdin.take()).ok_or_else(failed)?;
         let mut from = BufReader::new(from).take(NOISE_BYTES_MAX);
-        let mut said = Vec::new();
-        while !said.ends_with(GREETING.as_bytes()) {
-            if from.read_until(b'\n', &mut said).await? == 0 {
+        let mut output = Vec::new();
+        while !output.ends_with(GREETING.as_bytes()) {
+            if from.read_until(b'\n', &mut output).await? == 0 {
                 return Err(failed());
             }
         }
@@ -93,25 +94,26 @@ impl Remote {
     }
 }
 
-/// The other end: passes bytes on until either side closes.
+/// Implements `dial-stdio`: forwards bytes until either side closes.
 ///
 /// # Errors
-/// If nothing answers at the socket.
+/// Fails if the socket does not accept the connection.
 pub async fn serve(socket: &Path) -> Result<()> {
     let stream = crate::client::open(socket).await?.into_std()?;
     stream.set_nonblocking(false)?;
     crate::out::print(GREETING)?;
     let mut to_daemon = stream.try_clone()?;
-    // A plain thread: the runtime would not end while a read of standard input waits.
+    // Use an OS thread, because a blocked read of standard input would keep the runtime from
+    // exiting.
     std::thread::spawn(move || {
-        let _closed = pass_on(&mut io::stdin(), &mut to_daemon);
+        let _closed = forward(&mut io::stdin(), &mut to_daemon);
         to_daemon.shutdown(std::net::Shutdown::Both)
     });
-    Ok(pass_on(&mut &stream, &mut io::stdout())?)
+    Ok(forward(&mut &stream, &mut io::stdout())?)
 }
 
 /// Unlike `io::copy` it flushes: standard output would hold bytes back until a line feed.
-fn pass_on(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
+fn forward(from: &mut impl io::Read, to: &mut impl io::Write) -> io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = from.read(&mut buffer)? {
         to.write_all(&buffer[..count])?;

@@ -23,18 +23,18 @@ const PACKAGES: [(&str, &str); 6] = [
     ("wireguard-go", "wireguard-go"),
 ];
 
-/// What a machine is to become.
+/// The desired state of a machine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Goal<'a> {
     /// The first manager of a cluster.
     Init,
-    /// A node of a cluster that has these nodes, and whose manager has this clock.
+    /// A node of an existing cluster, described by its node IDs and its manager's clock offset.
     Join {
         cluster: &'a str,
         nodes: &'a [String],
         clock_offset: i64,
     },
-    /// The same node, with other programs.
+    /// The same node, with a different version.
     Upgrade { node: &'a str },
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum Step<'a> {
     },
     InstallPackage(&'a Blob),
     InstallFile(&'static File),
-    /// With the program to copy if the distribution's is too old.
+    /// Holds the binary to copy if the distribution's restic is too old.
     InstallRestic(Option<&'a Blob>),
     Init,
     CheckPorts,
@@ -58,24 +58,24 @@ pub(crate) enum Step<'a> {
     Restart,
 }
 
-/// Why a machine is left as it is.
+/// The reason why a machine cannot be provisioned.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct PlanError {
     pub cause: String,
     pub hint: &'static str,
 }
 
-fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, Refusal> {
+fn refuse<T>(cause: impl Into<String>, hint: &'static str) -> Result<T, PlanError> {
     let cause = cause.into();
-    Err(Refusal { cause, hint })
+    Err(PlanError { cause, hint })
 }
 
-/// The steps that take a machine to a goal; none if it is there.
+/// Returns the steps that a machine still needs to reach `goal`.
 pub(crate) fn plan<'a>(
     facts: &Facts,
     source: &'a Source,
     goal: Goal<'_>,
-) -> Result<Vec<Step<'a>>, Refusal> {
+) -> Result<Vec<Step<'a>>, PlanError> {
     if facts.system != "Linux" {
         let cause = format!("the machine runs {}", facts.system);
         return refuse(cause, "use a machine that runs Linux");
@@ -100,7 +100,7 @@ pub(crate) fn plan<'a>(
     Ok(steps)
 }
 
-fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, Refusal> {
+fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, PlanError> {
     const LEAVE: &str = "to give up that membership and stop its tasks, run `swarmd stop` and \
                          `swarmd leave --force` on the machine; on a manager, this deletes its \
                          copy of the cluster state";
@@ -120,7 +120,7 @@ fn member(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>>, Refusal> 
     }
 }
 
-fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), Refusal> {
+fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), PlanError> {
     if facts.daemon.is_some() {
         let hint = "stop the daemon, or use the docker CLI on the machine to create or join a \
                     cluster";
@@ -142,7 +142,7 @@ fn check_newcomer(facts: &Facts, clock_offset: i64) -> Result<(), Refusal> {
     check_space("/var/lib/swarmd", facts.free_state_bytes, FREE_BYTES_MIN)
 }
 
-fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
+fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), PlanError> {
     if free >= needed {
         return Ok(());
     }
@@ -151,9 +151,10 @@ fn check_space(dir: &str, free: u64, needed: u64) -> Result<(), Refusal> {
     refuse(cause, "free up space on that disk")
 }
 
-fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
+fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, PlanError> {
     let exists = |command| facts.has(command) || (command == "dockerd" && facts.docker_responds);
-    // Only encryption needs WireGuard, and only moves rsync. The daemon says where one is missing.
+    // Only encryption needs WireGuard, and only volume moves need rsync. The daemon reports if
+    // either is missing.
     let is_optional = |package: &str| package == "rsync" || package.starts_with("wireguard");
     let is_needed = |package: &str| facts.has("apt-get") || !is_optional(package);
     let missing = PACKAGES
@@ -180,7 +181,7 @@ fn dependencies(facts: &Facts) -> Result<Vec<Step<'static>>, Refusal> {
     Ok(steps)
 }
 
-fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), Refusal> {
+fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), PlanError> {
     let own = &facts.architecture;
     match program.architecture() {
         Some(built) if built == own => Ok(()),
@@ -192,7 +193,7 @@ fn check_architecture(facts: &Facts, name: &str, program: &Blob) -> Result<(), R
     }
 }
 
-fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, Refusal> {
+fn programs<'a>(facts: &Facts, source: &'a Source) -> Result<Vec<Step<'a>>, PlanError> {
     let Source::Programs {
         swarmd, swarmctl, ..
     } = source
@@ -220,7 +221,7 @@ fn files<'a>(facts: &Facts) -> Vec<Step<'a>> {
     needed.map(Step::InstallFile).collect()
 }
 
-fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, Refusal> {
+fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, PlanError> {
     match facts.has("apt-get") {
         true => Ok(Step::InstallPackage(package)),
         false => refuse(
@@ -230,7 +231,7 @@ fn install_package<'a>(facts: &Facts, package: &'a Blob) -> Result<Step<'a>, Ref
     }
 }
 
-fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Refusal> {
+fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, PlanError> {
     if facts.has("restic") {
         return Ok(None);
     }
@@ -244,7 +245,7 @@ fn restic<'a>(facts: &Facts, source: &'a Source) -> Result<Option<Step<'a>>, Ref
     Ok(Some(Step::InstallRestic(Some(own))))
 }
 
-fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, Refusal> {
+fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step<'a>>, PlanError> {
     check_identity(facts, node)?;
     if let Some(path) = facts.daemon.as_ref().filter(|p| !p.starts_with(SWARMD)) {
         let cause = format!("the daemon runs from {path}, not from {SWARMD}");
@@ -275,7 +276,7 @@ fn upgrade<'a>(facts: &Facts, source: &'a Source, node: &str) -> Result<Vec<Step
 }
 
 /// Refuses a machine that is not this node, as after a host name was given to another machine.
-pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), Refusal> {
+pub(crate) fn check_identity(facts: &Facts, node: &str) -> Result<(), PlanError> {
     match facts.node.as_deref() == Some(node) {
         true => Ok(()),
         false => refuse(

@@ -1,4 +1,4 @@
-//! `docker swarm init`, `join` and `leave`. All that can be refused is, before a node is started.
+//! Parses `docker swarm init`, `join` and `leave`, and validates them before a node is started.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,60 +14,60 @@ use wire::api;
 
 use crate::{ApiError, Result, find};
 
-/// What a daemon is asked to do.
+/// A command that changes the daemon's cluster membership.
 pub enum Command {
-    /// Found a cluster.
+    /// Create a cluster.
     Init {
-        /// How the node runs.
+        /// The node's options.
         node: NodeOptions,
-        /// Go on with the present cluster as its only manager.
+        /// Keep the current cluster, with this node as its only manager.
         force_new_cluster: bool,
         /// Ranges that networks get their subnets from.
         address_pool: Vec<String>,
-        /// Prefix length of those subnets; 0 for the usual one.
+        /// The prefix length of those subnets, or 0 for the default.
         subnet_size: u32,
-        /// UDP port of the traffic between tasks; 0 for the usual one.
+        /// The UDP port for traffic between tasks, or 0 for the default.
         data_path_port: u16,
         /// Whether managers are locked.
         autolock: bool,
         /// Whether its [`settings`] replace the root CA that it is created with.
         sets_root: bool,
     },
-    /// Join one.
+    /// Join a cluster.
     Join {
-        /// How the node runs.
+        /// The node's options.
         node: NodeOptions,
         /// Join token.
         token: String,
-        /// Managers to ask, one after the other.
+        /// The addresses of the managers to try, in order.
         managers: Vec<String>,
     },
-    /// Leave it.
+    /// Leave the cluster.
     Leave {
-        /// Also as a manager.
+        /// Leave even if this node is a manager.
         force: bool,
     },
 }
 
-/// What overrides the flags of the daemon.
+/// Options that override the daemon's flags.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NodeOptions {
-    /// Where its manager listens.
+    /// The address on which the manager listens.
     pub listen_addr: Option<SocketAddr>,
-    /// The same as `INTERFACE:PORT`.
+    /// The listen address, if it was given as `INTERFACE:PORT`.
     pub listen_interface: Option<String>,
-    /// Where others reach it.
+    /// The address that is advertised to other nodes.
     pub advertise_addr: Option<String>,
-    /// Where the traffic of its tasks is sent.
+    /// The address for traffic between tasks.
     pub data_path_addr: Option<String>,
-    /// Whether it takes tasks.
+    /// The node's initial availability.
     pub availability: Option<Availability>,
 }
 
 /// Reads the body of `POST /swarm/init`.
 ///
 /// # Errors
-/// If it makes no sense, or asks for what is not offered.
+/// Fails if the body is invalid or requests an unsupported feature.
 pub fn init(body: &Value) -> Result<Command> {
     let json = Json::new(body);
     let port: u32 = json.get("DataPathPort")?;
@@ -78,7 +78,7 @@ pub fn init(body: &Value) -> Result<Command> {
         ))
     })?;
     Ok(Command::Init {
-        sets_root: rehearse_settings(body)?,
+        sets_root: validate_settings(body)?,
         node: node_options(&json)?,
         force_new_cluster: json.get("ForceNewCluster")?,
         address_pool: json.get("DefaultAddrPool")?,
@@ -91,7 +91,7 @@ pub fn init(body: &Value) -> Result<Command> {
 /// Reads the body of `POST /swarm/join`.
 ///
 /// # Errors
-/// If it makes no sense, or asks for what is not offered.
+/// Fails if the body is invalid or requests an unsupported feature.
 pub fn join(body: &Value) -> Result<Command> {
     let json = Json::new(body);
     Ok(Command::Join {
@@ -101,19 +101,19 @@ pub fn join(body: &Value) -> Result<Command> {
     })
 }
 
-/// The call that gives a new cluster the settings in the body of its `init`.
+/// Returns the request that applies the settings of an `init` body to the new cluster.
 ///
 /// # Errors
-/// If they cannot be read.
+/// Fails if the settings are invalid.
 pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
     let cluster = control::cluster::shown(find::cluster(state)?);
-    let (json, present) = (Json::new(init), cluster.spec.unwrap_or_default());
-    // Clients send `false` when their user has said nothing, and that must unlock no cluster.
-    let is_locked = present
+    let (json, current) = (Json::new(init), cluster.spec.unwrap_or_default());
+    // Clients send `false` by default, which must not disable autolock.
+    let is_locked = current
         .encryption_config
         .is_some_and(|e| e.auto_lock_managers);
-    let usual = present.task_defaults.clone();
-    let mut spec = read::cluster_spec(&json.field("Spec")?, present)?;
+    let initial = current.task_defaults.clone();
+    let mut spec = read::cluster_spec(&json.field("Spec")?, current)?;
     if let Some(ca) = &mut spec.ca_config
         && let Some(root) = external_root(&json, &cluster.root_ca.unwrap_or_default().ca_cert)?
         && ca.signing_ca_cert.is_empty()
@@ -122,7 +122,7 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
     }
     // Likewise they send empty `TaskDefaults`, which must not turn off the rotation of logs.
     let given = spec.task_defaults.take();
-    spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(usual);
+    spec.task_defaults = given.filter(|given| given.log_driver.is_some()).or(initial);
     let encryption = spec.encryption_config.get_or_insert_default();
     encryption.auto_lock_managers |= is_locked || json.get::<bool>("AutoLockManagers")?;
     Ok(api::UpdateClusterRequest {
@@ -134,38 +134,38 @@ pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest
 }
 
 /// The root that the external CAs of an `init` sign for, unless one signs for the present root.
-fn external_root(init: &Json<'_>, present: &[u8]) -> Result<Option<Vec<u8>>> {
+fn external_root(init: &Json<'_>, current: &[u8]) -> Result<Option<Vec<u8>>> {
     let config = init.field("Spec")?.field("CAConfig")?;
     let given: Vec<api::ExternalCa> = config.get("ExternalCAs")?;
     let mut roots: Vec<_> = given.into_iter().map(|ca| ca.ca_cert).collect();
     roots.retain(|root| !root.is_empty());
-    let is_present = |root: &Vec<u8>| root.trim_ascii() == present.trim_ascii();
+    let is_present = |root: &Vec<u8>| root.trim_ascii() == current.trim_ascii();
     let is_new = !roots.iter().any(is_present);
     Ok(roots.into_iter().next().filter(|_| is_new))
 }
 
-/// Makes that call on a draft, so that no cluster is founded whose settings are then refused.
-/// Returns whether they concern the root, which only a running cluster can check.
-fn rehearse_settings(init: &Value) -> Result<bool> {
+/// Applies [`settings`] in a dry run, so that invalid settings never create a cluster. Returns
+/// whether they change the root CA, which only a running cluster can validate.
+fn validate_settings(init: &Value) -> Result<bool> {
     let refused = |error| match error {
         ControlError::Unsupported(why) => ApiError::unsupported(why),
         other => ApiError::invalid(other),
     };
-    let usual = ClusterSpec {
+    let initial = ClusterSpec {
         annotations: Annotations::named(CLUSTER_NAME),
         raft: defaults::RAFT,
         ..ClusterSpec::default()
     };
     let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
-    let made = crud::create(
+    let created = crud::create(
         &mut draft,
         Cluster {
             feature_level: types::level::NEWEST,
-            ..Cluster::new(ClusterId::MAX, usual)
+            ..Cluster::new(ClusterId::MAX, initial)
         },
         State::clusters,
     );
-    let version = made.map_err(refused)?.meta.version;
+    let version = created.map_err(refused)?.meta.version;
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
     let sets_root = control::rotation::is_concerned(&Default::default(), &spec.ca);
     if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
@@ -218,7 +218,7 @@ fn interface(given: &str) -> Option<String> {
 }
 
 fn listen_addr(given: &str) -> Result<Option<SocketAddr>> {
-    // Clients send this when their user has said nothing.
+    // Clients send this by default.
     if matches!(given, "" | "0.0.0.0:2377") {
         return Ok(None);
     }
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listen_address_is_an_interface_only_if_it_is_no_ip_address() {
+    fn distinguishes_interfaces_from_ip_addresses() {
         assert_eq!(interface("eth0").unwrap(), "eth0:2377");
         assert_eq!(interface("eth0.5:99").unwrap(), "eth0.5:99");
         for given in ["", "10.0.0.1:99", "fd00::1", "[fd00::1]:99", "eth0:x"] {

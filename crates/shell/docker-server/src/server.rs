@@ -10,19 +10,19 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use transport::{BindError, Closer, Incoming};
 
-use crate::barrier::Barrier;
-use crate::context::{Order, Shared};
-use crate::cut_execs::CutExecs;
+use crate::context::{MembershipRequest, Shared};
 use crate::engine::Engine;
+use crate::interrupted_execs::InterruptedExecs;
 use crate::node_list::NodeList;
 use crate::phase::Phase;
+use crate::read_barrier::Barrier;
 use crate::serve::serve_http;
 use crate::socket::{Access, Socket, SocketError};
 use crate::tls::Configs;
-use crate::users;
+use crate::user_port;
 
-/// Connections of a read-only socket; more are closed. Its clients are not trusted with the
-/// descriptors and the memory of a manager.
+/// The connection limit of a read-only socket. Its untrusted clients must not exhaust a manager's
+/// file descriptors or memory.
 const READERS_MAX: usize = 128;
 
 /// The Engine API of one daemon. Dropping it closes its sockets and connections.
@@ -33,7 +33,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server without sockets, in front of the engine that runs the node's tasks, if one does.
+    /// Creates a server without sockets. `engine` is the node's Docker Engine, if it has one.
     pub fn new(engine: Option<EngineAddress>) -> Self {
         let phase = watch::Sender::new(Phase::Pending);
         let shared = Shared {
@@ -42,10 +42,10 @@ impl Server {
             barrier: Barrier::start(),
             masks: Masks::default(),
             nodes: NodeList::default(),
-            cut: CutExecs::default(),
+            interrupted_execs: InterruptedExecs::default(),
             new_volumes: Mutex::default(),
-            orders: OnceLock::new(),
-            turn: Semaphore::new(1),
+            membership_requests: OnceLock::new(),
+            membership_lock: Semaphore::new(1),
         };
         Self {
             shared: Arc::new(shared),
@@ -57,17 +57,17 @@ impl Server {
     /// Serves one more socket.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// Fails if the socket cannot be created.
     pub async fn listen(&mut self, socket: &Socket) -> Result<(), SocketError> {
         if let Some(addr) = socket.tcp {
             let listener = TcpListener::bind(addr).await;
             let listener = listener.map_err(|error| BindError::new(addr.to_string(), error))?;
-            let port = users::Port {
+            let port = user_port::Port {
                 shared: self.shared.clone(),
                 access: socket.access(),
                 configs: Configs::new(socket.names.clone()),
             };
-            self.listeners.spawn(users::accept(listener, port));
+            self.listeners.spawn(user_port::accept(listener, port));
             tracing::info!(%addr, "serving users");
             return Ok(());
         }
@@ -81,14 +81,18 @@ impl Server {
         Ok(())
     }
 
-    /// The commands to enter and leave clusters. Until this is called they are refused.
-    pub fn orders(&self) -> mpsc::Receiver<Order> {
-        let (orders, queue) = mpsc::channel(1);
-        self.shared.orders.get_or_init(|| orders);
+    /// Returns the receiver of init, join and leave requests. They are rejected until this is
+    /// called.
+    // RENAME: membership_requests
+    pub fn orders(&self) -> mpsc::Receiver<MembershipRequest> {
+        let (membership_requests, queue) = mpsc::channel(1);
+        self.shared
+            .membership_requests
+            .get_or_init(|| membership_requests);
         queue
     }
 
-    /// Tells what has become of the daemon's node.
+    /// Updates the state of the daemon's node.
     pub fn set_phase(&self, phase: Phase) {
         self.shared.phase.send_replace(phase);
     }

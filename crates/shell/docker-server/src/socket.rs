@@ -1,4 +1,4 @@
-//! Where the API is served, and to whom.
+//! Parses `--api` and binds its sockets.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -15,18 +15,18 @@ const GROUP_MODE: u32 = 0o660;
 
 const OPTIONS: &str = "cluster, read-only, group=NAME";
 
-/// A socket as `--api` names it.
+/// A parsed `--api` value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Socket {
-    /// Its file; `None` for the listening socket that is the standard input of this process.
+    /// The socket's path, or `None` for a listening socket inherited as standard input.
     pub path: Option<PathBuf>,
     /// It serves only what service discovery needs.
     pub read_only: bool,
     /// It shows the containers of all nodes.
     pub cluster: bool,
-    /// Who may open it beside the daemon's user.
+    /// The group that may open the socket, in addition to the daemon's user.
     pub group: Option<String>,
-    /// The address of a port for users, which is served instead of a file.
+    /// The TCP address for users, which is served instead of a Unix socket.
     pub tcp: Option<SocketAddr>,
     /// More names and addresses under which clients reach that port.
     pub names: Vec<String>,
@@ -35,13 +35,13 @@ pub struct Socket {
 /// Why a socket cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// The file cannot be made.
+    /// The socket cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// The group is unknown.
     #[error("there is no group {0} on this machine")]
     Group(String),
-    /// Standard input is something else.
+    /// Standard input is not a listening Unix socket.
     #[error("standard input is not a listening Unix socket")]
     Stdin(#[source] io::Error),
 }
@@ -81,7 +81,7 @@ impl Socket {
             .or(name.parse().ok())
             .ok_or_else(|| SocketError::Group(name.clone()))?;
         let failed = |error| BindError::new(path.display().to_string(), error);
-        // The listener would make a directory that the group cannot enter.
+        // The listener would create a directory that the group cannot enter.
         path.parent()
             .map_or(Ok(()), fs::create_dir_all)
             .map_err(failed)?;
@@ -104,7 +104,7 @@ fn take_stdin() -> io::Result<tokio::net::UnixListener> {
     tokio::net::UnixListener::from_std(std::os::fd::OwnedFd::from(socket).into())
 }
 
-fn for_users<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
+fn parse_tcp<'a>(addr: &str, options: impl Iterator<Item = &'a str>) -> Result<Socket, String> {
     let expected = |_| "expected tcp://IP:PORT, such as tcp://0.0.0.0:2376".to_owned();
     let mut socket = Socket {
         tcp: Some(addr.parse().map_err(expected)?),
@@ -129,7 +129,7 @@ impl FromStr for Socket {
         let address = parts.next().unwrap_or_default();
         let path = address.strip_prefix("unix://").unwrap_or(address);
         if let Some(addr) = address.strip_prefix("tcp://") {
-            return for_users(addr, parts);
+            return parse_tcp(addr, parts);
         }
         let is_file = address != "stdin";
         if is_file && !path.starts_with('/') {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistyped_option_gives_no_socket_with_all_rights() {
+    fn rejects_invalid_options() {
         let socket: Socket = "unix:///a.sock, read-only,group=web".parse().unwrap();
         assert!(socket.read_only && socket.group.as_deref() == Some("web"));
         for wrong in [

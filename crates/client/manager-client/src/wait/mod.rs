@@ -1,15 +1,15 @@
-//! Waits until services are as they were asked to be, and shows how far they are.
+//! Waits for services to converge, and shows their progress.
 
-mod drive;
-pub mod removed;
-mod state;
+mod convergence;
+pub mod removal;
 mod view;
+mod watch;
 
 use std::time::Duration;
 
 use wire::api::service_spec::Mode;
 
-pub use drive::converge;
+pub use watch::converge;
 
 use docker_cli::parse::scalar;
 
@@ -41,22 +41,22 @@ pub struct Target {
     pub id: String,
     /// Name.
     pub name: String,
-    /// Version of the service after the change; older news do not count.
+    /// The service's version after the change. Older progress reports are ignored.
     pub version: u64,
-    /// Its tasks run to an end.
+    /// Whether the service is a job.
     pub job: bool,
-    /// Its tasks have nodes instead of slots.
+    /// Whether the service is global.
     pub global: bool,
     /// Tasks that fail are replaced without limit, so the managers never call it failed.
-    pub restarts_for_ever: bool,
-    /// The command left it as it was: tasks that run need not prove that they are stable.
+    pub restarts_forever: bool,
+    /// The command did not change the service, so running tasks skip the monitor period.
     pub is_unchanged: bool,
     /// Other services wait for it, so its failure ends the wait for all.
     pub is_dependency: bool,
 }
 
 impl Target {
-    /// The service as the cluster returned it.
+    /// Creates the target for a service that the manager returned.
     pub fn of(service: &wire::api::Service) -> Self {
         use crate::resolve::Named;
         let version = service.meta.as_ref().and_then(|m| m.version);
@@ -66,7 +66,7 @@ impl Target {
             .and_then(|spec| spec.task.as_ref()?.restart);
         let mode = service.spec.as_ref().and_then(|spec| spec.mode.as_ref());
         Self {
-            restarts_for_ever: restart.is_none_or(|policy| policy.max_attempts == 0),
+            restarts_forever: restart.is_none_or(|policy| policy.max_attempts == 0),
             is_unchanged: false,
             is_dependency: false,
             id: service.id.clone(),

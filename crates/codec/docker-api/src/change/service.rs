@@ -1,4 +1,4 @@
-//! Creating and updating services: credentials, and what must not count as a change.
+//! Builds create and update requests for services, preserving credentials and unchanged fields.
 
 use docker_json::read::{FromJson, Json};
 use docker_json::{names, object, show};
@@ -19,8 +19,8 @@ pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
     default_order(&mut spec, input.body);
     keep_empty_resources(&mut spec, input.body);
     let image = container(&mut spec).map_or("", |container| &container.image);
-    let made_up = names::made_up(image, input.now);
-    name_unless_named(&mut spec, made_up);
+    let generated = names::made_up(image, input.now);
+    default_name(&mut spec, generated);
     set_credentials(&mut spec, input.registry_auth);
     Ok(api::CreateServiceRequest { spec: Some(spec) })
 }
@@ -29,7 +29,7 @@ pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateService
     let service = find::object(input.state.services(), name)?;
     let version = input.query.version()?;
     let (rollback, spec) = match input.query.text("rollback") {
-        "" | "none" => (Rollback::None, revised(input, service)?),
+        "" | "none" => (Rollback::None, updated_spec(input, service)?),
         "previous" => (Rollback::Previous, service.spec.as_ref().into()),
         other => {
             return Err(ApiError::invalid(format!(
@@ -45,7 +45,7 @@ pub(super) fn update(input: &Input<'_>, name: &str) -> Result<api::UpdateService
     })
 }
 
-/// What is doubtful about a service that was accepted; the docker command prints it.
+/// Returns the warnings for an accepted service, which the Docker CLI prints.
 pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     let (Ok(id), Ok(spec)) = (service.id.parse(), control::service::spec(service.spec)) else {
         return Vec::new();
@@ -58,7 +58,7 @@ pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
     problems.chain(dropped).collect()
 }
 
-/// A client that builds the whole spec anew knows nothing of run options, and leaves them out.
+/// Warns if an update drops run options, as clients that rebuild the whole spec do.
 fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> Option<String> {
     let (before, after) = (before.task.container()?, after.task.container()?);
     let keys = run_options::given(&before.labels).map(|(flag, _)| run_options::label(flag));
@@ -71,10 +71,10 @@ fn dropped_options(before: &types::ServiceSpec, after: &types::ServiceSpec) -> O
     })
 }
 
-fn revised(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
+fn updated_spec(input: &Input<'_>, service: &Service) -> Result<ServiceSpec> {
     let mut spec = normalized(input.state, input.spec()?);
     default_order(&mut spec, input.body);
-    name_unless_named(&mut spec, service.spec.annotations.name.clone());
+    default_name(&mut spec, service.spec.annotations.name.clone());
     let stored = ServiceSpec::from(service.spec.as_ref());
     let resources = |spec: &ServiceSpec| spec.task.as_ref().map(|task| task.resources.clone());
     let had = resources(&stored);
@@ -103,8 +103,9 @@ fn default_order(spec: &mut ServiceSpec, body: &Value) {
     }
 }
 
-/// Parts that come back as they were shown stay as they are stored. The JSON cannot say everything,
-/// such as whether a message is empty or absent, and any difference would replace all tasks.
+/// Keeps the stored form of every part that the client sent back unchanged. JSON is lossy: for
+/// example, it cannot distinguish an empty message from an absent one, and any difference would
+/// replace all tasks.
 fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     fn keep<T: PartialEq>(new: &mut T, shown: T, stored: T) {
         if *new == shown {
@@ -136,8 +137,8 @@ fn keep_unchanged(state: &State, new: &mut ServiceSpec, stored: ServiceSpec) {
     }
 }
 
-/// Stores an empty `Limits` or `Reservations` beside the other one, so that both are shown as they
-/// were sent. Terraform takes an empty object that it did not send for a change.
+/// Stores an empty `Limits` or `Reservations` if the client sent one, so that both read back as
+/// they were sent. Terraform treats any difference as drift.
 fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
     let sent = &body["TaskTemplate"]["Resources"];
     let resources = spec.task.as_mut().and_then(|task| task.resources.as_mut());
@@ -153,16 +154,19 @@ fn keep_empty_resources(spec: &mut ServiceSpec, body: &Value) {
     }
 }
 
-/// Brings what clients write in different ways into one form. `stack deploy` sends names of
-/// networks and `service update` ids; an unknown name is for `control` to refuse. Old clients put
-/// networks beside the task template, where docker 29 no longer looks. Forms send empty variables.
+/// Normalizes the differences between clients:
+///
+/// - `stack deploy` sends network names, and `service update` sends IDs. `control` rejects unknown
+///   names.
+/// - Old clients put networks outside the task template, where Docker 29 no longer reads them.
+/// - Web forms send empty environment variables.
 fn normalized(state: &State, mut spec: ServiceSpec) -> ServiceSpec {
     if let Some(container) = container(&mut spec) {
         container.env.retain(|entry| !entry.is_empty());
     }
-    let beside = std::mem::take(&mut spec.networks);
+    let legacy = std::mem::take(&mut spec.networks);
     if let Some(task) = spec.task.as_mut().filter(|task| task.networks.is_empty()) {
-        task.networks = beside;
+        task.networks = legacy;
     }
     for attached in spec.task.iter_mut().flat_map(|task| &mut task.networks) {
         if !NODE_NETWORKS.contains(&attached.target.as_str())
@@ -194,7 +198,7 @@ fn set_credentials(spec: &mut ServiceSpec, auth: &str) {
     }
 }
 
-fn name_unless_named(spec: &mut ServiceSpec, name: String) {
+fn default_name(spec: &mut ServiceSpec, name: String) {
     let annotations = spec.annotations.get_or_insert_default();
     if annotations.name.is_empty() {
         annotations.name = name;

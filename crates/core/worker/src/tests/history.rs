@@ -1,4 +1,4 @@
-//! Any history, with crashes at any point, ends where the managers want it.
+//! Property test: any sequence of events and crashes converges to the desired state.
 
 use proptest::prelude::*;
 use types::TaskState;
@@ -47,7 +47,7 @@ pub(super) fn op() -> impl Strategy<Value = Op> {
 }
 
 pub(super) fn run(rig: &mut Rig, used: &mut u128, op: Op) {
-    // Ids are never used again: each assignment of a slot of this test is a new task.
+    // IDs are never reused, so each assignment to a slot creates a new task.
     let newest = |rig: &Rig, n: u128| {
         let ids = rig.tasks.keys().filter(move |id| (id.get() - 1) % 6 == n);
         ids.max().copied().unwrap_or(task_id(n))
@@ -78,7 +78,7 @@ pub(super) fn run(rig: &mut Rig, used: &mut u128, op: Op) {
     }
 }
 
-/// What must hold at every moment.
+/// Checks the invariants that hold after every operation.
 fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, TaskState>) {
     for (id, count) in &rig.starts {
         assert!(*count <= 1, "task {id} was started {count} times");
@@ -92,7 +92,7 @@ fn check_always(rig: &Rig, seen: &mut std::collections::BTreeMap<types::TaskId, 
     }
 }
 
-/// What must hold once everything went well for a while.
+/// Checks that the node has converged.
 pub(super) fn check_end(rig: &Rig) {
     let known: Vec<_> = rig.worker.tasks().map(|(t, _)| t.id).collect();
     let wanted: Vec<_> = rig.tasks.keys().copied().collect();
@@ -102,13 +102,13 @@ pub(super) fn check_end(rig: &Rig) {
         wanted.len(),
         "nothing is left to be removed"
     );
-    for id in rig.things.keys() {
+    for id in rig.containers.keys() {
         assert!(rig.tasks.contains_key(id), "remains of {id}");
     }
     for (task, status) in rig.worker.tasks() {
         let id = task.id;
         assert_eq!(rig.tasks[&id].status.state, status.state, "reported");
-        let is_running = rig.things.get(&id) == Some(&Thing::Running);
+        let is_running = rig.containers.get(&id) == Some(&Container::Running);
         assert_eq!(
             is_running,
             status.state == TaskState::Running,
@@ -125,7 +125,7 @@ pub(super) fn check_end(rig: &Rig) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn any_history_with_crashes_ends_as_the_managers_want(
+    fn any_history_with_crashes_converges(
         ops in proptest::collection::vec(op(), 1..150)
     ) {
         let mut rig = Rig::new();

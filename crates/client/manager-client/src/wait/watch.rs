@@ -1,0 +1,253 @@
+//! Watches the progress of services and displays it. `convergence` decides when the wait ends.
+
+use std::io::IsTerminal;
+use std::ops::Range;
+use std::time::Duration;
+
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+use wire::swarm::v1::service_progress::Phase;
+use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
+
+use super::convergence::{Convergence, Verdict, crash_loop};
+use super::{Target, WaitArgs, view};
+use crate::client::{Client, call, lost};
+use crate::error::{CliError, Result};
+use crate::out;
+
+/// The number of tasks to request, which is enough to fill the view.
+const TASKS_MAX: u32 = 20;
+/// The capacity of the update queue. A manager sends at most ten updates a second.
+const QUEUE: usize = 16;
+/// The interval at which the live view is redrawn without updates.
+const REDRAW: Duration = Duration::from_millis(500);
+/// The delay before reconnecting to the manager.
+const RETRY: Duration = Duration::from_millis(500);
+/// Managers may change their leader; after this long without any contact the wait fails.
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+type ProgressReport = (usize, Result<ServiceProgress>);
+
+/// Waits until all services have converged, unless `--detach` is set.
+///
+/// # Errors
+/// Fails if a service cannot converge, the timeout expires, or the user interrupts.
+pub async fn converge(client: &Client, targets: Vec<Target>, args: &WaitArgs) -> Result<()> {
+    if args.detach {
+        return Ok(());
+    }
+    let mut all: Vec<_> = targets.into_iter().map(Convergence::new).collect();
+    let mut screen = Screen::new(args.quiet);
+    let ended = follow(client, &mut all, args, &mut screen).await;
+    screen.end(&all);
+    let failure = |watched: &Convergence| match &watched.verdict {
+        Some(Verdict::Failed(why)) => Some(format!("service {}: {why}", watched.target.name)),
+        _ => None,
+    };
+    if let Err(error) = ended {
+        // The progress line of a paused update leaves out the cause, and so does this error.
+        let paused = all.iter().filter(|w| w.progress.phase() == Phase::Paused);
+        paused.filter_map(failure).for_each(|why| out::note(&why));
+        return Err(error);
+    }
+    let failed: Vec<_> = all.iter().filter_map(failure).collect();
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::Failed(failed.join("; ")))
+    }
+}
+
+async fn follow(
+    client: &Client,
+    all: &mut [Convergence],
+    args: &WaitArgs,
+    screen: &mut Screen,
+) -> Result<()> {
+    let began = Instant::now();
+    let (sender, mut updates) = mpsc::channel(QUEUE);
+    let mut readers = JoinSet::new();
+    for (at, watched) in all.iter().enumerate() {
+        readers.spawn(read(
+            client.clone(),
+            watched.target.id.clone(),
+            at,
+            sender.clone(),
+        ));
+    }
+    drop(sender);
+    let mut interrupt = Box::pin(tokio::signal::ctrl_c());
+    let blocks =
+        |w: &Convergence| w.target.is_dependency && matches!(w.verdict, Some(Verdict::Failed(_)));
+    while all.iter().any(|w| w.verdict.is_none()) && !all.iter().any(blocks) {
+        let stable = all
+            .iter()
+            .filter(|w| w.verdict.is_none())
+            .filter_map(Convergence::stable_at);
+        let redraw = began.elapsed() + REDRAW;
+        let wake = began + stable.min().map_or(redraw, |at| at.min(redraw));
+        let end = args
+            .timeout
+            .map_or(wake + REDRAW, |timeout| began + timeout);
+        let mut changed = 0..all.len();
+        tokio::select! {
+            Some((at, progress)) = updates.recv() => {
+                all[at].take(progress?, began.elapsed());
+                changed = at..at + 1;
+            }
+            () = sleep_until(wake) => all.iter_mut().for_each(|w| w.tick(began.elapsed())),
+            () = sleep_until(end), if args.timeout.is_some() => {
+                let timeout = args.timeout.unwrap_or_default();
+                return Err(CliError::NotConverged(view::timeout_message(all, timeout)));
+            }
+            _ = &mut interrupt => return Err(interrupted(all)),
+        }
+        screen.show(all, changed, began.elapsed());
+        if let Some(why) = crash_loop(all).filter(|_| args.timeout.is_none()) {
+            return Err(CliError::Failed(why));
+        }
+    }
+    Ok(())
+}
+
+fn interrupted(all: &[Convergence]) -> CliError {
+    let names: Vec<_> = all.iter().map(|w| w.target.name.as_str()).collect();
+    CliError::NotConverged(format!(
+        "interrupted: the operation continues in the background (`swarmctl service ps {}` shows \
+         it)",
+        names.join(" ")
+    ))
+}
+
+/// Forwards the progress of one service, reconnecting as needed.
+async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
+    let mut contact = Instant::now();
+    loop {
+        let error = match read_once(&client, &id, at, &updates, &mut contact).await {
+            Ok(()) => CliError::Failed("the manager ended the watch".into()),
+            Err(error) => error,
+        };
+        let is_transient = error.is_passing() || matches!(error, CliError::Failed(_));
+        if updates.is_closed() {
+            return;
+        }
+        if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
+            // This fails only if the wait has already ended.
+            let _gone = updates.send((at, Err(error))).await;
+            return;
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn read_once(
+    client: &Client,
+    id: &str,
+    at: usize,
+    updates: &mpsc::Sender<ProgressReport>,
+    contact: &mut Instant,
+) -> Result<()> {
+    const ATTEMPT: &str = "watch the service";
+    let client = client.reconnect().await?;
+    let request = WatchServiceRequest {
+        service_id: id.to_owned(),
+        tasks_max: TASKS_MAX,
+        until_settled: false,
+    };
+    let mut stream = call(ATTEMPT, client.cluster().watch_service(request)).await?;
+    let mut heard = false;
+    loop {
+        let message = stream.message().await;
+        // A manager sends nothing while nothing changes, so an open stream counts as contact.
+        heard |= matches!(message, Ok(Some(_)));
+        if heard {
+            *contact = Instant::now();
+        }
+        match message {
+            Ok(Some(progress)) => {
+                if updates.send((at, Ok(progress))).await.is_err() {
+                    return Ok(());
+                }
+            }
+            Ok(None) => return Ok(()),
+            Err(status) => return Err(CliError::call(ATTEMPT, &lost(status))),
+        }
+    }
+}
+
+/// Where progress goes: a live view on a terminal, lines elsewhere, nowhere if quiet.
+enum Screen {
+    Quiet,
+    Live {
+        area: MultiProgress,
+        rows: Vec<ProgressBar>,
+    },
+    Lines {
+        shown: Vec<String>,
+    },
+}
+
+impl Screen {
+    fn new(quiet: bool) -> Self {
+        if quiet {
+            Self::Quiet
+        } else if std::io::stderr().is_terminal() {
+            Self::Live {
+                area: MultiProgress::new(),
+                rows: Vec::new(),
+            }
+        } else {
+            Self::Lines { shown: Vec::new() }
+        }
+    }
+
+    fn show(&mut self, all: &[Convergence], changed: Range<usize>, now: Duration) {
+        match self {
+            Self::Quiet => {}
+            Self::Lines { shown } => {
+                let new = if shown.is_empty() {
+                    0..all.len()
+                } else {
+                    changed
+                };
+                shown.resize(all.len(), String::new());
+                for (watched, before) in all[new.clone()].iter().zip(&mut shown[new]) {
+                    let line = view::summary(watched, None);
+                    let is_reported = watched.progress.phase() != Phase::Unspecified;
+                    if is_reported && line != *before {
+                        out::note(&line);
+                        *before = line;
+                    }
+                }
+            }
+            Self::Live { area, rows } => draw(area, rows, &view::live(all, now)),
+        }
+    }
+
+    fn end(&mut self, all: &[Convergence]) {
+        if let Self::Live { area, rows } = self {
+            let lines: Vec<_> = all.iter().map(|w| view::summary(w, None)).collect();
+            draw(area, rows, &lines);
+            rows.iter().for_each(ProgressBar::abandon);
+        }
+    }
+}
+
+fn draw(area: &MultiProgress, rows: &mut Vec<ProgressBar>, lines: &[String]) {
+    let style = ProgressStyle::with_template("{wide_msg}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+    while rows.len() < lines.len() {
+        let row = area.add(ProgressBar::no_length());
+        row.set_style(style.clone());
+        rows.push(row);
+    }
+    for surplus in rows.drain(lines.len()..) {
+        surplus.finish_and_clear();
+        area.remove(&surplus);
+    }
+    for (row, line) in rows.iter().zip(lines) {
+        row.set_message(out::escape::line(line));
+    }
+}
