@@ -25,7 +25,7 @@ impl Role {
     /// All roles, the weakest first.
     pub const ALL: [Self; 3] = [Self::Viewer, Self::Deployer, Self::Admin];
 
-    /// Its name as users write it.
+    /// Returns the name that users write.
     pub fn name(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -79,7 +79,7 @@ impl CredentialKind {
     /// All kinds.
     pub const ALL: [Self; 4] = [Self::Token, Self::Certificate, Self::Link, Self::Session];
 
-    /// Its name as users read it.
+    /// Returns the name that users see.
     pub fn name(self) -> &'static str {
         match self {
             Self::Token => "token",
@@ -95,7 +95,7 @@ impl CredentialKind {
     }
 }
 
-/// What a user logs in with. The cluster keeps only its digest.
+/// A credential of a user. The cluster stores only its digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
     /// Its digest.
@@ -106,7 +106,7 @@ pub struct Credential {
     pub expires_at: Timestamp,
 }
 
-/// A person or a pipeline.
+/// A person or a CI pipeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     /// ID.
@@ -119,7 +119,7 @@ pub struct User {
     pub role: Role,
     /// The names of a deployer's stacks.
     pub stacks: BTreeSet<String>,
-    /// What it logs in with.
+    /// The user's credentials.
     pub credentials: Vec<Credential>,
 }
 
@@ -157,8 +157,8 @@ pub struct Owned {
     pub images: BTreeSet<String>,
 }
 
-/// The CA of users and of the port that they connect to. It has nothing to do with the CA of the
-/// nodes, so no user can be taken for a node.
+/// The CA for users and for the port that they connect to. It is independent of the node CA, so a
+/// user's certificate never authenticates a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserAuthority {
     /// ID.

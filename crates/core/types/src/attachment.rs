@@ -1,5 +1,7 @@
-//! A container that is no task, on an attachable network. Its record is a task without a service,
-//! which holds its address and is sent to no agent.
+//! Containers that are attached to a cluster network but are not tasks.
+//!
+//! An attachment is stored as a task without a service. That task holds the address and is never
+//! sent to an agent.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -7,34 +9,34 @@ use std::sync::Arc;
 use crate::network::{NetworkAttachmentConfig, plain_address};
 use crate::{Annotations, NetworkId, Runtime, ServiceSpec, Task};
 
-/// Options in the record, for what SwarmKit's has no field for.
+/// Driver options that store the values for which SwarmKit's task has no field.
 const ENDPOINT_OPTION: &str = "swarmd.endpoint";
 const HOSTNAME_OPTION: &str = "swarmd.hostname";
 const NAMESERVERS_OPTION: &str = "swarmd.nameservers";
 
-/// What a node says of one of its containers on one network.
+/// The attachment of one container to one network, as its node reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
     /// The network.
     pub network: NetworkId,
     /// The engine's id of the container.
     pub container: String,
-    /// The engine's id of its place on the network; each start has another.
+    /// The engine's ID of the network endpoint. It changes each time the container starts.
     pub endpoint: String,
-    /// Its name.
+    /// The name of the container.
     pub name: String,
-    /// Names that it may share with others.
+    /// DNS aliases, which several containers may share.
     pub aliases: Vec<String>,
-    /// The address that it must have, if any.
+    /// The requested static address, if any.
     pub address: Option<Ipv4Addr>,
     /// Its host name; empty if that is its short id.
     pub hostname: String,
-    /// Whether it asks other servers about names that the cluster does not know.
+    /// Whether the container has its own DNS servers for names outside the cluster.
     pub has_nameservers: bool,
 }
 
 impl Attachment {
-    /// A container that asks for nothing but to be there.
+    /// Creates an attachment with default settings.
     pub fn new(network: NetworkId, container: &str, endpoint: &str, name: &str) -> Self {
         Self {
             network,
@@ -48,7 +50,7 @@ impl Attachment {
         }
     }
 
-    /// What a record holds; `None` for other tasks.
+    /// Reads the attachment that a task stores. Returns `None` for other tasks.
     pub fn of(task: &Task) -> Option<Self> {
         let Runtime::Attachment { container_id } = &task.spec().runtime else {
             return None;
@@ -67,7 +69,7 @@ impl Attachment {
         })
     }
 
-    /// Writes it into a record.
+    /// Stores the attachment in a task.
     pub fn write(&self, task: &mut Task) {
         let options = [
             (ENDPOINT_OPTION, self.endpoint.clone()),
@@ -90,7 +92,7 @@ impl Attachment {
 }
 
 impl Task {
-    /// Whether it is the record of an [`Attachment`].
+    /// Returns whether the task stores an [`Attachment`].
     pub fn is_attachment(&self) -> bool {
         matches!(self.spec().runtime, Runtime::Attachment { .. })
     }

@@ -1,16 +1,16 @@
-//! What a service asks of the autoscaler.
+//! The autoscaling policy of a service.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// How long the load must stay low before replicas are removed, unless the service says otherwise.
+/// The default of [`Autoscale::cooldown`].
 pub const COOLDOWN_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
-/// How long a service has no request before it scales to zero, unless it says otherwise.
+/// The default of [`Autoscale::idle`].
 pub const IDLE_DEFAULT: Duration = Duration::from_secs(15 * 60);
 
-/// The highest maximum.
+/// The upper limit of [`Autoscale::max`].
 pub const REPLICAS_MAX: u64 = 1_000;
 
 const DURATION_MIN: Duration = Duration::from_secs(5);
@@ -19,13 +19,13 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The bounds and the targets of a service, written `min=0,max=8,requests=20`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Autoscale {
-    /// Fewest replicas; 0 lets the service sleep.
+    /// The minimum number of replicas. 0 allows scaling to zero.
     pub min: u64,
-    /// Most replicas.
+    /// The maximum number of replicas.
     pub max: u64,
-    /// Open requests for each task.
+    /// The target number of concurrent requests per task.
     pub requests: Option<u64>,
-    /// CPU use of each task, in thousandths of a core.
+    /// The target CPU usage per task, in thousandths of a core.
     pub milli_cpus: Option<u64>,
     /// How long the load must stay low before replicas are removed.
     pub cooldown: Duration,

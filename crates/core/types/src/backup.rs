@@ -1,4 +1,4 @@
-//! Backup targets, and what a backup is made with.
+//! Backup targets, methods, snapshots and retention rules.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::meta::{Annotations, Meta};
 use crate::secret::SecretBytes;
 use crate::time::Timestamp;
 
-/// The labels of a mounted volume that ask for backups.
+/// The volume labels that configure backups.
 pub mod label {
     /// Name of the target. An empty value turns backups off.
     pub const TARGET: &str = "swarm.volume.backup.to";
@@ -26,11 +26,11 @@ pub mod label {
     pub const SERVICE: &str = "swarm.volume.backup.service";
     /// The longest pause of a snapshot.
     pub const MAX_PAUSE: &str = "swarm.volume.backup.max-pause";
-    /// All of them.
+    /// All backup labels.
     pub const ALL: [&str; 7] = [TARGET, CRON, KEEP, HOW, COMMAND, SERVICE, MAX_PAUSE];
 }
 
-/// How long a snapshot may pause containers unless its volume says otherwise.
+/// How long a snapshot may pause containers by default.
 pub const PAUSE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// The longest pause that a volume may allow.
@@ -81,9 +81,9 @@ impl Target {
 /// How the data of a volume is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Method {
-    /// The files as they were at one moment. Containers are paused for at most this long.
+    /// A point-in-time copy of the files. Containers are paused for at most this long.
     Snapshot(Duration),
-    /// The files as they are while they are read.
+    /// A copy of the files while containers keep writing to them.
     Live,
     /// The output of a shell command in a task.
     Command {

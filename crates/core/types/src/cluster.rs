@@ -24,15 +24,15 @@ pub struct ClusterSpec {
     pub task_history_retention_limit: i64,
     /// Settings of the replicated log.
     pub raft: RaftConfig,
-    /// Time between a node's heartbeats; `None` takes the default.
+    /// The interval of node heartbeats; `None` for the default.
     pub heartbeat_period: Option<Duration>,
     /// Settings of the certificate authority.
     pub ca: CaConfig,
-    /// Log driver of tasks that name none.
+    /// The log driver of tasks that do not specify one.
     pub default_log_driver: Option<Arc<Driver>>,
     /// Managers need the unlock key after a restart.
     pub auto_lock_managers: bool,
-    /// What SwarmKit's spec has no place for.
+    /// The settings that extend SwarmKit's spec.
     pub options: ClusterOptions,
 }
 
@@ -54,7 +54,7 @@ pub struct RaftConfig {
 /// Settings of the certificate authority.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CaConfig {
-    /// Life of node certificates; `None` takes the default of 90 days.
+    /// The validity period of node certificates; `None` for the default of 90 days.
     pub node_cert_expiry: Option<Duration>,
     /// External authorities.
     pub external_cas: Vec<ExternalCa>,
@@ -62,14 +62,14 @@ pub struct CaConfig {
     pub signing_ca_cert: Vec<u8>,
     /// Its key, PEM.
     pub signing_ca_key: SecretBytes,
-    /// Raising it asks for a new root.
+    /// Incrementing this counter starts a root rotation.
     pub force_rotate: u64,
 }
 
 /// An external authority that speaks the CFSSL protocol.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExternalCa {
-    /// Where it answers.
+    /// The URL of the signing endpoint.
     pub url: String,
     /// Protocol options.
     pub options: Labels,
@@ -82,7 +82,7 @@ pub struct ExternalCa {
 pub struct Cluster {
     /// Id; the organisation of every certificate.
     pub id: ClusterId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Settings.
     pub spec: ClusterSpec,
@@ -90,23 +90,23 @@ pub struct Cluster {
     pub root_ca: RootCa,
     /// Keys of the data plane.
     pub network_bootstrap_keys: Vec<EncryptionKey>,
-    /// Orders those keys.
+    /// The Lamport clock that orders those keys.
     pub encryption_key_lamport_clock: u64,
-    /// Certificates of removed nodes, by node id, until they could no longer be used.
+    /// The IDs of removed nodes, each with the time until which its certificate must be rejected.
     pub blacklisted_certificates: BTreeMap<String, Timestamp>,
     /// Keys that unlock managers.
     pub unlock_keys: Vec<EncryptionKey>,
-    /// Only approved algorithms.
+    /// Whether the cluster requires FIPS-approved algorithms.
     pub fips: bool,
-    /// Address pools that networks are cut from.
+    /// The address pools from which subnets are allocated.
     pub default_address_pool: Vec<String>,
-    /// Prefix length of networks cut from them.
+    /// The prefix length of those subnets.
     pub subnet_size: u32,
     /// UDP port of the overlay; 0 is the default, 4789.
     pub vxlan_udp_port: u32,
     /// Whether all traffic between tasks is encrypted.
     pub traffic_encryption: TrafficEncryption,
-    /// Raising it has every node rotate its WireGuard key.
+    /// Incrementing this counter makes every node rotate its WireGuard key.
     pub traffic_key_generation: u64,
     /// The feature level that every manager supports; rises only when all do.
     pub feature_level: u32,
@@ -119,7 +119,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster with these settings and nothing else: no root of trust, no keys.
+    /// Creates a cluster without a root CA or keys.
     pub fn new(id: ClusterId, spec: ClusterSpec) -> Self {
         Self {
             id,
@@ -155,9 +155,9 @@ pub struct RootCa {
     pub ca_cert_hash: String,
     /// Join tokens.
     pub join_tokens: JoinTokens,
-    /// A rotation under way.
+    /// The root rotation in progress.
     pub root_rotation: Option<RootRotation>,
-    /// The forced rotation last carried out.
+    /// The value of [`CaConfig::force_rotate`] at the last forced rotation.
     pub last_forced_rotation: u64,
 }
 
@@ -176,7 +176,7 @@ impl std::fmt::Debug for JoinTokens {
     }
 }
 
-/// A rotation of the root under way.
+/// A root rotation in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RootRotation {
     /// New root, PEM.
@@ -190,7 +190,7 @@ pub struct RootRotation {
 /// A symmetric key handed to nodes or managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EncryptionKey {
-    /// What it is for.
+    /// The subsystem that uses the key.
     pub subsystem: String,
     /// SwarmKit's number of the algorithm (0 is AES-128-GCM).
     pub algorithm: i32,

@@ -1,18 +1,18 @@
-//! Configs: files that tasks get, not secret.
+//! Configs: non-sensitive files that are mounted into tasks.
 
 use std::sync::Arc;
 
 use crate::id::ConfigId;
 use crate::meta::{Annotations, Driver, Meta};
 
-/// A config as declared.
+/// The user-defined part of a config.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConfigSpec {
     /// Name and labels.
     pub annotations: Annotations,
     /// Content.
     pub data: Arc<[u8]>,
-    /// How the content is expanded on the node.
+    /// The template driver that expands the content on the node.
     pub templating: Option<Driver>,
 }
 
@@ -21,8 +21,8 @@ pub struct ConfigSpec {
 pub struct Config {
     /// Id.
     pub id: ConfigId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// As declared.
+    /// The user-defined part.
     pub spec: ConfigSpec,
 }

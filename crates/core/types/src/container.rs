@@ -1,4 +1,4 @@
-//! What a container runs and how.
+//! The container spec and its parts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,21 +53,21 @@ pub struct ContainerSpec {
     pub open_stdin: bool,
     /// Root file system is read-only.
     pub read_only: bool,
-    /// Signal that asks it to stop; empty takes the image's.
+    /// The signal that stops the container; empty for the image's default.
     pub stop_signal: String,
-    /// Time between that signal and the kill; `None` takes the default of 10 s.
+    /// The time between the stop signal and `SIGKILL`; `None` for the default of 10 s.
     pub stop_grace_period: Option<Duration>,
     /// Mounts.
     pub mounts: Vec<Mount>,
-    /// Secrets it gets as files.
+    /// The secrets that are mounted as files.
     pub secrets: Vec<SecretReference>,
-    /// Configs it gets as files.
+    /// The configs that are mounted as files.
     pub configs: Vec<ConfigReference>,
     /// Extra lines of its hosts file, `IP name [name…]`.
     pub hosts: Vec<String>,
-    /// Name service settings.
+    /// DNS settings.
     pub dns: Option<DnsConfig>,
-    /// Health check; `None` takes the image's.
+    /// The health check; `None` for the image's default.
     pub healthcheck: Option<Healthcheck>,
 }
 
@@ -203,11 +203,11 @@ pub struct BindOptions {
     pub propagation: Propagation,
     /// Do not bind submounts.
     pub nonrecursive: bool,
-    /// Make the source if it is missing.
+    /// Create the source if it is missing.
     pub create_mountpoint: bool,
-    /// Read-only does not reach submounts.
+    /// Leave submounts writable.
     pub readonly_nonrecursive: bool,
-    /// Fail if read-only cannot reach submounts.
+    /// Fail if submounts cannot be made read-only.
     pub readonly_force_recursive: bool,
 }
 
@@ -253,7 +253,7 @@ pub struct TmpfsOptions {
     pub options: String,
 }
 
-/// A file a secret or config appears as.
+/// The file as which a secret or config is mounted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileTarget {
     /// File name or path.
@@ -267,7 +267,7 @@ pub struct FileTarget {
 }
 
 impl FileTarget {
-    /// A file that everybody in the container may read, owned by root: Docker's default.
+    /// Creates a target with Docker's defaults: owned by root and world-readable.
     pub fn named(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -283,9 +283,9 @@ impl FileTarget {
 pub struct SecretReference {
     /// Id.
     pub secret_id: SecretId,
-    /// Name, which must match the id's.
+    /// The name of the secret with that ID.
     pub secret_name: String,
-    /// Where it appears.
+    /// Where the secret is mounted.
     pub file: Option<FileTarget>,
 }
 
@@ -294,13 +294,13 @@ pub struct SecretReference {
 pub struct ConfigReference {
     /// Id.
     pub config_id: ConfigId,
-    /// Name, which must match the id's.
+    /// The name of the config with that ID.
     pub config_name: String,
-    /// Where it appears.
+    /// How the config is provided.
     pub target: ConfigTarget,
 }
 
-/// Where a config appears.
+/// How a config is provided to a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigTarget {
     /// As a file.
@@ -309,7 +309,7 @@ pub enum ConfigTarget {
     Runtime,
 }
 
-/// Name service settings.
+/// DNS settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DnsConfig {
     /// Servers.
@@ -323,13 +323,13 @@ pub struct DnsConfig {
 /// A health check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Healthcheck {
-    /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", …]`; empty takes the image's.
+    /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", …]`; empty for the image's default.
     pub test: Vec<String>,
     /// Time between checks.
     pub interval: Option<Duration>,
     /// Time after which a check has failed.
     pub timeout: Option<Duration>,
-    /// Failures in a row that make it unhealthy; 0 takes the engine's default.
+    /// Consecutive failures that make the container unhealthy; 0 for the engine's default.
     pub retries: u32,
     /// Time after the start in which failures do not count.
     pub start_period: Option<Duration>,

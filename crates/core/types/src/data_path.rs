@@ -16,7 +16,7 @@ pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and w
 /// sends to its tasks.
 pub const MESH_BLOCKED_PLUGIN: &str = "swarmd-mesh-blocked";
 
-/// Most interfaces, and most addresses, that are stored of a node.
+/// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
 
 /// The default MTU of encrypted networks: 1,500 bytes less 80 for WireGuard and 50 for VXLAN.
@@ -25,12 +25,12 @@ pub const ENCRYPTED_MTU: u16 = 1_370;
 /// Whether all networks and the routing mesh are encrypted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TrafficEncryption {
-    /// Only networks with the option `encrypted` are.
+    /// Only networks with the option `encrypted` are encrypted.
     #[default]
     Off,
     /// As `Off`, until every node reaches every other one through WireGuard.
     Preparing,
-    /// All are.
+    /// All traffic is encrypted.
     On,
 }
 
@@ -43,7 +43,7 @@ pub struct PublicKey(pub [u8; 32]);
 pub struct DataPath {
     /// The address that its operator chose. Without one, the address that managers see is used.
     pub addr: Option<IpAddr>,
-    /// Repeats that the cluster encrypts all traffic, because filters see only the node.
+    /// A copy of the cluster-wide encryption setting, because scheduler filters see only the node.
     pub must_encrypt: bool,
     /// Present while its WireGuard interface is up.
     pub tunnel: Option<Box<Tunnel>>,
@@ -54,9 +54,9 @@ pub struct DataPath {
 /// The machine's own interfaces and addresses, without those of containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
-    /// Names.
+    /// Interface names.
     pub interfaces: Vec<String>,
-    /// Of both families.
+    /// IPv4 and IPv6 addresses.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -128,17 +128,17 @@ impl Node {
         ip.map(|ip| ip.to_canonical())
     }
 
-    /// Whether it says that it can encrypt.
+    /// Returns whether the node reports that it can encrypt traffic.
     pub fn can_encrypt(&self) -> bool {
         self.lists(&plugin())
     }
 
-    /// Whether it says that it can run tasks on overlay networks.
+    /// Returns whether the node reports that it can run tasks on overlay networks.
     pub fn carries_networks(&self) -> bool {
         self.lists(&PluginDescription::of_networks())
     }
 
-    /// Whether it says that the routing mesh cannot reach its tasks.
+    /// Returns whether the node reports that the routing mesh cannot reach its tasks.
     pub fn blocks_mesh(&self) -> bool {
         let mut plugins = self.description.iter().flat_map(|d| &d.engine.plugins);
         plugins.any(|plugin| plugin.name == MESH_BLOCKED_PLUGIN)

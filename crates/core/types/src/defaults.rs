@@ -1,4 +1,4 @@
-//! What a missing field means. Values are SwarmKit's (`api/defaults`) unless the line says why not.
+//! Default values. They match SwarmKit's `api/defaults` unless a comment explains the difference.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use crate::meta::Driver;
 use crate::service::{FailureAction, UpdateConfig, UpdateOrder};
 use crate::task::{RestartCondition, RestartPolicy};
 
-/// Pause before a replacement starts.
+/// The delay before a replacement task starts.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a replacement waits for the old task to end, counted from the start of the delay.
 pub const OLD_TASK_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How long after its grace period a stop may take before a worker kills the task. The executor
-/// kills by itself; this is for one that hangs.
+/// How long after the grace period the agent kills a task. The executor normally does that itself;
+/// this covers an executor that hangs.
 pub const STOP_SLACK: Duration = Duration::from_secs(30);
 
-/// How much longer than its stop grace a replacement waits for a task at least: the worker's own
-/// patience, and time to kill and to report.
+/// How long beyond the stop grace period a replacement waits for the old task, at least:
+/// [`STOP_SLACK`] plus the time to kill the task and report it.
 pub const STOP_WAIT_SLACK: Duration = Duration::from_secs(40);
 
-/// How long a new task of an update is watched.
+/// How long an update monitors a new task for failure.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
 
 /// Time between the stop signal and the kill.
@@ -42,29 +42,29 @@ pub fn log_rotation() -> Driver {
     }
 }
 
-/// Time between heartbeats. SwarmKit has 5 s; a third of the detection time users ask for
-/// (tasks of a dead worker run elsewhere within 8 s) allows no more than 2 s.
+/// The heartbeat interval. SwarmKit uses 5 s. Detecting a dead worker takes three periods, and its
+/// tasks should run elsewhere within 8 s, which allows at most 2 s.
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 
-/// Shortest time between heartbeats: a node is down after three, and ordinary delays are no reason.
+/// The minimum heartbeat interval. Below it, ordinary delays would mark nodes as down.
 pub const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(500);
 
 /// Missed periods after which a node is down.
 pub const HEARTBEAT_GRACE_MULTIPLIER: u32 = 3;
 
-/// After this long a lost node's tasks are given up.
+/// How long a node is down before its tasks are orphaned.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Life of node certificates.
+/// The validity period of node certificates.
 pub const NODE_CERT_EXPIRY: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// Shortest life of node certificates.
+/// The minimum validity period of node certificates.
 pub const NODE_CERT_EXPIRY_MIN: Duration = Duration::from_secs(3600);
 
-/// How far certificates are dated back, for nodes whose clock is behind.
+/// How far certificates are backdated, to tolerate clock skew.
 pub const CERT_BACKDATE: Duration = Duration::from_secs(3600);
 
-/// Port of managers.
+/// The port on which managers listen.
 pub const LISTEN_PORT: u16 = 2377;
 
 /// Settings of the replicated log: 100 ms ticks, where SwarmKit has 1 s.
@@ -76,7 +76,7 @@ pub const RAFT: RaftConfig = RaftConfig {
     election_tick: 8,
 };
 
-/// The restart policy of a service that names none.
+/// The default restart policy.
 pub const RESTART_POLICY: RestartPolicy = RestartPolicy {
     condition: RestartCondition::Any,
     delay: Some(RESTART_DELAY),
@@ -84,7 +84,7 @@ pub const RESTART_POLICY: RestartPolicy = RestartPolicy {
     window: None,
 };
 
-/// The update policy of a service that names none.
+/// The default update policy.
 pub const UPDATE_CONFIG: UpdateConfig = UpdateConfig {
     parallelism: 1,
     delay: Duration::ZERO,

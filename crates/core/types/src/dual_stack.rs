@@ -25,7 +25,7 @@ pub struct DualStack {
 }
 
 impl DualStack {
-    /// `None` unless the second subnet is of IPv6 and at least as large as the first, of IPv4.
+    /// Returns `None` if a subnet has the wrong family, or the IPv6 subnet is the smaller one.
     pub fn new(ipv4: Subnet, ipv6: Subnet) -> Option<Self> {
         let fits = ipv6.prefix_len() <= ipv4.prefix_len().saturating_add(96);
         (ipv4.base().is_ipv4() && ipv6.base().is_ipv6() && fits).then_some(Self { ipv4, ipv6 })
@@ -36,7 +36,7 @@ impl DualStack {
         self.ipv6
     }
 
-    /// The IPv6 address of whoever has an IPv4 address; `None` outside of the network.
+    /// Maps an IPv4 address to its IPv6 address. Returns `None` outside the network.
     pub fn ipv6_of(self, address: Ipv4Addr) -> Option<Ipv6Addr> {
         match translate(address.into(), self.ipv4, self.ipv6)? {
             IpAddr::V6(address) => Some(address),
@@ -68,7 +68,7 @@ fn translate(address: IpAddr, from: Subnet, to: Subnet) -> Option<IpAddr> {
 }
 
 impl Network {
-    /// `None` for a network with IPv4 alone.
+    /// Returns both subnets, or `None` for an IPv4-only network.
     pub fn dual_stack(&self) -> Option<DualStack> {
         let [ipv4, ipv6] = &self.ipam.as_ref()?.configs[..] else {
             return None;

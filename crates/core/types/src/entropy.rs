@@ -1,18 +1,18 @@
-//! Randomness as an input: the shell gives system entropy, tests and simulators a seed.
+//! Injected randomness: system entropy in production, a seeded generator in tests and simulators.
 
-/// A source of random words. Core code draws from it and never from the system.
+/// A source of random numbers. Core code uses it instead of the operating system's.
 pub trait Entropy {
-    /// The next random word.
+    /// Returns 64 random bits.
     fn next_u64(&mut self) -> u64;
 
-    /// The next two, for a source that draws them more cheaply together.
+    /// Returns 128 random bits. A source may override this if one draw is cheaper than two.
     fn next_u128(&mut self) -> u128 {
         (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64())
     }
 
     /// A number in `0..bound`; 0 when the bound is 0.
     ///
-    /// The modulo bias is below `bound / 2^64`, which no use here can notice.
+    /// The modulo bias is below `bound / 2^64`, which is negligible for all callers.
     fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 {
             0
@@ -29,7 +29,7 @@ pub struct SeededEntropy {
 }
 
 impl SeededEntropy {
-    /// A source whose whole sequence follows from the seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }

@@ -1,7 +1,7 @@
-//! Typed object ids: 25 base-36 characters for people and peers, one word of memory inside.
+//! Typed object IDs, written as 25 base-36 characters and stored as a `u128`.
 //!
-//! SwarmKit writes ids as 25 characters of `[0-9a-z]`. All ids of a cluster are made by its own
-//! managers, so 127 random bits with the top bit set give that shape exactly and fit a `u128`.
+//! SwarmKit writes IDs as 25 characters of `[0-9a-z]`. A cluster's own managers generate all of its
+//! IDs, so they can use 127 random bits with the top bit set, which always gives that length.
 
 use std::fmt;
 use std::num::NonZeroU128;
@@ -9,20 +9,20 @@ use std::str::FromStr;
 
 use crate::entropy::Entropy;
 
-/// Characters of a written id.
+/// The length of an ID in characters.
 pub const ID_LEN: usize = 25;
 
 const BASE: u64 = 36;
-/// Digits that a word holds.
+/// The number of base-36 digits that fit into a `u64`.
 const WORD_DIGITS: usize = 12;
 /// One more than the largest number of [`WORD_DIGITS`] digits.
 const WORD: u128 = (BASE as u128).pow(WORD_DIGITS as u32);
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const TOP_BIT: u128 = 1 << 127;
-/// What neighbouring ids share: the ten bits below the top one, some two characters.
+/// The prefix that nearby IDs share: the ten bits below the top bit, or about two characters.
 const NEIGHBOURS_MASK: u128 = 0x3ff << 117;
 
-/// Why a text is not an id.
+/// An error from parsing an ID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseIdError {
     /// Not exactly [`ID_LEN`] characters.
@@ -31,7 +31,7 @@ pub enum ParseIdError {
     /// A character outside `[0-9a-z]`.
     #[error("an id is made of 0-9 and a-z, this has {0:?}")]
     Character(char),
-    /// The digits are outside the range that managers hand out.
+    /// The value is outside the range that managers generate.
     #[error("this is not an id that a manager hands out")]
     Range,
 }
@@ -87,22 +87,22 @@ macro_rules! ids {
         pub struct $name(NonZeroU128);
 
         impl $name {
-            /// A fresh id from random bits.
+            /// Generates a random ID.
             pub fn random(entropy: &mut dyn Entropy) -> Self {
                 Self(draw(entropy))
             }
 
-            /// The id as a number; its order is the order of the written form.
+            /// Returns the ID as a number. Numbers sort in the same order as the strings.
             pub fn get(self) -> u128 {
                 self.0.get()
             }
 
-            /// The id of a number, unless it is zero.
+            /// Converts a number to an ID. Returns `None` for zero.
             pub fn from_u128(value: u128) -> Option<Self> {
                 NonZeroU128::new(value).map(Self)
             }
 
-            /// This id, moved to where those lie that begin as `place` does.
+            /// Returns this ID with the prefix of `place`, so that the two sort close together.
             #[must_use]
             pub fn near(self, place: u128) -> Self {
                 let moved = (place & NEIGHBOURS_MASK) | (self.get() & !NEIGHBOURS_MASK);
@@ -120,7 +120,7 @@ macro_rules! ids {
                 self.0.get().to_be_bytes()
             }
 
-            /// The id of 16 bytes, unless they are another length or all zero.
+            /// Converts 16 bytes to an ID. Returns `None` for any other length, or for zero.
             pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
                 let bytes: [u8; 16] = bytes.try_into().ok()?;
                 Self::from_u128(u128::from_be_bytes(bytes))
@@ -151,45 +151,45 @@ macro_rules! ids {
 }
 
 ids! {
-    /// Names a cluster; the organisation of every certificate in it.
+    /// The ID of a cluster, which is the organization in all of its certificates.
     ClusterId,
-    /// Names a node; the common name of its certificate.
+    /// The ID of a node, which is the common name in its certificate.
     NodeId,
-    /// Names a service.
+    /// The ID of a service.
     ServiceId,
-    /// Names a task; never used again.
+    /// The ID of a task. It is never reused.
     TaskId,
-    /// Names a network.
+    /// The ID of a network.
     NetworkId,
-    /// Names a secret.
+    /// The ID of a secret.
     SecretId,
-    /// Names a config.
+    /// The ID of a config.
     ConfigId,
-    /// Names a cluster volume.
+    /// The ID of a CSI volume.
     VolumeId,
-    /// Names an extension (a kind of resource).
+    /// The ID of an extension.
     ExtensionId,
-    /// Names a resource.
+    /// The ID of an extension's resource.
     ResourceId,
-    /// Names a user.
+    /// The ID of a user.
     UserId,
-    /// Names a stack that deployers may work in.
+    /// The ID of a stack that deployers may work in.
     StackId,
-    /// Names the CA of users.
+    /// The ID of the user CA.
     AuthorityId,
-    /// Names a webhook.
+    /// The ID of a webhook.
     WebhookId,
-    /// Names a volume claim.
+    /// The ID of a volume claim.
     ClaimId,
-    /// Names the ingress of a cluster.
+    /// The ID of the ingress.
     IngressId,
-    /// Names the certificate of a routed host.
+    /// The ID of a routed host's certificate.
     CertificateId,
-    /// Names the record of a stored image.
+    /// The ID of a stored image's record.
     ImageId,
-    /// Names a backup target.
+    /// The ID of a backup target.
     TargetId,
-    /// Names an operation on a volume.
+    /// The ID of a volume operation.
     OperationId,
 }
 

@@ -8,7 +8,7 @@ use crate::id::ImageId;
 use crate::meta::Meta;
 use crate::node::{Platform, PluginDescription};
 
-/// Begins every reference to a stored image. It is not a host, and never resolves in public DNS.
+/// The prefix of all references to stored images. It never resolves in public DNS.
 pub const PREFIX: &str = "swarmd.internal/";
 
 /// Kind of the plugin that a node lists if it can fetch stored images.
@@ -17,19 +17,19 @@ pub const PLUGIN_KIND: &str = "Image";
 /// Name of that plugin.
 pub const PLUGIN_NAME: &str = "cluster-store";
 
-/// Most images in a cluster.
+/// The maximum number of stored images in a cluster.
 pub const IMAGES_MAX: usize = 2_000;
 
-/// Most layers of an image. Docker Engines cannot run more either.
+/// The maximum number of layers in an image, which is also Docker Engine's limit.
 pub const LAYERS_MAX: usize = 128;
 
-/// Largest configuration or manifest of an image.
+/// The maximum size of an image's configuration or manifest.
 pub const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
-/// Largest layer. It keeps sums of sizes from overflowing.
+/// The maximum size of a layer. It keeps sums of sizes from overflowing.
 pub const LAYER_BYTES_MAX: u64 = 1 << 40;
 
-/// Registry and repository that names leave out.
+/// The Docker Hub prefixes that short names omit.
 const IMPLIED: [&str; 4] = [
     "docker.io/library/",
     "docker.io/",
@@ -41,7 +41,7 @@ const IMPLIED: [&str; 4] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sha256(pub [u8; 32]);
 
-/// A text is not a SHA-256 digest.
+/// An error from parsing a SHA-256 digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a SHA-256 digest")]
 pub struct DigestError(String);
@@ -90,26 +90,26 @@ pub struct Blob {
     pub size_bytes: u64,
 }
 
-/// What an image consists of.
+/// The name, platform and blobs of an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// The name with its tag, as [`short_name`] writes it.
     pub name: String,
-    /// What it runs on.
+    /// The platform that the image runs on.
     pub platform: Platform,
-    /// Its digest is the ID of the image, which does not depend on how layers are compressed.
+    /// The configuration. Its digest is the image ID, which is independent of layer compression.
     pub config: Blob,
-    /// The lowest first.
+    /// The layers, starting with the base layer.
     pub layers: Vec<Blob>,
 }
 
 impl Manifest {
-    /// Each of its blobs, once.
+    /// Returns the distinct blobs.
     pub fn blobs(&self) -> BTreeSet<Blob> {
         self.layers.iter().copied().chain([self.config]).collect()
     }
 
-    /// How a service names it after a push.
+    /// Returns the reference that services use after a push.
     pub fn reference(&self) -> String {
         format!("{}@{}", qualified(&self.name), self.config.digest)
     }
@@ -120,12 +120,12 @@ impl Manifest {
     }
 }
 
-/// Where a stored image came from, and whether its name still means it.
+/// The origin of a stored image, and whether its tag still points to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImageKind {
-    /// It was pushed, and its name means it.
+    /// A pushed image that its tag points to.
     Tagged,
-    /// It was pushed, and its name was removed or means a newer image.
+    /// A pushed image whose tag was removed or points to a newer image.
     Untagged,
     /// A copy of a registry image. Its name is that of a service spec, with the registry's digest.
     Copy,
@@ -136,16 +136,16 @@ pub enum ImageKind {
 pub struct StoredImage {
     /// The id of the record.
     pub id: ImageId,
-    /// The record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Where it came from.
     pub kind: ImageKind,
-    /// What it consists of.
+    /// The name, platform and blobs.
     pub manifest: Manifest,
 }
 
 impl StoredImage {
-    /// The image of the specs that use it.
+    /// Returns the reference that specs use for this image.
     pub fn reference(&self) -> String {
         match self.kind {
             ImageKind::Copy => self.manifest.name.clone(),
@@ -154,7 +154,7 @@ impl StoredImage {
     }
 }
 
-/// What a node lists if it can fetch stored images.
+/// Returns the plugin that a node lists if it can fetch stored images.
 pub fn plugin() -> PluginDescription {
     PluginDescription {
         kind: PLUGIN_KIND.to_owned(),
@@ -162,7 +162,7 @@ pub fn plugin() -> PluginDescription {
     }
 }
 
-/// Whether a reference means an image that only the managers have.
+/// Returns whether a reference points to an image that only the managers have.
 pub fn is_stored(reference: &str) -> bool {
     reference.starts_with(PREFIX)
 }

@@ -11,10 +11,10 @@ use crate::time::Timestamp;
 /// Kind of the plugin that a node lists if it can run tasks with routes.
 pub const PLUGIN_KIND: &str = "Ingress";
 
-/// Its name.
+/// The name of that plugin.
 pub const PLUGIN_NAME: &str = "routes";
 
-/// What a node lists if it can run tasks with routes.
+/// Returns the plugin that a node lists if it can run tasks with routes.
 pub fn plugin() -> PluginDescription {
     PluginDescription {
         kind: PLUGIN_KIND.to_owned(),
@@ -27,11 +27,11 @@ pub fn plugin() -> PluginDescription {
 pub struct Ingress {
     /// ID.
     pub id: IngressId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Whether nodes run proxies.
     pub is_enabled: bool,
-    /// What the operator chose.
+    /// The operator's settings.
     pub settings: Settings,
     /// The credentials of the ACME account; empty until there is one.
     pub account: SecretBytes,
@@ -54,7 +54,7 @@ pub struct Console {
     pub certificate: Option<String>,
 }
 
-/// What the operator chooses about the ingress.
+/// The operator's settings for the ingress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The port for HTTP.
@@ -63,7 +63,7 @@ pub struct Settings {
     pub https_port: u16,
     /// Which nodes are entry nodes.
     pub constraints: Vec<String>,
-    /// Addresses and networks whose `X-Forwarded-*` headers are believed.
+    /// Addresses and networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<String>,
     /// The URL of the ACME CA; empty if no certificates are ordered.
     pub acme_directory: String,
@@ -77,18 +77,18 @@ pub struct Settings {
     pub has_proxy_protocol: bool,
 }
 
-/// What a node has reported of its proxy.
+/// The status of a node's proxy, as the node reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proxy {
     /// The node.
     pub id: NodeId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Where other proxies reach it. An unspecified IP address stands for that of the node.
     pub address: SocketAddr,
     /// SHA-256 of its certificate; empty if it does not run.
     pub fingerprint: String,
-    /// What does not work.
+    /// The proxy's current problems.
     pub problems: Vec<String>,
 }
 
@@ -97,7 +97,7 @@ pub struct Proxy {
 pub struct HostCertificate {
     /// ID.
     pub id: CertificateId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Its name is the host.
     pub annotations: Annotations,
@@ -107,7 +107,7 @@ pub struct HostCertificate {
     pub attempts: Attempts,
 }
 
-/// A certificate.
+/// An issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issued {
     /// The chain and its private key, in PEM.
@@ -127,10 +127,10 @@ pub struct Attempts {
     pub order_url: String,
     /// The private key for that order.
     pub order_key: SecretBytes,
-    /// How many have failed in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// Why the last one did.
+    /// The error of the last failure.
     pub error: String,
-    /// When the next may begin.
+    /// The earliest time of the next attempt.
     pub next: Timestamp,
 }

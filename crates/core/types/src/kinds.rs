@@ -1,4 +1,4 @@
-//! Extensions and the resources of their kind: replicated records of third parties.
+//! SwarmKit's extensions and resources, with which third parties store their own objects.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::meta::{Annotations, Meta};
 pub struct Extension {
     /// Id.
     pub id: ExtensionId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Name and labels; the name is the kind.
     pub annotations: Annotations,
@@ -23,7 +23,7 @@ pub struct Extension {
 pub struct Resource {
     /// Id.
     pub id: ResourceId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Name and labels.
     pub annotations: Annotations,

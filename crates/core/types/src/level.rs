@@ -1,42 +1,42 @@
-//! Feature levels: which forms a cluster may store. See `design/upgrades.md`.
+//! Feature levels, which determine what a cluster may store. See `design/upgrades.md`.
 
-/// What every release reads.
+/// The level that every release supports.
 pub const OLDEST: u32 = 1;
 
-/// The level rises by an action of its own, and why a task was evicted is a field of the task.
+/// A dedicated action raises the level, and a task stores the cause of its eviction in a field.
 pub const TYPED_EVICTIONS: u32 = 2;
 
-/// Why a task waits or has ended, and what began an update, are fields beside the sentences.
+/// Task reasons and update origins are stored in fields, in addition to the messages.
 pub const TYPED_REASONS: u32 = 2;
 
-/// A task may have the address of one before it in its slot that has not ended yet.
+/// A task may take over the address of its predecessor in the slot before that one has ended.
 pub const ADDRESS_HANDOVER: u32 = 2;
 
-/// Managers seal their log and their snapshots, and may be locked.
+/// Managers encrypt their log and snapshots, and may be locked.
 pub const SEALED_STORAGE: u32 = 2;
 
-/// Every leader gives a new node the labels that wait for it.
+/// The leader applies waiting labels to a node that joins.
 pub const WAITING_LABELS: u32 = 2;
 
-/// A port may be published on localhost alone.
+/// A port may be published on localhost only.
 pub const LOCALHOST_PORTS: u32 = 2;
 
-/// What is said of such a port before.
+/// The error for such a port below that level.
 pub const LOCALHOST_PORTS_REFUSAL: &str = "a port on 127.0.0.1 needs feature level 2; upgrade all \
     managers, and see `swarmctl cluster status` for what the level waits for";
 
-/// The root may be replaced, and external authorities may sign: a leader of level 1 does neither.
+/// The root CA may be rotated, and external CAs may sign. A leader at level 1 supports neither.
 pub const ROOT_ROTATION: u32 = 2;
 
-/// A node's record names the key of its certificate before the last.
+/// A node's record stores the key of its previous certificate.
 pub const PREVIOUS_KEYS: u32 = 2;
 
-/// Every leader leaves the tasks of standalone containers alone, and knows affinities to labels of
-/// containers.
+/// The leader does not orchestrate the tasks of standalone containers, and supports affinities to
+/// container labels.
 pub const STANDALONE_CONTAINERS: u32 = 2;
 
-/// Containers that are no tasks may be on networks: a leader of level 1 would have nodes run their
-/// records.
+/// Containers that are not tasks may attach to networks. A leader at level 1 would send their
+/// records to nodes as tasks to run.
 pub const ATTACHMENTS: u32 = 2;
 
 /// A preference may spread over `node.id` or `node.hostname`: a leader of level 1 would refuse
@@ -98,19 +98,19 @@ pub const JOB_DEADLINES: u32 = 3;
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = VOLUME_CLAIMS;
 
-/// Label of the cluster that holds its [`Policy`]. It is not below `swarm.`, where programs of
-/// level 1 refuse keys that they do not know: it is set while they still run.
+/// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
+/// so it avoids the prefix `swarm.`, under which they reject unknown keys.
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 
-/// When the level of a cluster rises.
+/// When the cluster raises its feature level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// When all managers have known the next level for a while.
+    /// When all managers have supported the next level for a grace period.
     #[default]
     Auto,
-    /// Never: the way back to the older program stays open.
+    /// Never, so that a downgrade remains possible.
     Hold,
-    /// As soon as all managers know the next level, up to this one.
+    /// As soon as all managers support the next level, up to this one.
     UpTo(u32),
 }
 

@@ -1,8 +1,8 @@
-//! The words of the domain: ids, specs, objects and task states.
+//! The domain model: IDs, specs, objects and task states.
 //!
-//! Everything here is plain data with the rules that belong to one value alone: how an id is
-//! written, which task state may follow which, what a missing field defaults to. Nothing here
-//! reads a clock, draws a random number, does I/O or knows how a value travels on the wire.
+//! This crate has plain data and the rules that concern a single value, such as the format of an
+//! ID, the valid task state transitions and the defaults. It does not read the clock, use system
+//! randomness, perform I/O or depend on protobuf.
 
 pub mod access;
 pub mod attachment;

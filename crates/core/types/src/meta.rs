@@ -1,4 +1,4 @@
-//! What every object carries: version, times, name and labels.
+//! The metadata of all objects: version, timestamps, name and labels.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use crate::time::Timestamp;
 /// Key-value pairs that users attach to objects.
 pub type Labels = BTreeMap<String, String>;
 
-/// System-owned facts about an object's record.
+/// The version and timestamps of an object, which the cluster maintains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// Number of the transaction that last wrote the object. Callers name it in an update; an
-    /// update that names an older one is refused.
+    /// The number of the transaction that last wrote the object. An update must specify it, and is
+    /// rejected if it is stale.
     pub version: u64,
     /// When the object was created.
     pub created_at: Timestamp,
@@ -22,7 +22,7 @@ pub struct Meta {
 /// User-owned name, labels and search keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Annotations {
-    /// Name; unique in its table where SwarmKit says so.
+    /// The name. It is unique per kind of object wherever SwarmKit requires that.
     pub name: String,
     /// Labels.
     pub labels: Labels,

@@ -2,10 +2,10 @@
 
 use crate::{Labels, NodeId, SlotKey, Task};
 
-/// Label with the name of the stack that an object belongs to; Docker's.
+/// Docker's label for the name of the stack that an object belongs to.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// Marks every container of a task; empty.
+/// An empty label that marks the container of a task.
 pub const LABEL_TASK: &str = "com.docker.swarm.task";
 /// Task id.
 pub const LABEL_TASK_ID: &str = "com.docker.swarm.task.id";
@@ -18,7 +18,8 @@ pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 /// Service name.
 pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
 
-/// The task's own name, else `service.slot.id`, or `service.node.id` where the node is the slot.
+/// Returns the task's own name if it has one. Otherwise returns `service.slot.id`, or
+/// `service.node.id` for a global service.
 pub fn task_name(task: &Task) -> String {
     if let Some(own) = task.annotations.as_ref().filter(|a| !a.name.is_empty()) {
         return own.name.clone();
@@ -27,8 +28,8 @@ pub fn task_name(task: &Task) -> String {
     format!("{service}.{}.{}", SlotKey::of(task), task.id)
 }
 
-/// Labels of a task's container: those of its spec, over them those of the task, over them the
-/// system's.
+/// Returns the labels of a task's container. System labels override the task's labels, which
+/// override the spec's.
 pub fn container_labels(task: &Task, node: Option<NodeId>) -> Labels {
     let mut labels = task
         .spec()

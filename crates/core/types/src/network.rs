@@ -6,34 +6,34 @@ use std::sync::Arc;
 use crate::id::NetworkId;
 use crate::meta::{Annotations, Driver, Labels, Meta};
 
-/// Networks that every node has by itself, by their names. They need nothing from the cluster.
+/// The predefined networks of every node. The cluster allocates nothing for them.
 pub const NODE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
 
-/// The driver of networks that reach across nodes.
+/// The driver of networks that span nodes.
 pub const OVERLAY: &str = "overlay";
 
 /// Name of the network of the routing mesh.
 pub const INGRESS: &str = "ingress";
 
-/// Driver option with the number that tells a network from others on the wire (VNI); Docker's name.
+/// Docker's driver option for the VXLAN network identifier (VNI).
 pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// Driver option with the size of the largest packet in bytes; Docker's name.
+/// Docker's driver option for the MTU.
 pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 
 /// Driver option that encrypts a network; Docker's name. As in Docker, any value turns it on.
 pub const ENCRYPTED_OPTION: &str = "encrypted";
 
-/// What fits where machines send packets of 1,500 bytes: VXLAN takes 50 of them.
+/// The default MTU: 1,500 bytes less 50 for VXLAN.
 pub const MTU_DEFAULT: u16 = 1_450;
 
-/// The same where VXLAN travels over IPv6, which takes 20 more.
+/// The default MTU for VXLAN over IPv6, whose header is 20 bytes longer.
 pub const MTU_OVER_IPV6: u16 = 1_430;
 
-/// What a leader of 0.1.0 says of an attachable network.
+/// The error with which a 0.1.0 leader rejects an attachable network.
 pub const OLD_LEADERS_REFUSAL: &str = "only tasks of services can be attached";
 
-/// A network as declared.
+/// The user-defined part of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkSpec {
     /// Name and labels.
@@ -42,15 +42,15 @@ pub struct NetworkSpec {
     pub driver: Option<Driver>,
     /// Has IPv6 addresses too.
     pub ipv6_enabled: bool,
-    /// No way out.
+    /// Whether the network has no external connectivity.
     pub internal: bool,
     /// Address management.
     pub ipam: Option<IpamOptions>,
     /// Containers of `docker run` may attach.
     pub attachable: bool,
-    /// Is the routing mesh.
+    /// Whether this is the network of the routing mesh.
     pub ingress: bool,
-    /// Takes its settings from this network of the node.
+    /// The node-local network from which the configuration is copied.
     pub config_from: Option<String>,
 }
 
@@ -78,16 +78,16 @@ pub struct IpamConfig {
     pub family: IpFamily,
     /// Subnet in CIDR notation.
     pub subnet: String,
-    /// Part of it that addresses are taken from.
+    /// The range within the subnet from which addresses are allocated.
     pub range: String,
     /// Gateway.
     pub gateway: String,
-    /// Addresses that are taken, by name.
+    /// Reserved addresses, by name.
     pub reserved: Labels,
 }
 
 impl IpamConfig {
-    /// Whether its subnet is written as one of IPv6. Clients leave the family out.
+    /// Returns whether the subnet is in IPv6 notation. Clients do not set the family.
     pub fn is_ipv6(&self) -> bool {
         self.subnet.contains(':')
     }
@@ -96,7 +96,7 @@ impl IpamConfig {
 /// Address family. Numbers are SwarmKit's.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum IpFamily {
-    /// Not said.
+    /// Unspecified.
     #[default]
     Unknown,
     /// IPv4.
@@ -110,11 +110,11 @@ pub enum IpFamily {
 pub struct Network {
     /// Id.
     pub id: NetworkId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// As declared.
+    /// The user-defined part.
     pub spec: NetworkSpec,
-    /// What the driver needs on the nodes.
+    /// The allocated driver options, which nodes use.
     pub driver_state: Option<Driver>,
     /// Addresses as allocated.
     pub ipam: Option<IpamOptions>,
@@ -123,18 +123,18 @@ pub struct Network {
 }
 
 impl Network {
-    /// The number that tells it from others on the wire; `None` if it does not reach across nodes.
+    /// Returns the VXLAN network identifier, or `None` if this is not an overlay network.
     pub fn vni(&self) -> Option<u32> {
         self.option(VNI_OPTION)?.parse().ok()
     }
 
-    /// Size of its largest packet in bytes.
+    /// Returns the MTU in bytes.
     pub fn mtu(&self) -> u16 {
         let asked = self.option(MTU_OPTION).and_then(|text| text.parse().ok());
         asked.unwrap_or(MTU_DEFAULT)
     }
 
-    /// Its subnet and where that is left from, as allocated.
+    /// Returns the allocated subnet and gateway.
     pub fn subnet(&self) -> Option<&IpamConfig> {
         self.ipam.as_ref()?.configs.first()
     }
@@ -146,7 +146,7 @@ impl Network {
     }
 }
 
-/// An address without the length of its prefix, of which records hold both: `10.0.0.5/24`.
+/// Parses an IPv4 address and drops its prefix length, as in `10.0.0.5/24`.
 pub fn plain_address(text: &str) -> Option<Ipv4Addr> {
     let (address, _) = text.split_once('/').unwrap_or((text, ""));
     match address.parse().ok()? {
@@ -155,14 +155,14 @@ pub fn plain_address(text: &str) -> Option<Ipv4Addr> {
     }
 }
 
-/// A wish to be attached to a network.
+/// A request to attach to a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkAttachmentConfig {
     /// Network, by id or name.
     pub target: String,
-    /// Names on that network.
+    /// DNS aliases on that network.
     pub aliases: Vec<String>,
-    /// Addresses asked for.
+    /// Requested static addresses.
     pub addresses: Vec<String>,
     /// Options for the driver.
     pub driver_attachment_opts: Labels,
@@ -171,11 +171,11 @@ pub struct NetworkAttachmentConfig {
 /// An attachment as allocated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkAttachment {
-    /// Network, shared with the table.
+    /// The network, shared with the cluster state.
     pub network: Arc<Network>,
     /// Addresses in CIDR notation.
     pub addresses: Vec<String>,
-    /// Names on that network.
+    /// DNS aliases on that network.
     pub aliases: Vec<String>,
     /// Options for the driver.
     pub driver_attachment_opts: Labels,

@@ -1,15 +1,14 @@
-//! What a node reports of its machine's networking, in engine labels of its description.
+//! The network status that a node reports in its engine labels.
 
 use crate::{Node, Subnet};
 
-/// What is wrong with the networks of the cluster on a node, with the way out. Absent while
-/// nothing is.
+/// The node's current network problem and how to fix it. Absent if there is none.
 pub const TROUBLE_LABEL: &str = "swarm.network-trouble";
 
-/// The subnets that the machine has routes to, separated by blanks, at most [`ROUTES_MAX`].
+/// The subnets that the machine has routes to, separated by spaces; at most [`ROUTES_MAX`].
 pub const ROUTES_LABEL: &str = "swarm.routes";
 
-/// Most routes that a node reports. Every manager keeps them for every node.
+/// The maximum number of routes that a node reports. Every manager stores them for every node.
 pub const ROUTES_MAX: usize = 32;
 
 /// Present on nodes that answer probes of the UDP port between nodes.
@@ -19,7 +18,7 @@ fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     Some(node.description.as_ref()?.engine.labels.get(key)?)
 }
 
-/// See [`TROUBLE_LABEL`].
+/// Returns the node's current network problem.
 pub fn trouble(node: &Node) -> Option<&str> {
     label(node, TROUBLE_LABEL)
 }

@@ -9,16 +9,16 @@ use crate::meta::{Annotations, Labels, Meta};
 use crate::network::NetworkAttachment;
 use crate::resources::Resources;
 
-/// What users decide about a node.
+/// The user-defined part of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeSpec {
     /// Name and labels.
     pub annotations: Annotations,
     /// The role it should have.
     pub desired_role: NodeRole,
-    /// Whether it is let in.
+    /// Whether the node is admitted to the cluster.
     pub membership: Membership,
-    /// Whether it takes tasks.
+    /// Whether the node accepts tasks.
     pub availability: Availability,
 }
 
@@ -42,25 +42,25 @@ impl NodeRole {
     }
 }
 
-/// Whether a node is let in.
+/// Whether a node is admitted to the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Membership {
     /// Waits for an operator.
     Pending,
-    /// In.
+    /// Admitted.
     #[default]
     Accepted,
 }
 
-/// Whether a node takes tasks.
+/// Whether a node accepts tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Availability {
-    /// Takes tasks.
+    /// Accepts tasks.
     #[default]
     Active,
-    /// Keeps its tasks and takes no new ones.
+    /// Keeps its tasks, but accepts no new ones.
     Pause,
-    /// Its tasks move away.
+    /// Its tasks are moved to other nodes.
     Drain,
 }
 
@@ -80,13 +80,13 @@ impl Availability {
 pub struct Node {
     /// Id.
     pub id: NodeId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// What users decide.
+    /// The user-defined part.
     pub spec: NodeSpec,
-    /// What the node says of itself.
+    /// The description that the node reports.
     pub description: Option<Arc<NodeDescription>>,
-    /// Whether it answers.
+    /// The liveness of the node.
     pub status: NodeStatus,
     /// Its certificate.
     pub certificate: Certificate,
@@ -101,7 +101,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node in the role that is wanted of it, which has said nothing of itself yet.
+    /// Creates a node that has its desired role and no description yet.
     pub fn new(id: NodeId, spec: NodeSpec) -> Self {
         Self {
             id,
@@ -117,7 +117,7 @@ impl Node {
         }
     }
 
-    /// The host name it reported; empty before it did.
+    /// Returns the reported host name, which is empty until the node has reported one.
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or("", |d| &d.hostname)
     }
@@ -128,20 +128,20 @@ impl Node {
     }
 }
 
-/// What a node says of itself. A compromised node can say anything here.
+/// The description that a node reports. It is untrusted: a compromised node controls it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeDescription {
     /// Host name.
     pub hostname: String,
     /// Architecture and operating system.
     pub platform: Platform,
-    /// What it has.
+    /// The node's total resources.
     pub resources: Resources,
     /// Its container engine.
     pub engine: EngineDescription,
-    /// Whom it trusts and who signed its certificate.
+    /// The roots that the node trusts, and the issuer of its certificate.
     pub tls_info: Option<TlsInfo>,
-    /// Uses only approved algorithms.
+    /// Whether the node uses only FIPS-approved algorithms.
     pub fips: bool,
     /// CSI plugins.
     pub csi: Vec<CsiInfo>,
@@ -155,7 +155,7 @@ impl NodeDescription {
 }
 
 impl NodeDescription {
-    /// Whether the node runs our agent, as it says itself; else it is a stock Docker Engine.
+    /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
     pub fn is_of_own_agent(&self) -> bool {
         self.engine.labels.contains_key(OWN_AGENT_LABEL)
     }
@@ -170,7 +170,8 @@ pub struct Platform {
     pub os: String,
 }
 
-/// Architecture names of the kernel as image platforms write them; others stay, in lower case.
+/// Converts the kernel's name of an architecture to the name that image platforms use. Other names
+/// are only converted to lower case.
 pub fn normal_arch(arch: &str) -> String {
     match arch.to_lowercase().as_str() {
         "x86_64" => "amd64".to_owned(),
@@ -200,8 +201,8 @@ pub struct PluginDescription {
 }
 
 impl PluginDescription {
-    /// The one through which our nodes attach tasks to the networks of the cluster and open ports
-    /// of the routing mesh. A node lists it where that works.
+    /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
+    /// routing mesh. A node lists it if that works there.
     pub fn of_networks() -> Self {
         Self {
             kind: "Network".to_owned(),
@@ -210,7 +211,7 @@ impl PluginDescription {
     }
 }
 
-/// The trust of a node's certificate.
+/// The trust roots of a node and the issuer of its certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsInfo {
     /// The root certificates it trusts, PEM.
@@ -228,18 +229,18 @@ pub struct CsiInfo {
     pub plugin_name: String,
     /// The plugin's name for the node.
     pub node_id: String,
-    /// Most volumes at a time; 0 is unlimited.
+    /// The maximum number of attached volumes; 0 is unlimited.
     pub max_volumes_per_node: i64,
-    /// Where it is, in the plugin's words.
+    /// The node's topology, as the plugin describes it.
     pub accessible_topology: Option<Labels>,
 }
 
-/// Whether a node answers.
+/// The liveness and address of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     /// State.
     pub state: NodeState,
-    /// Why, in words.
+    /// A human-readable explanation.
     pub message: String,
     /// Address it was last seen at.
     pub addr: String,
@@ -253,7 +254,7 @@ impl NodeStatus {
     }
 }
 
-/// Whether a node answers.
+/// The liveness of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeState {
     /// Not known (yet, or since the leader changed).
@@ -261,9 +262,9 @@ pub enum NodeState {
     Unknown,
     /// Missed its heartbeats.
     Down,
-    /// Answers.
+    /// Sends heartbeats.
     Ready,
-    /// Its daemon was stopped in order and is expected back; its tasks run on.
+    /// Its daemon shut down gracefully and is expected to return. Its tasks keep running.
     Disconnected,
 }
 
@@ -279,16 +280,16 @@ impl NodeState {
     }
 }
 
-/// A node's certificate and where its issuance stands.
+/// A node's certificate and its issuance status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Certificate {
     /// Role it is (to be) issued for.
     pub role: NodeRole,
     /// Signing request, PEM.
     pub csr: Vec<u8>,
-    /// Where its issuance stands.
+    /// The issuance state.
     pub state: IssuanceState,
-    /// Why issuance failed, in words.
+    /// The error message, if issuance failed.
     pub err: String,
     /// Certificate chain, PEM, leaf first.
     pub certificate: Vec<u8>,
@@ -298,59 +299,58 @@ pub struct Certificate {
     pub previous_key: Vec<u8>,
 }
 
-/// Where the issuance of a certificate stands.
+/// The issuance state of a certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum IssuanceState {
-    /// Nothing asked.
+    /// No certificate has been requested.
     #[default]
     Unknown,
-    /// A node asks for a new one.
+    /// The node has requested a renewal.
     Renew,
-    /// A new node asks for its first.
+    /// A new node has requested its first certificate.
     Pending,
     /// Signed.
     Issued,
     /// Refused.
     Failed,
-    /// The node is told to ask for a new one.
+    /// The node must request a new certificate.
     Rotate,
 }
 
-/// Name of [`PluginDescription::of_networks`], which Docker Engines know it by too.
+/// The name of [`PluginDescription::overlay_networks`], also used as the engine's driver name.
 pub const NETWORK_PLUGIN: &str = "swarmd";
 
-/// By this our nodes tell themselves from stock Docker Engines, which can only be workers: an
-/// engine label of the node, and a metadata key of its calls for certificates.
+/// Distinguishes `swarmd` nodes from stock Docker Engines, which can only be workers. It is both an
+/// engine label and a metadata key of certificate requests.
 pub const OWN_AGENT_LABEL: &str = "swarm.agent";
 
-/// Metadata key under which a manager adds its clock, in nanoseconds since 1970, to its root
-/// certificate, so that a node whose clock is wrong finds out before it joins.
+/// The metadata key under which a manager sends its time, in Unix nanoseconds, with the root
+/// certificate. It lets a node detect clock skew before it joins.
 pub const MANAGER_TIME_KEY: &str = "swarm-time";
 
-/// By this engine label a node of ours says, when it knocks instead of opening a session, that its
-/// executor does not answer; the value is the reason. Such a node is listed as down with it.
+/// The engine label with the reason why a node's executor is unavailable. Such a node reports to
+/// the leader without opening a session, and is listed as down with this reason.
 pub const EXECUTOR_TROUBLE_LABEL: &str = "swarm.executor-trouble";
 
-/// How engines quote a registry that has a repository, but not the tag that was asked for.
+/// The text in an engine's error when the registry has the repository but not the tag.
 pub const UNKNOWN_TAG: &str = "manifest unknown";
 
-/// What the stand-in of a stopped daemon names as its session in heartbeats while the node's tasks
-/// run on. A manager that knows no stand-ins refuses it as any unknown session.
+/// The session ID that the keep-alive process sends in heartbeats while the node's tasks keep
+/// running. An older manager rejects it like any unknown session.
 pub const ABSENCE_TASKS_RUN: &str = "absent.tasks-run";
 
-/// The same once the node is not to be awaited any more.
+/// The session ID that tells the leader to stop waiting for the node.
 pub const ABSENCE_OVER: &str = "absent.over";
 
-/// The same from a node that leaves its cluster, before the number of its machine.
+/// The prefix of the session ID of a node that leaves its cluster. Its machine number follows.
 pub const ABSENCE_LEFT: &str = "absent.left.";
 
-/// By this engine label a node of ours says which images it holds: names with tags or digests,
-/// separated by blanks, the newest first, at most [`IMAGES_MAX`] of them and
-/// [`IMAGES_BYTES_MAX`] in all.
+/// The engine label that lists a node's images, newest first and separated by spaces. Each has its
+/// tag or digest. [`IMAGES_MAX`] and [`IMAGES_BYTES_MAX`] limit the list.
 pub const IMAGES_LABEL: &str = "swarm.images";
 
-/// Most images that a node reports. Every manager keeps them for every node.
+/// The maximum number of images that a node reports. Every manager stores them for every node.
 pub const IMAGES_MAX: usize = 32;
 
-/// Most bytes of the list of images that a node reports: 200 MB for 100,000 nodes.
+/// The maximum size of that list, which amounts to 200 MB for 100,000 nodes.
 pub const IMAGES_BYTES_MAX: usize = 2 << 10;

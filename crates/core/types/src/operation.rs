@@ -21,11 +21,11 @@ pub struct Operation {
     pub node: NodeId,
     /// Name of the backup target; empty for a move.
     pub target: String,
-    /// What is to be done.
+    /// The kind of operation and its parameters.
     pub work: Work,
-    /// How far it is.
+    /// The progress.
     pub phase: Phase,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
@@ -49,7 +49,7 @@ pub enum Work {
     Move(Move),
 }
 
-/// What is moved.
+/// The parameters of a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The node that the volumes leave.
@@ -66,7 +66,7 @@ impl Move {
     }
 }
 
-/// What is restored.
+/// The parameters of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restore {
     /// The volume that was backed up.
@@ -79,8 +79,8 @@ pub struct Restore {
     pub abandoned: Option<NodeId>,
 }
 
-/// How far an operation is. It never goes back. Only work that replaces the data of a volume passes
-/// through `Stopping` and `Swapping`.
+/// The progress of an operation, which only advances. Only operations that replace a volume's data
+/// pass through `Stopping` and `Swapping`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// The node has not answered yet.
@@ -97,7 +97,7 @@ pub enum Phase {
     Failed,
 }
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// The cause of a failure, or a warning after a success.
@@ -157,7 +157,7 @@ impl Work {
         }
     }
 
-    /// Whether it gives the volume other data, for which its tasks must stop.
+    /// Returns whether the operation replaces the volume's data, which requires its tasks to stop.
     pub fn replaces_data(&self) -> bool {
         matches!(self, Self::Restore(_) | Self::Move(_))
     }

@@ -1,9 +1,8 @@
-//! What a service or a cluster may ask for beyond SwarmKit's spec, and how labels carry it.
+//! The typed values of the service and cluster settings that extend SwarmKit's specs.
 //!
-//! In memory each option is a typed field. On the wire, in the log and in snapshots it is a label
-//! whose key begins with [`PREFIX`], so that any client of SwarmKit's API keeps it when it writes
-//! back what it read. [`ServiceOptions::take`] and [`ServiceOptions::put`] are the two directions;
-//! what a valid label says is judged here, what options mean together by the crate `validate`.
+//! In the API, the log and snapshots, each option is a label whose key begins with [`PREFIX`], so
+//! that any SwarmKit client preserves it in a read-modify-write. [`crate::settings`] maps the
+//! fields to labels, and the crate `validate` checks combinations of options.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,33 +17,33 @@ use crate::meta::Labels;
 use crate::route::{self, Route};
 use crate::time::Timestamp;
 
-/// Beginning of the keys of labels that carry options; no other label may begin with it.
+/// The key prefix that is reserved for options.
 pub const PREFIX: &str = "swarm.";
 
-/// Most runs of a schedule that are kept when nothing else is said.
+/// The default of [`Schedule::history`].
 pub const SCHEDULE_HISTORY_DEFAULT: u32 = 3;
 
 /// Highest priority of a service.
 pub const PRIORITY_MAX: u8 = 100;
 
-/// What a service asks for beyond SwarmKit's spec; the default asks for nothing.
+/// The options of a service. Each field needs a row in [`crate::settings::SETTINGS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceOptions {
-    /// How nodes are ranked; `None` takes the cluster's default.
+    /// How nodes are ranked; `None` for the cluster's default.
     pub strategy: Option<Strategy>,
-    /// A higher one may displace lower ones where the cluster allows it; 0 to [`PRIORITY_MAX`].
+    /// From 0 to [`PRIORITY_MAX`]. If preemption is on, tasks may evict those of lower priority.
     pub priority: u8,
     /// Affinity expressions, as the user wrote them.
     pub affinities: Vec<String>,
-    /// Services that must have come up first.
+    /// The services that must be ready before this one starts.
     pub depends_on: Vec<Dependency>,
     /// When the service's job is run; `None` is once for each version of the service.
     pub schedule: Option<Schedule>,
     /// Whether tasks move to nodes that joined later.
     pub rebalance: Rebalance,
-    /// Longest time an update may go without progress; `None` takes the default, zero is forever.
+    /// How long an update may make no progress; `None` for the default, zero for no limit.
     pub progress_deadline: Option<Duration>,
-    /// Longest time that a run of the job may take, with all its attempts; `None` is forever.
+    /// How long a run of the job may take, including retries; `None` for no limit.
     pub job_deadline: Option<Duration>,
     /// Routes, by the names that their labels give them.
     pub routes: BTreeMap<String, Route>,
@@ -53,30 +52,30 @@ pub struct ServiceOptions {
     /// Percentage points by which the error rate of an update's new tasks may exceed that of the
     /// old ones before it is rolled back; 0 for no such rollback.
     pub error_margin: u8,
-    /// How the number of replicas follows the load.
+    /// The autoscaling policy.
     pub autoscale: Option<Autoscale>,
 }
 
-/// What a cluster is set to beyond SwarmKit's spec.
+/// The options of a cluster. Each field needs a row in [`crate::settings::SETTINGS`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// How nodes are ranked for services that do not say.
+    /// The default placement strategy.
     pub strategy: Strategy,
-    /// Whether a service may displace one of lower priority.
+    /// Whether tasks may evict those of lower priority.
     pub preemption: bool,
-    /// Tasks are being moved because somebody asked for it.
+    /// The manual rebalance in progress.
     pub rebalancing: Option<Rebalancing>,
 }
 
-/// A request to level the nodes, until it is fulfilled. It is in the tables, so that the next
-/// leader goes on with it.
+/// A rebalance request. It stays in the cluster state until it is complete, so that a new leader
+/// continues it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rebalancing {
     /// The only service whose tasks move; `None` is all.
     pub service: Option<ServiceId>,
-    /// Moves that may still be made.
+    /// The number of moves that are still allowed.
     pub moves_left: u32,
-    /// When it was asked for.
+    /// The time of the request.
     pub asked_at: Timestamp,
 }
 
@@ -88,30 +87,30 @@ pub enum Strategy {
     Spread,
     /// The fullest node that still fits first, as classic Swarm did.
     Binpack,
-    /// Any node, by a draw that depends on the task alone.
+    /// A pseudo-random node that depends only on the task.
     Random,
 }
 
 /// Whether tasks move to nodes that joined later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Rebalance {
-    /// Only when asked.
+    /// Only on request.
     #[default]
     Manual,
     /// After nodes join or come back, a few at a time.
     Auto,
 }
 
-/// A service that must have come up before this one starts.
+/// A service that must be ready before another one starts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dependency {
     /// Name of the other service.
     pub service: String,
-    /// How far it must have come.
+    /// The condition to wait for.
     pub condition: DependencyCondition,
 }
 
-/// How far a service must have come.
+/// The condition that a dependency must meet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DependencyCondition {
     /// All its tasks run; a task with a health check runs when it is healthy.
@@ -123,50 +122,50 @@ pub enum DependencyCondition {
     Completed,
 }
 
-/// When a job is run again.
+/// The cron schedule of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schedule {
     /// Cron expression, as the user wrote it.
     pub cron: String,
     /// IANA name of the time zone it is read in; empty is UTC.
     pub time_zone: String,
-    /// What happens when a run is due and the one before is not over.
+    /// The policy for overlapping runs.
     pub concurrency: Concurrency,
-    /// What happens with runs that were due while no manager led.
+    /// The policy for missed runs.
     pub missed: MissedRuns,
-    /// Finished runs whose tasks are kept.
+    /// The number of finished runs whose tasks are kept.
     pub history: u32,
 }
 
-/// What happens when a run is due and the one before is not over.
+/// What happens when a run is due and the previous one has not finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Concurrency {
     /// Both run.
     Allow,
-    /// The new one is left out.
+    /// The new run is skipped.
     #[default]
     Forbid,
     /// The old one is stopped.
     Replace,
 }
 
-/// What happens with runs that were due while no manager led.
+/// What happens to runs that were due while the cluster had no leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MissedRuns {
-    /// They are left out.
+    /// They are skipped.
     Skip,
     /// One run makes up for all of them.
     #[default]
     Once,
 }
 
-/// A label that begins with [`PREFIX`] and cannot be read.
+/// An unknown or malformed label with the prefix [`PREFIX`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("labels[{key}]: {problem}")]
 pub struct OptionError {
     /// The label's key.
     pub key: String,
-    /// What is wrong with it, and what it may be.
+    /// The cause, including the valid values.
     pub problem: String,
 }
 
@@ -229,7 +228,7 @@ impl ServiceOptions {
         Ok(options)
     }
 
-    /// Whether any option needs the feature level [`crate::level::SCALING`].
+    /// Returns whether the service has a canary, a rollback on errors or autoscaling.
     pub fn needs_scaling_level(&self) -> bool {
         self.canary > 0 || self.error_margin > 0 || self.autoscale.is_some()
     }
@@ -330,7 +329,6 @@ impl ClusterOptions {
     }
 }
 
-// === impl Rebalancing ===
 
 impl fmt::Display for Rebalancing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -373,7 +371,6 @@ impl FromStr for Rebalancing {
     }
 }
 
-// === impl Schedule ===
 
 impl Schedule {
     /// A schedule with every policy at its default.
@@ -388,7 +385,6 @@ impl Schedule {
     }
 }
 
-// === impl Dependency ===
 
 impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -416,7 +412,7 @@ impl FromStr for Dependency {
     }
 }
 
-/// Gives enums of plain words their text: `Display` and `FromStr` with a refusal that lists them.
+/// Implements `Display` and `FromStr` for keyword enums. A parse error lists the keywords.
 macro_rules! words {
     ($($kind:ident { $($variant:ident = $word:literal),+ })+) => { $(
         impl $kind {

@@ -8,19 +8,19 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::service::{LOCALHOST_PORT, PortConfig};
 
-/// Begins the name of a port with any scope but "everywhere" and "127.0.0.1 of every node".
+/// The name prefix of a scoped port. A port on 127.0.0.1 of all nodes uses [`LOCALHOST_PORT`].
 pub const PREFIX: &str = "swarm.only:";
 
-/// The network plugin that a node lists if it knows such ports.
+/// The network plugin that a node lists if it supports scoped ports.
 pub const PLUGIN: &str = "swarmd-port-scopes";
 
 /// Longest name of a Linux interface.
 const INTERFACE_CHARS_MAX: usize = 15;
 
-/// Most constraints of one port.
+/// The maximum number of constraints of a port.
 const CONSTRAINTS_MAX: usize = 8;
 
-/// The part of a node at which a port is open.
+/// The address or interface that a port is bound to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Bind {
     /// All addresses.
@@ -28,21 +28,22 @@ pub enum Bind {
     Any,
     /// One address, on the nodes that have it.
     Address(IpAddr),
-    /// What arrives at one interface, and the node's own connections.
+    /// One interface. Connections from the node itself are also accepted.
     Interface(String),
 }
 
 /// Where a port is open.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortScope {
-    /// On each node.
+    /// The address or interface on each node.
     pub bind: Bind,
-    /// The nodes must match all of them.
+    /// The constraints that a node must match to open the port.
     pub constraints: Vec<String>,
 }
 
 impl Bind {
-    /// Reads an address, with or without brackets. An empty or unspecified one is any.
+    /// Parses an address, with or without brackets. An empty or unspecified one gives
+    /// [`Self::Any`].
     ///
     /// # Errors
     /// If no port can be opened there.
@@ -69,7 +70,7 @@ impl Bind {
     /// Reads the name of an interface.
     ///
     /// # Errors
-    /// If it is not one.
+    /// If the name is invalid.
     pub fn interface(name: &str) -> Result<Self, String> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
         let is_name = (1..=INTERFACE_CHARS_MAX).contains(&name.len())
@@ -144,7 +145,7 @@ impl PortConfig {
         self.name.starts_with(PREFIX)
     }
 
-    /// Where it is open; `None` for nowhere.
+    /// Returns the scope, or `None` if it is invalid, in which case the port is opened nowhere.
     pub fn scope(&self) -> Option<PortScope> {
         PortScope::read(&self.name).ok()
     }

@@ -1,9 +1,8 @@
-//! Why a task waits or has ended, and why an update runs: what decisions read. The sentences beside
-//! them are for people.
+//! Machine-readable task reasons and update origins. Decisions use these, not the messages.
 //!
-//! Tables of level 1, stock engines and agents of 0.1.0 have only those sentences. They are read
-//! here and nowhere else, and are quoted as they were released: a better wording elsewhere changes
-//! nothing.
+//! Feature level 1, stock engines and 0.1.0 agents provide only messages. This module is the one
+//! place that derives a reason from them. It quotes them as released, so rewording a message
+//! elsewhere does not affect it.
 
 use crate::service::{UpdateState, UpdateStatus};
 use crate::state::TaskState;
@@ -16,30 +15,30 @@ pub enum TaskReason {
     Unallocated,
     /// No node fits it.
     Unplaceable,
-    /// It ended by itself with success.
+    /// It exited successfully.
     Finished,
-    /// It ended by itself with an error, or could not be started.
+    /// It exited with an error, or could not be started.
     Failed,
     /// The kernel killed it at its memory limit.
     OutOfMemory,
     /// Its health check failed and it was stopped.
     Unhealthy,
-    /// Somebody on its node stopped it, so its exit code does not say that its work is done.
+    /// It was stopped directly on its node, so its exit code does not show that it finished.
     Stopped,
-    /// It vanished while its agent watched.
+    /// It disappeared while its agent was running.
     Lost,
     /// Its node cannot run it.
     Rejected,
-    /// A manager no longer wanted it.
+    /// A manager ordered it to shut down.
     Ordered,
-    /// Its engine or machine went down under it.
+    /// Its engine or machine went down.
     Interrupted,
-    /// Its node was given up.
+    /// Its node was removed, or was down for too long.
     Orphaned,
 }
 
 impl TaskReason {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 12] = [
         Self::Unallocated,
         Self::Unplaceable,
@@ -70,8 +69,7 @@ impl TaskReason {
         }
     }
 
-    /// Whether the end counts against the task: as an attempt of its restart policy, in an update,
-    /// and when its node is ranked.
+    /// Returns whether this counts as a failure for restart policies, updates and node ranking.
     pub fn is_failure(self) -> bool {
         match self {
             Self::Failed | Self::OutOfMemory | Self::Unhealthy | Self::Stopped | Self::Lost => true,
@@ -81,7 +79,7 @@ impl TaskReason {
         }
     }
 
-    /// What a status says that has a state and a sentence only.
+    /// Infers the reason of a status that has only a state and a message.
     fn of_old_form(status: &TaskStatus) -> Option<Self> {
         let says = |words: &str| status.err.starts_with(words);
         Some(match status.state {
@@ -109,30 +107,30 @@ impl TaskStatus {
         stated.or_else(|| TaskReason::of_old_form(self))
     }
 
-    /// Whether the task has done its work.
+    /// Returns whether the task completed successfully.
     pub fn has_finished(&self) -> bool {
         self.reason() == Some(TaskReason::Finished)
     }
 
-    /// Whether the task has ended in a way that counts against it.
+    /// Returns whether the task ended with a failure.
     pub fn has_failed(&self) -> bool {
         self.reason().is_some_and(TaskReason::is_failure)
     }
 }
 
-/// What began the present update or rollback.
+/// The trigger of the current update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateOrigin {
-    /// Somebody asked for it.
+    /// A user requested it.
     Asked,
-    /// It was paused, and somebody asked for the same tasks again.
+    /// It was paused, and a user submitted the same task spec again.
     Resumed,
     /// An update failed, and its failure action is to roll back.
     Failure,
 }
 
 impl UpdateStatus {
-    /// What began it, while it is under way; at any feature level.
+    /// Returns the trigger of an update or rollback in progress, at any feature level.
     pub fn origin(&self) -> Option<UpdateOrigin> {
         let old_form = || match self.message.as_str() {
             "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,

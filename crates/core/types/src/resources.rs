@@ -41,7 +41,7 @@ impl GenericResource {
     }
 }
 
-/// How many units of each kind a list holds: counts of discrete ones, number of named ones.
+/// Counts the discrete and named units of each kind.
 pub fn count_by_kind(list: &[GenericResource]) -> BTreeMap<&str, i64> {
     let mut counts = BTreeMap::new();
     for resource in list {
@@ -57,9 +57,9 @@ pub fn count_by_kind(list: &[GenericResource]) -> BTreeMap<&str, i64> {
 /// Limits and reservations of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourceRequirements {
-    /// What the task may use at most.
+    /// The maximum that the task may use.
     pub limits: Option<Resources>,
-    /// What the scheduler sets aside for the task.
+    /// The amount that the scheduler reserves for the task.
     pub reservations: Option<Resources>,
     /// Swap in bytes; −1 is unlimited.
     pub swap_bytes: Option<i64>,

@@ -1,14 +1,14 @@
-//! Routes: the hosts and paths whose HTTP requests lead to a service.
+//! Routes, which map the host and path of HTTP requests to a service.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Beginning of the keys of the labels that hold routes. The rest of a key names the route.
+/// The key prefix of route labels. The rest of the key is the name of the route.
 pub const LABEL_PREFIX: &str = "swarm.route.";
 
-/// How long a stopping task may finish its requests, unless its route says otherwise.
+/// The default of [`Route::drain`].
 pub const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
 
 const DRAIN_MAX: Duration = Duration::from_secs(60 * 60);
@@ -44,7 +44,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// Host and path, which only routes with weights share.
+    /// Returns the host and path. Only weighted routes may share them.
     pub fn address(&self) -> String {
         format!("{}{}", self.host, self.path)
     }

@@ -1,4 +1,4 @@
-//! Secrets, and bytes that never print.
+//! Secrets, and a byte buffer that is redacted in debug output.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ impl SecretBytes {
         Self(bytes.into())
     }
 
-    /// The bytes, for the one place that needs them.
+    /// Returns the plaintext.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether there are none.
+    /// Returns whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many there are.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -38,16 +38,16 @@ impl fmt::Debug for SecretBytes {
     }
 }
 
-/// A secret as declared.
+/// The user-defined part of a secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecretSpec {
     /// Name and labels.
     pub annotations: Annotations,
     /// Content; empty for secrets that a driver provides.
     pub data: SecretBytes,
-    /// How the content is expanded on the node.
+    /// The template driver that expands the content on the node.
     pub templating: Option<Driver>,
-    /// Where the content comes from.
+    /// The external driver that provides the content.
     pub driver: Option<Driver>,
 }
 
@@ -56,11 +56,11 @@ pub struct SecretSpec {
 pub struct Secret {
     /// Id.
     pub id: SecretId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// As declared.
+    /// The user-defined part.
     pub spec: SecretSpec,
-    /// Made by the cluster itself; hidden from users.
+    /// Whether the cluster created the secret. Such secrets are hidden from users.
     pub internal: bool,
 }
 

@@ -34,7 +34,7 @@ pub fn parts(mount: &Mount) -> Option<usize> {
     mount.volume.as_ref()?.labels.get(PARTS_LABEL)?.parse().ok()
 }
 
-/// What a node lists if it can seed volumes.
+/// Returns the plugin that a node lists if it can seed volumes.
 pub fn plugin() -> PluginDescription {
     PluginDescription {
         kind: PLUGIN_KIND.to_owned(),

@@ -1,4 +1,4 @@
-//! Services: what users declare.
+//! Services, their specs, endpoints and update status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use crate::options::ServiceOptions;
 use crate::task::TaskSpec;
 use crate::time::Timestamp;
 
-/// A service as declared.
+/// The user-defined part of a service.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ServiceSpec {
     /// Name and labels.
     pub annotations: Annotations,
-    /// What each task runs.
+    /// The template for its tasks.
     pub task: TaskSpec,
-    /// How many tasks, where.
+    /// The service mode and its task counts.
     pub mode: ServiceMode,
-    /// How tasks are replaced when the spec changes; `None` takes the defaults.
+    /// The update policy; `None` for the defaults.
     pub update: Option<UpdateConfig>,
-    /// How tasks are replaced on the way back; `None` takes the defaults.
+    /// The rollback policy; `None` for the defaults.
     pub rollback: Option<UpdateConfig>,
-    /// Deprecated place of networks; `task.networks` is used.
+    /// Deprecated in favor of `task.networks`.
     pub networks: Vec<NetworkAttachmentConfig>,
     /// Ports and how the service is reached.
     pub endpoint: Option<EndpointSpec>,
-    /// What SwarmKit's spec has no place for.
+    /// The settings that extend SwarmKit's spec.
     pub options: ServiceOptions,
 }
 
@@ -56,16 +56,16 @@ pub enum ServiceMode {
         /// How many.
         replicas: u64,
     },
-    /// One task on every node that fits.
+    /// One task on every eligible node.
     Global,
     /// A number of tasks that run to completion.
     ReplicatedJob {
-        /// Most at a time.
+        /// The maximum number of concurrent tasks.
         max_concurrent: u64,
         /// How many completions are wanted.
         total_completions: u64,
     },
-    /// One task run to completion on every node that fits.
+    /// One task that runs to completion on every eligible node.
     GlobalJob,
 }
 
@@ -106,11 +106,11 @@ pub struct UpdateConfig {
     pub delay: Duration,
     /// What to do when too many fail.
     pub failure_action: FailureAction,
-    /// How long a new task is watched for failure; `None` takes the default of 5 s.
+    /// How long a new task is monitored for failure; `None` for the default of 5 s.
     pub monitor: Option<Duration>,
     /// Share of failed tasks that is tolerated, 0–1.
     pub max_failure_ratio: f32,
-    /// Which goes first.
+    /// Whether the old task stops before the new one starts.
     pub order: UpdateOrder,
 }
 
@@ -120,9 +120,9 @@ pub enum FailureAction {
     /// Stop and wait for the user.
     #[default]
     Pause,
-    /// Go on.
+    /// Continue the update.
     Continue,
-    /// Go back to the previous spec.
+    /// Roll back to the previous spec.
     Rollback,
 }
 
@@ -148,7 +148,7 @@ pub struct EndpointSpec {
 /// How a service name resolves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ResolutionMode {
-    /// To one virtual address.
+    /// To one virtual IP.
     #[default]
     Vip,
     /// To the addresses of all tasks.
@@ -158,20 +158,20 @@ pub enum ResolutionMode {
 /// A port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortConfig {
-    /// Name, for users only; but see [`crate::port_scope`].
+    /// A descriptive name, or an encoded [`crate::port_scope`].
     pub name: String,
     /// Protocol.
     pub protocol: Protocol,
     /// Port in the container.
     pub target_port: u32,
-    /// Port outside; 0 lets the cluster or the engine choose.
+    /// The published port; 0 lets the cluster or the engine choose.
     pub published_port: u32,
     /// Where it is published.
     pub publish_mode: PublishMode,
 }
 
-/// The name of ports that nodes open on 127.0.0.1 alone. SwarmKit's message has no address, and
-/// every client keeps the name when it writes back what it read.
+/// The name of ports that are published on 127.0.0.1 only. SwarmKit's message has no address field,
+/// and every client preserves the name in a read-modify-write.
 pub const LOCALHOST_PORT: &str = "swarm.localhost";
 
 impl PortConfig {
@@ -214,18 +214,18 @@ pub enum PublishMode {
     Host,
 }
 
-/// What was allocated for a service's endpoint.
+/// The allocated ports and virtual IPs of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Endpoint {
     /// The spec it was allocated for.
     pub spec: EndpointSpec,
     /// Ports with published numbers.
     pub ports: Vec<PortConfig>,
-    /// Virtual addresses.
+    /// Virtual IPs.
     pub virtual_ips: Vec<VirtualIp>,
 }
 
-/// A virtual address of a service on a network.
+/// The virtual IP of a service on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VirtualIp {
     /// Network.
@@ -239,17 +239,17 @@ pub struct VirtualIp {
 pub struct Service {
     /// Id.
     pub id: ServiceId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
     /// Current spec.
     pub spec: Arc<ServiceSpec>,
     /// Version of the current spec: the object version that the update replaced; 0 at creation.
     pub spec_version: u64,
-    /// The spec before, for rollback.
+    /// The previous spec, for a rollback.
     pub previous_spec: Option<Arc<ServiceSpec>>,
-    /// Version of the spec before.
+    /// The version of the previous spec.
     pub previous_spec_version: Option<u64>,
-    /// What is allocated.
+    /// The allocated ports and virtual IPs.
     pub endpoint: Option<Arc<Endpoint>>,
     /// Progress of an update.
     pub update_status: Option<UpdateStatus>,
@@ -258,7 +258,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// A service of this spec that nothing was done for yet.
+    /// Creates a service without an endpoint or status.
     pub fn new(id: ServiceId, spec: impl Into<Arc<ServiceSpec>>) -> Self {
         Self {
             id,
@@ -289,15 +289,15 @@ pub struct UpdateStatus {
     pub started_at: Timestamp,
     /// When it ended; zero while it runs.
     pub completed_at: Timestamp,
-    /// What happened, in words.
+    /// A human-readable status.
     pub message: String,
-    /// What began it, from feature level 2 on. [`Self::origin`] knows at any level.
+    /// The trigger, stored from feature level 2. [`Self::origin`] works at any level.
     pub stated_origin: Option<crate::reason::UpdateOrigin>,
-    /// How far its canaries are, if the service asks for any.
+    /// The canary phase, if the service uses canaries.
     pub canary: CanaryPhase,
 }
 
-/// How far the canaries of an update are.
+/// The canary phase of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CanaryPhase {
     /// They are being started, or there are none.
@@ -315,17 +315,17 @@ pub enum UpdateState {
     /// None so far.
     #[default]
     Unknown,
-    /// Under way.
+    /// The update is in progress.
     Updating,
     /// Stopped by a failure; waits for the user.
     Paused,
     /// Done.
     Completed,
-    /// On the way back.
+    /// The rollback is in progress.
     RollbackStarted,
-    /// The way back failed; waits for the user.
+    /// The rollback failed and waits for the user.
     RollbackPaused,
-    /// Back at the previous spec.
+    /// The rollback is complete.
     RollbackCompleted,
 }
 
@@ -342,8 +342,8 @@ impl UpdateState {
 /// Progress of a job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct JobStatus {
-    /// Counts runs; each update of the service is one.
+    /// The number of the current run. Each update of the service starts one.
     pub iteration: u64,
-    /// When the present run began.
+    /// When the current run began.
     pub last_execution: Timestamp,
 }

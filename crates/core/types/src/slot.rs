@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{NodeId, Task};
 
-/// Which slot of a service.
+/// Identifies a slot within a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SlotKey {
     /// A number: from 1 in replicated services, from 0 in replicated jobs.
@@ -39,7 +39,7 @@ impl SlotKey {
     }
 }
 
-/// As in names of tasks.
+/// Formats the slot as it appears in task names.
 impl fmt::Display for SlotKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,21 +1,21 @@
-//! Standalone containers: those of `docker run` that the cluster has placed.
+//! Standalone containers: containers from `docker run` that the cluster has scheduled.
 //!
-//! Each has a task without a service, which holds its name, its labels and its room on the node.
-//! The task runs for as long as the container exists; clients start and stop that as they like.
+//! Each has a task without a service, which holds its name, labels and resource reservation. The
+//! task counts as running while the container exists; clients start and stop the container.
 
 use crate::node::PluginDescription;
 use crate::task::{Runtime, Task};
 
-/// Kind of runtime of such tasks, and the name of the plugin that a node lists if it takes them.
+/// The runtime kind of such tasks, and the name of the plugin that nodes list to accept them.
 pub const KIND: &str = "standalone";
 
 /// Kind of that plugin.
 pub const PLUGIN_KIND: &str = "Runtime";
 
-/// Label of such a container with the id of its task; classic Swarm's name.
+/// Classic Swarm's container label for the task ID.
 pub const LABEL: &str = "com.docker.swarm.id";
 
-/// What the payload of the runtime is.
+/// The payload type of the runtime.
 const PAYLOAD: &str = "image";
 
 /// The runtime of the task for a container of this image.
@@ -27,7 +27,7 @@ pub fn runtime(image: &str) -> Runtime {
     }
 }
 
-/// The image, if a runtime was made by [`runtime`].
+/// Returns the image of a runtime that [`runtime`] created.
 pub fn image(runtime: &Runtime) -> Option<&str> {
     match runtime {
         Runtime::Generic { kind, payload, .. } if kind == KIND => str::from_utf8(payload).ok(),
@@ -35,7 +35,7 @@ pub fn image(runtime: &Runtime) -> Option<&str> {
     }
 }
 
-/// What a node lists if it takes such containers, and requests for its engine.
+/// Returns the plugin that a node lists if it accepts standalone containers and engine requests.
 pub fn plugin() -> PluginDescription {
     PluginDescription {
         kind: PLUGIN_KIND.to_owned(),
@@ -49,8 +49,8 @@ impl Task {
         self.service_id.is_none() && image(&self.spec().runtime).is_some()
     }
 
-    /// Whether it only stands for a container that a client starts and stops: a standalone one, or
-    /// one that is attached to a network. The cluster neither moves nor ends such a container.
+    /// Returns whether the task represents a standalone or attached container. Clients start and
+    /// stop those, and the cluster never moves or stops them.
     pub fn is_unmanaged(&self) -> bool {
         self.service_id.is_none() && self.spec().container().is_none()
     }

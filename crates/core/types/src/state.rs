@@ -1,7 +1,6 @@
-//! Task states and the table of who may move a task from which state to which.
+//! Task states, and the transitions that each component may perform.
 //!
-//! The table is data: the store, the dispatcher, the agent's worker and the simulator check
-//! against this one copy.
+//! The control plane, the agent and the simulator share this one definition.
 
 use std::fmt;
 
@@ -15,9 +14,9 @@ pub enum TaskState {
     Pending = 64,
     /// Has a node.
     Assigned = 192,
-    /// The node's agent knows it.
+    /// The node's agent has received it.
     Accepted = 256,
-    /// The agent gets its image and other needs ready.
+    /// The agent pulls its image and prepares its dependencies.
     Preparing = 320,
     /// Can be started at once.
     Ready = 384,
@@ -25,17 +24,17 @@ pub enum TaskState {
     Starting = 448,
     /// Runs (and is healthy, where it has a health check).
     Running = 512,
-    /// Ended by itself with success.
+    /// Exited successfully.
     Complete = 576,
-    /// Ended because it was told to.
+    /// Was shut down.
     Shutdown = 640,
     /// Started and then died.
     Failed = 704,
     /// Could not be started.
     Rejected = 768,
-    /// Only ever desired: stop, then forget the record.
+    /// A desired state only: stop the task, then delete its record.
     Remove = 800,
-    /// Its node is lost for good.
+    /// Its node was removed, or was down for too long.
     Orphaned = 832,
 }
 
@@ -57,18 +56,18 @@ pub const ALL_STATES: [TaskState; 14] = [
     TaskState::Orphaned,
 ];
 
-/// Who moves a task's observed state.
+/// A component that changes a task's observed state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Actor {
-    /// Gives a task what it needs besides a node.
+    /// Allocates a task's addresses and ports.
     Allocator,
-    /// Gives a task a node.
+    /// Assigns a task to a node.
     Scheduler,
     /// Runs the task on its node.
     Agent,
-    /// Gives up tasks of nodes that are gone.
+    /// Orphans the tasks of lost nodes.
     Dispatcher,
-    /// Ends tasks that no node has seen.
+    /// Shuts down tasks that were never assigned.
     Orchestrator,
 }
 
@@ -113,15 +112,15 @@ impl TaskState {
         self >= Self::Complete
     }
 
-    /// Whether a task in this observed state occupies its node: it has one and may run there.
+    /// Returns whether a task in this observed state is assigned to a node and has not ended.
     pub fn is_active(self) -> bool {
         (Self::Assigned..=Self::Running).contains(&self)
     }
 
     /// Whether `actor` may move an observed state from `self` to `to`.
     ///
-    /// Observed states only rise. An agent may skip states: reports are batched and only the
-    /// latest one is sent.
+    /// Observed states only advance. An agent may skip states, because it batches reports and sends
+    /// only the latest.
     pub fn may_become(self, to: Self, actor: Actor) -> bool {
         match actor {
             Actor::Allocator => self == Self::New && to == Self::Pending,

@@ -1,18 +1,18 @@
-//! Ranges of addresses, as users write them: `10.0.0.0/24`.
+//! IP subnets in CIDR notation, such as `10.0.0.0/24`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// The addresses that share their first bits.
+/// An IPv4 or IPv6 subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subnet {
     base: IpAddr,
     prefix_len: u8,
 }
 
-/// A text that is no subnet.
+/// An error from parsing a subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a subnet such as 10.0.0.0/24")]
 pub struct ParseSubnetError;
@@ -29,7 +29,7 @@ impl Subnet {
         })
     }
 
-    /// One address and no other.
+    /// Returns the subnet that contains only this address.
     pub fn single(addr: IpAddr) -> Self {
         Self {
             base: addr,
@@ -42,7 +42,7 @@ impl Subnet {
         self.base
     }
 
-    /// How many bits its addresses share.
+    /// Returns the prefix length in bits.
     pub fn prefix_len(self) -> u8 {
         self.prefix_len
     }
@@ -57,7 +57,7 @@ impl Subnet {
         Self::of(addr, self.prefix_len) == Some(self)
     }
 
-    /// Whether an address in it is one that a host may have.
+    /// Returns whether the address is a usable host address of the subnet.
     pub fn has_host(self, addr: IpAddr) -> bool {
         let hosts = self.hosts();
         self.contains(addr) && hosts.is_some_and(|hosts| hosts.contains(&number(addr)))
@@ -73,8 +73,8 @@ impl Subnet {
         self.includes(other) || other.includes(self)
     }
 
-    /// The addresses that hosts may have, as numbers: all but the first and the last. `None` if
-    /// there is no room for two.
+    /// Returns the host addresses as numbers: all but the first and the last. Returns `None` if
+    /// there are fewer than two.
     pub fn hosts(self) -> Option<RangeInclusive<u128>> {
         let host_bits = width(self.base) - self.prefix_len;
         if !(2..128).contains(&host_bits) {
@@ -95,7 +95,7 @@ impl Subnet {
         like(self.base, number)
     }
 
-    /// The parts of this length, in order; none if it is shorter than the subnet's own.
+    /// Splits the subnet into subnets of this prefix length. A shorter prefix yields none.
     pub fn parts(self, prefix_len: u8) -> impl Iterator<Item = Self> {
         let bits = width(self.base);
         let is_part = (self.prefix_len..=bits).contains(&prefix_len);
@@ -126,7 +126,7 @@ impl fmt::Display for Subnet {
     }
 }
 
-/// An address as a number, so that addresses of both families are counted alike.
+/// Converts an address of either family to a number.
 pub fn number(addr: IpAddr) -> u128 {
     match addr {
         IpAddr::V4(addr) => addr.to_bits().into(),

@@ -15,22 +15,22 @@ use crate::service::{Endpoint, PortConfig, ServiceSpec};
 use crate::state::TaskState;
 use crate::time::Timestamp;
 
-/// What a task runs and under which rules.
+/// The template of a task.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TaskSpec {
-    /// What it runs.
+    /// The workload.
     pub runtime: Runtime,
     /// Limits and reservations.
     pub resources: ResourceRequirements,
-    /// When it is restarted; `None` takes the defaults.
+    /// The restart policy; `None` for the defaults.
     pub restart: Option<RestartPolicy>,
     /// Where it may run; `None` is anywhere.
     pub placement: Option<Placement>,
-    /// Log driver; `None` takes the cluster's default, then the engine's.
+    /// The log driver; `None` for the cluster's default, or else the engine's.
     pub log_driver: Option<Driver>,
     /// Networks to attach.
     pub networks: Vec<NetworkAttachmentConfig>,
-    /// Raising it makes new tasks although nothing else changed.
+    /// Incrementing this counter replaces the tasks even if nothing else has changed.
     pub force_update: u64,
     /// Objects the task may read besides those its container spec names.
     pub resource_references: Vec<ResourceReference>,
@@ -46,7 +46,7 @@ pub enum Runtime {
         /// The engine's id of that container.
         container_id: String,
     },
-    /// Something only an extension understands.
+    /// A workload that is defined by an extension.
     Generic {
         /// Kind of runtime.
         kind: String,
@@ -72,7 +72,7 @@ impl TaskSpec {
         }
     }
 
-    /// The container spec for change, for tasks that run containers.
+    /// Returns the container spec mutably, for tasks that run containers.
     pub fn container_mut(&mut self) -> Option<&mut ContainerSpec> {
         match &mut self.runtime {
             Runtime::Container(spec) => Some(spec),
@@ -86,7 +86,7 @@ impl TaskSpec {
         own.unwrap_or(crate::defaults::STOP_GRACE_PERIOD)
     }
 
-    /// What the scheduler sets aside, if anything.
+    /// Returns the resource reservations, if any.
     pub fn reservations(&self) -> Option<&Resources> {
         self.resources.reservations.as_ref()
     }
@@ -97,11 +97,11 @@ impl TaskSpec {
 pub struct ResourceReference {
     /// Id of the object, in text.
     pub resource_id: String,
-    /// What it is.
+    /// The kind of object.
     pub kind: ResourceKind,
 }
 
-/// What a resource reference names.
+/// The kind of object that a resource reference points to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResourceKind {
     /// A task.
@@ -117,29 +117,29 @@ pub enum ResourceKind {
 /// When a task is replaced after it ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// Which ends count.
+    /// Which exits cause a restart.
     pub condition: RestartCondition,
-    /// Pause before the replacement starts; `None` takes the default of 5 s.
+    /// The delay before the replacement starts; `None` for the default of 5 s.
     pub delay: Option<Duration>,
-    /// Most replacements (within `window`); 0 is unlimited.
+    /// The maximum number of restarts within `window`; 0 is unlimited.
     pub max_attempts: u64,
-    /// Span in which attempts are counted; `None` or zero is forever.
+    /// The period in which restarts are counted; `None` or zero is unbounded.
     pub window: Option<Duration>,
 }
 
-/// Which ends of a task lead to a replacement.
+/// Which exits cause a restart.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RestartCondition {
-    /// None.
+    /// Never restart.
     None,
-    /// Any but success.
+    /// Restart unless the task succeeded.
     OnFailure,
-    /// Every end.
+    /// Always restart.
     #[default]
     Any,
 }
 
-/// Where a task may run and where it rather runs.
+/// Placement constraints and preferences.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement {
     /// Expressions that must all hold, as the user wrote them.
@@ -148,7 +148,7 @@ pub struct Placement {
     pub preferences: Vec<PlacementPreference>,
     /// Platforms of which one must match; empty is any.
     pub platforms: Vec<Platform>,
-    /// Most tasks of the service on one node; 0 is unlimited.
+    /// The maximum number of the service's tasks per node; 0 is unlimited.
     pub max_replicas: u64,
 }
 
@@ -157,7 +157,7 @@ pub struct Placement {
 pub enum PlacementPreference {
     /// Spread evenly over the values of a label, for example `node.labels.rack`.
     Spread {
-        /// The label whose values are the branches.
+        /// The label to spread over.
         descriptor: String,
     },
 }
@@ -167,11 +167,11 @@ pub enum PlacementPreference {
 pub struct Task {
     /// Id.
     pub id: TaskId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// The service spec the task was made from, shared by all its tasks of that version.
+    /// The service spec that the task was created from, shared by all tasks of that version.
     pub service_spec: Arc<ServiceSpec>,
-    /// The service's spec version the task was made from; `None` for a task without a service.
+    /// The version of that spec; `None` for a task without a service.
     pub spec_version: Option<u64>,
     /// The service; `None` for network attachments and tests.
     pub service_id: Option<ServiceId>,
@@ -182,16 +182,16 @@ pub struct Task {
     pub node_id: Option<NodeId>,
     /// The task's own name and labels, where it has them.
     pub annotations: Option<Box<Annotations>>,
-    /// What is observed.
+    /// The observed status.
     pub status: TaskStatus,
-    /// What is wanted; never lowered.
+    /// The desired state, which only advances.
     pub desired_state: TaskState,
     /// Networks it is attached to, shared by all versions of its record.
     pub networks: Arc<[NetworkAttachment]>,
-    /// The service's endpoint when the task was allocated, with the ports of the task's own spec
-    /// where they were others.
+    /// The service's endpoint at the time of allocation. If the task's spec has different ports,
+    /// those replace the service's.
     pub endpoint: Option<Arc<Endpoint>>,
-    /// Log driver in force.
+    /// The effective log driver.
     pub log_driver: Option<Arc<Driver>>,
     /// Generic resources it holds on its node.
     pub assigned_generic_resources: Vec<GenericResource>,
@@ -199,22 +199,23 @@ pub struct Task {
     pub job_iteration: Option<u64>,
     /// Cluster volumes it mounts.
     pub volumes: Vec<VolumeAttachment>,
-    /// Why it was evicted, from feature level 2 on. `store::State::eviction` knows at any level.
+    /// The cause of an eviction, stored from feature level 2. `cluster_state::State::eviction`
+    /// works at any level.
     pub eviction: Option<Box<Eviction>>,
 }
 
-/// Why a manager made a task leave its node although its service still asks for it. Its slot gets
-/// another like it, and no restart attempt is used up.
+/// Why a manager evicted a task that its service still needs. The slot gets an identical
+/// replacement, which does not count as a restart attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Eviction {
-    /// It had to make room for this task, of higher priority.
+    /// It was preempted by this higher-priority task.
     PreemptedBy(TaskId),
-    /// Its node no longer fits it.
+    /// Its node no longer meets its requirements.
     NodeUnfit,
 }
 
 impl Task {
-    /// A task of this spec that is wanted to run, in the first slot of no service.
+    /// Creates a task in slot 1, without a service, whose desired state is running.
     pub fn new(id: TaskId, service_spec: impl Into<Arc<ServiceSpec>>) -> Self {
         Self {
             id,
@@ -237,13 +238,13 @@ impl Task {
         }
     }
 
-    /// What it runs and under which rules.
+    /// Returns the task spec.
     pub fn spec(&self) -> &TaskSpec {
         &self.service_spec.task
     }
 
-    /// How long it may take to end when its service is as `present` says. Who raises the grace
-    /// period has seen tasks killed, and means those that this very update stops too.
+    /// Returns the longer of the task's own grace period and that of the service's current spec. An
+    /// update that raises the period thus also protects the tasks that it stops.
     pub fn stop_grace_period(&self, present: &ServiceSpec) -> Duration {
         let own = self.spec().stop_grace_period();
         own.max(present.task.stop_grace_period())
@@ -254,7 +255,7 @@ impl Task {
         &self.service_spec.annotations
     }
 
-    /// Whether the task occupies its node: it has one and may run there.
+    /// Returns whether the task is assigned to a node and has not ended.
     pub fn is_active(&self) -> bool {
         self.status.state.is_active()
     }
@@ -270,19 +271,19 @@ impl Task {
     }
 }
 
-/// What is observed of a task.
+/// The observed status of a task.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct TaskStatus {
-    /// When the state was reached, by the clock of whoever reported it.
+    /// When the state was reached, by the reporter's clock.
     pub timestamp: Timestamp,
     /// State.
     pub state: TaskState,
-    /// What is going on, in words.
+    /// A human-readable status.
     pub message: Cow<'static, str>,
-    /// What is wrong, in words; empty when nothing is.
+    /// A human-readable error; empty if there is none.
     pub err: Box<str>,
-    /// Why it waits or has ended, if whoever reported it said so and the feature level keeps it.
-    /// [`Self::reason`] knows in any case.
+    /// The reason, if it was reported and the feature level stores it. [`Self::reason`] works in
+    /// all cases.
     pub stated_reason: Option<TaskReason>,
     /// The container, once there is one.
     pub container: Option<Box<ContainerStatus>>,
@@ -290,30 +291,30 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
     /// The manager that recorded the report.
     pub applied_by: Option<NodeId>,
-    /// When it did.
+    /// When the report was recorded.
     pub applied_at: Timestamp,
 }
 
-/// How the reason begins, in a task's `status.err`, of a task that had to make room for one of
-/// higher priority. It stays when the agent reports the task's end without a reason of its own.
+/// The prefix of `status.err` of a preempted task. The error is preserved when the agent reports
+/// the task's end without an error of its own.
 pub const DISPLACED: &str = "displaced by ";
 
-/// The reason, in a task's `status.err`, of a task whose node no longer fits it; in SwarmKit's
-/// words. It stays as that of a displaced one does.
+/// SwarmKit's `status.err` of a task whose node no longer meets its requirements. It is preserved
+/// like [`DISPLACED`].
 pub const EVICTED: &str = "assigned node no longer meets constraints";
 
-/// How the reason begins, in `status.err`, of a task that was stopped at the deadline of its job.
-/// It stays as that of a displaced one does.
+/// The prefix of `status.err` of a task that was stopped at its job's deadline. It is preserved
+/// like [`DISPLACED`].
 pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
 
 impl TaskStatus {
-    /// Whether the error is the sentence of an eviction.
+    /// Returns whether the error message describes an eviction.
     pub fn tells_of_eviction(&self) -> bool {
         self.err.starts_with(DISPLACED) || &*self.err == EVICTED
     }
 
-    /// What an agent reports of a task of which this is `known`. The agent does not know why the
-    /// task was told to leave, and people want to.
+    /// Copies an eviction or deadline error from the `known` status into an agent's report, because
+    /// the agent does not know why the task was stopped.
     pub fn with_reason_of(mut self, known: &Self) -> Self {
         let is_explained = known.tells_of_eviction() || known.err.starts_with(DEADLINE_EXCEEDED);
         if self.err.is_empty() && is_explained {
@@ -339,7 +340,7 @@ const COMMON_MESSAGES: [&str; 12] = [
     "",
 ];
 
-/// A status message, sharing the texts that nearly every task carries.
+/// Interns a status message if it is a common one.
 pub fn message(text: impl AsRef<str> + Into<String>) -> Cow<'static, str> {
     match COMMON_MESSAGES.into_iter().find(|m| *m == text.as_ref()) {
         Some(common) => Cow::Borrowed(common),
@@ -347,10 +348,10 @@ pub fn message(text: impl AsRef<str> + Into<String>) -> Cow<'static, str> {
     }
 }
 
-/// Facts about a task's container.
+/// The status of a task's container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContainerStatus {
-    /// The engine's id, or the executor's name for what runs.
+    /// The engine's container ID, or another executor's name for the workload.
     pub container_id: String,
     /// Process id on the node.
     pub pid: i32,

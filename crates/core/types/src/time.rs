@@ -1,9 +1,9 @@
-//! Moments as plain numbers. Nothing here reads a clock.
+//! Timestamps. This module does not read the clock.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A moment: nanoseconds since the Unix epoch. Zero means "not set".
+/// A time in nanoseconds since the Unix epoch. Zero means "not set".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
@@ -13,16 +13,15 @@ impl Timestamp {
     /// The value that means "not set".
     pub const ZERO: Self = Self(0);
 
-    /// The latest moment, for "never".
+    /// The latest representable time, used for "never".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The moment this many whole seconds after the epoch.
+    /// Creates a timestamp from seconds since the epoch.
     pub fn from_secs(secs: u64) -> Self {
         Self(secs.saturating_mul(NANOS_PER_SEC))
     }
 
-    /// The moment of a seconds and nanoseconds pair, as protobuf timestamps carry it; a moment
-    /// before the epoch becomes zero.
+    /// Creates a timestamp from the fields of a protobuf timestamp. Negative fields count as zero.
     pub fn from_parts(secs: i64, nanos: i32) -> Self {
         let secs = u64::try_from(secs).unwrap_or(0);
         let nanos = u64::try_from(nanos).unwrap_or(0);
@@ -39,18 +38,18 @@ impl Timestamp {
         (self.0 % NANOS_PER_SEC) as u32
     }
 
-    /// Whether the moment is set.
+    /// Returns whether the timestamp is set.
     pub fn is_set(self) -> bool {
         self.0 != 0
     }
 
-    /// The moment `d` later, at most [`Timestamp::MAX`].
+    /// Adds a duration, saturating at [`Timestamp::MAX`].
     #[must_use]
     pub fn plus(self, d: Duration) -> Self {
         Self(self.0.saturating_add(nanos(d)))
     }
 
-    /// The moment `d` earlier, at least zero.
+    /// Subtracts a duration, saturating at zero.
     #[must_use]
     pub fn minus(self, d: Duration) -> Self {
         Self(self.0.saturating_sub(nanos(d)))

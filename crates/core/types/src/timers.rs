@@ -1,11 +1,10 @@
-//! One alarm for each of many things, found in order without looking at the others. Reads no clock:
-//! who asks says what time it is.
+//! A keyed timer queue, ordered by deadline. The caller supplies the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Timestamp;
 
-/// At most one alarm for each key.
+/// A queue with at most one timer per key.
 #[derive(Debug, Clone)]
 pub struct Timers<K> {
     due: BTreeSet<(Timestamp, K)>,
@@ -22,7 +21,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Ord + Copy> Timers<K> {
-    /// Sets the alarm of a key in place of an earlier one, or clears it if there is no moment.
+    /// Sets or replaces the timer of a key. `None` clears it.
     pub fn set(&mut self, key: K, at: impl Into<Option<Timestamp>>) {
         let at = at.into();
         let old = match at {
@@ -37,31 +36,31 @@ impl<K: Ord + Copy> Timers<K> {
         }
     }
 
-    /// Sets the alarm of a key unless it has one.
+    /// Sets the timer of a key unless it is already set.
     pub fn set_once(&mut self, key: K, at: Timestamp) {
         if !self.of.contains_key(&key) {
             self.set(key, at);
         }
     }
 
-    /// Clears the alarm of a key.
+    /// Clears the timer of a key.
     pub fn clear(&mut self, key: K) {
         self.set(key, None::<Timestamp>);
     }
 
-    /// Clears the alarms of the keys from `first` on, as far as they belong to it.
+    /// Clears the timers of consecutive keys, starting at `first`, while `belongs` holds.
     pub fn clear_while(&mut self, first: K, belongs: impl Fn(&K) -> bool) {
         let keys = self.of.range(first..).map(|(key, _)| *key);
         let own: Vec<K> = keys.take_while(belongs).collect();
         own.into_iter().for_each(|key| self.clear(key));
     }
 
-    /// When the first alarm is due.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Takes the first alarm that is due.
+    /// Removes the earliest expired timer and returns its key.
     pub fn pop(&mut self, now: Timestamp) -> Option<K> {
         let (at, key) = *self.due.first()?;
         if at > now {

@@ -1,10 +1,10 @@
-//! Cluster volumes (CSI).
+//! SwarmKit's Container Storage Interface (CSI) volumes. Local volumes are in `volumes/`.
 
 use crate::id::{NodeId, SecretId, VolumeId};
 use crate::meta::{Annotations, Driver, Labels, Meta};
 use crate::node::Availability;
 
-/// A cluster volume as declared.
+/// The user-defined part of a CSI volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeSpec {
     /// Name and labels.
@@ -21,11 +21,11 @@ pub struct VolumeSpec {
     pub requisite_topologies: Vec<Labels>,
     /// Where it should be reachable, best first.
     pub preferred_topologies: Vec<Labels>,
-    /// Least size in bytes; 0 is any.
+    /// The minimum size in bytes; 0 for none.
     pub required_bytes: i64,
-    /// Largest size in bytes; 0 is any.
+    /// The maximum size in bytes; 0 for none.
     pub limit_bytes: i64,
-    /// Whether it takes tasks.
+    /// Whether new tasks may use the volume.
     pub availability: Availability,
 }
 
@@ -50,11 +50,11 @@ pub enum Sharing {
     ReadOnly,
     /// One writer, many readers.
     OneWriter,
-    /// Everybody.
+    /// Any number of readers and writers.
     All,
 }
 
-/// What a volume appears as.
+/// How a volume is presented to a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessType {
     /// A block device.
@@ -82,13 +82,13 @@ impl Default for AccessType {
 pub struct Volume {
     /// Id.
     pub id: VolumeId,
-    /// Record facts.
+    /// Version and timestamps.
     pub meta: Meta,
-    /// As declared.
+    /// The user-defined part.
     pub spec: VolumeSpec,
     /// Nodes it is (being) published to.
     pub publish_status: Vec<VolumePublishStatus>,
-    /// What the plugin made.
+    /// The details that the plugin returned on creation.
     pub info: Option<VolumeInfo>,
     /// Removal has begun.
     pub pending_delete: bool,
@@ -101,32 +101,32 @@ pub struct VolumePublishStatus {
     pub node_id: NodeId,
     /// State.
     pub state: PublishState,
-    /// What the plugin said.
+    /// The context that the plugin returned on publication.
     pub publish_context: Labels,
-    /// What is going on, in words.
+    /// A human-readable status.
     pub message: String,
 }
 
 /// State of a publication.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PublishState {
-    /// Asked.
+    /// Publication has been requested.
     #[default]
     PendingPublish,
-    /// There.
+    /// The volume is published.
     Published,
-    /// The node must let go first.
+    /// The node must unpublish the volume first.
     PendingNodeUnpublish,
-    /// The plugin must let go.
+    /// The controller plugin must unpublish the volume.
     PendingUnpublish,
 }
 
-/// A volume as the plugin made it.
+/// The details of a volume that the plugin has created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeInfo {
     /// Size in bytes.
     pub capacity_bytes: i64,
-    /// What the plugin wants to be told.
+    /// The context to pass to later plugin calls.
     pub volume_context: Labels,
     /// The plugin's name for it.
     pub volume_id: String,

@@ -3,15 +3,15 @@
 
 use crate::meta::Labels;
 
-/// Not below `swarm.`, where programs of level 1 refuse keys that they do not know.
+/// This avoids the prefix `swarm.`, under which managers at level 1 reject unknown keys.
 const PREFIX: &str = "swarmd.node/";
 
-/// The key under which a label of a node waits among those of the cluster.
+/// Returns the key of the cluster label that holds a waiting node label.
 pub fn key(hostname: &str, key: &str) -> String {
     format!("{PREFIX}{hostname}/{key}")
 }
 
-/// The labels that wait for a host name, as its node gets them.
+/// Returns the node labels that wait for a host name.
 pub fn of(cluster: &Labels, hostname: &str) -> Labels {
     let prefix = key(hostname, "");
     let from_there = cluster.range(prefix.clone()..);

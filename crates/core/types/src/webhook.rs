@@ -1,4 +1,4 @@
-//! Webhooks, which are told when the list of problems changes.
+//! Webhooks, which are notified when the list of problems changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
