@@ -1,5 +1,7 @@
 //! The HTTP ingress of a cluster: its settings, its proxies and its certificates.
 
+pub mod route;
+
 use std::net::SocketAddr;
 
 use crate::id::{CertificateId, IngressId, NodeId};

@@ -7,15 +7,15 @@
 pub mod access;
 pub mod attachment;
 pub mod autoscale;
-pub mod backup;
-pub mod claim;
 pub mod cluster;
 pub mod config;
 pub mod container;
+pub mod csi;
 pub mod data_path;
 pub mod defaults;
 pub mod dual_stack;
 pub mod entropy;
+mod extension;
 pub mod id;
 pub mod image;
 pub mod ingress;
@@ -25,23 +25,20 @@ pub mod naming;
 pub mod network;
 pub mod network_status;
 pub mod node;
-pub mod operation;
 pub mod options;
 pub mod port_scope;
 pub mod reason;
 pub mod resources;
-pub mod route;
 pub mod secret;
-pub mod seed;
 pub mod service;
 pub mod slot;
 pub mod standalone;
-pub mod state;
 pub mod subnet;
 pub mod task;
+pub mod task_state;
 pub mod time;
 pub mod timers;
-pub mod volume;
+mod volumes;
 pub mod waiting_labels;
 pub mod webhook;
 
@@ -51,13 +48,16 @@ pub use claim::{Claim, Inventory};
 pub use cluster::{Cluster, ClusterSpec};
 pub use config::{Config, ConfigSpec};
 pub use container::ContainerSpec;
+pub use csi::{Volume, VolumeSpec};
 pub use entropy::Entropy;
+pub use extension::{Extension, Resource};
 pub use id::{CertificateId, IngressId, OperationId, TargetId};
 pub use id::{
     ClaimId, ClusterId, ConfigId, ExtensionId, ImageId, NetworkId, NodeId, ParseIdError,
     ResourceId, SecretId, ServiceId, TaskId, VolumeId,
 };
 pub use image::StoredImage;
+pub use ingress::route;
 pub use meta::{Annotations, Driver, IndexEntry, Labels, Meta};
 pub use network::{Network, NetworkSpec};
 pub use node::{Availability, Node, NodeRole, NodeSpec, NodeState};
@@ -68,13 +68,9 @@ pub use resources::{GenericResource, Resources};
 pub use secret::{Secret, SecretBytes, SecretSpec};
 pub use service::{Service, ServiceMode, ServiceSpec};
 pub use slot::SlotKey;
-pub use state::{Actor, TaskState};
 pub use subnet::Subnet;
 pub use task::{Runtime, Task, TaskSpec, TaskStatus};
+pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
-pub use volume::{Volume, VolumeSpec};
-
-pub use crate::kinds::{Extension, Resource};
-
-mod kinds;
+pub use volumes::{backup, claim, operation, seed};

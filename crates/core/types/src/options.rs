@@ -329,7 +329,6 @@ impl ClusterOptions {
     }
 }
 
-
 impl fmt::Display for Rebalancing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -371,7 +370,6 @@ impl FromStr for Rebalancing {
     }
 }
 
-
 impl Schedule {
     /// A schedule with every policy at its default.
     pub fn of(cron: impl Into<String>) -> Self {
@@ -384,7 +382,6 @@ impl Schedule {
         }
     }
 }
-
 
 impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

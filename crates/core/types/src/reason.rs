@@ -5,8 +5,8 @@
 //! elsewhere does not affect it.
 
 use crate::service::{UpdateState, UpdateStatus};
-use crate::state::TaskState;
 use crate::task::TaskStatus;
+use crate::task_state::TaskState;
 
 /// Why a task waits for a node, or why it has ended. Each belongs to one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

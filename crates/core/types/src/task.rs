@@ -12,7 +12,7 @@ use crate::node::Platform;
 use crate::reason::TaskReason;
 use crate::resources::{GenericResource, ResourceRequirements, Resources};
 use crate::service::{Endpoint, PortConfig, ServiceSpec};
-use crate::state::TaskState;
+use crate::task_state::TaskState;
 use crate::time::Timestamp;
 
 /// The template of a task.

@@ -1,0 +1,6 @@
+//! Local volumes: claims, initial content, backups and moves. CSI volumes are in [`crate::csi`].
+
+pub mod backup;
+pub mod claim;
+pub mod operation;
+pub mod seed;
