@@ -1,4 +1,4 @@
-//! What can be wrong with compose files.
+//! Errors in compose files.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ pub enum ComposeError {
 
 pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
 
-/// One fault and its place.
+/// One problem and its location.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Problem {
     /// The file and, if it is known, the line: `compose.yaml:12`.

@@ -1,4 +1,4 @@
-//! Reading values with the path that errors name.
+//! Typed access to model values, with their paths for error messages.
 
 use std::fmt::Display;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::error::{ComposeError, Result};
 
-/// A value and where it is.
+/// A value and its path in the model.
 #[derive(Debug, Clone)]
 pub(crate) struct Field<'a> {
     pub(crate) path: String,
@@ -35,7 +35,7 @@ impl<'a> Field<'a> {
         field.map_or(Ok(String::new()), |field| field.text())
     }
 
-    /// Whether a field of a mapping says yes.
+    /// Reads a boolean field of a mapping.
     pub(crate) fn truth_of(&self, key: &str, default: bool) -> Result<bool> {
         let field = self.get(key)?.filter(|field| !field.is_null());
         field.map_or(Ok(default), |field| field.truth())
@@ -62,7 +62,8 @@ impl<'a> Field<'a> {
         self.value.is_null()
     }
 
-    /// Whether nothing is said: a variable that is not set leaves an empty text.
+    /// Returns whether the value is null or empty. An unset variable interpolates to an empty
+    /// string.
     pub(crate) fn is_empty(&self) -> bool {
         match self.value {
             Value::Null => true,
@@ -73,7 +74,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The fields of a mapping; none of nothing.
+    /// Returns the fields of a mapping. Null counts as an empty mapping.
     pub(crate) fn map(&self) -> Result<Vec<(&'a str, Field<'a>)>> {
         let fields = match self.value {
             Value::Null => return Ok(Vec::new()),
@@ -108,7 +109,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A text; numbers and truth values are texts too.
+    /// Returns any scalar as a string.
     pub(crate) fn text(&self) -> Result<String> {
         match self.value {
             Value::String(text) => Ok(text.clone()),
@@ -118,12 +119,12 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The texts of a list.
+    /// Returns the items of a list as strings.
     pub(crate) fn texts(&self) -> Result<Vec<String>> {
         self.items().iter().map(Field::text).collect()
     }
 
-    /// Whether it says yes.
+    /// Reads a boolean.
     pub(crate) fn truth(&self) -> Result<bool> {
         match self.text()?.to_lowercase().as_str() {
             "true" | "yes" | "on" | "1" | "t" | "y" => Ok(true),
@@ -132,8 +133,8 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A file mode in octal digits. A text has them; a number is one (`0440` reads as a text, since
-    /// the zero is a part of how it is written).
+    /// Returns a file mode as octal digits. A number is converted; a string, such as `0440` in a
+    /// stack file, already has them.
     pub(crate) fn mode(&self) -> Result<String> {
         match self.value.as_u64() {
             Some(mode) => Ok(format!("{mode:o}")),
@@ -141,7 +142,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The words of a command: a list, or a text that is split as a shell does.
+    /// Returns the words of a command, from a list or from a string with shell quoting.
     pub(crate) fn words(&self) -> Result<Vec<String>> {
         match self.value {
             Value::String(line) => docker_cli::parse::words::split(line).or_else(|e| self.fail(e)),
@@ -170,7 +171,7 @@ pub(crate) fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// A command as one text that is split into the same words again.
+/// Joins words with shell quoting.
 pub(crate) fn quoted(words: &[String]) -> String {
     let word = |word: &String| format!("'{}'", word.replace('\'', r"'\''"));
     words.iter().map(word).collect::<Vec<_>>().join(" ")

@@ -13,7 +13,7 @@ pub(crate) const STDIN: &str = "-";
 /// Environment variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
 
-/// What the loader knows about the process that calls it.
+/// The environment, working directory and standard input of the calling process.
 #[derive(Debug)]
 pub struct Host {
     pub(crate) variables: Variables,

@@ -1,4 +1,4 @@
-//! Makes the changes of a plan and waits for them.
+//! Applies a plan and waits for its services to converge.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ use crate::order::{self, Node};
 use crate::plan::{Action, Plan, exactly};
 
 impl Plan {
-    /// Creates and changes what differs, then waits for the services as `wait` says. An update that
-    /// must follow a job is waited for in any case.
+    /// Creates and updates the objects that differ, then waits as `wait` specifies. A job that an
+    /// update depends on is always awaited.
     ///
     /// # Errors
     /// If the cluster refuses a change, or a service does not converge.
@@ -26,7 +26,7 @@ impl Plan {
             .filter(|_| self.options.prune)
             .cloned()
             .collect();
-        // Nobody waits for their tasks.
+        // Do not wait for the tasks of pruned services.
         let detached = WaitArgs {
             detach: true,
             ..WaitArgs::default()
@@ -70,7 +70,7 @@ impl Plan {
         .await
     }
 
-    /// Adds to the error of a wait which services were not sent because of it.
+    /// Adds the names of the services that were not deployed to the error of a wait.
     fn with_held<'a>(&self, error: CliError, held: impl Iterator<Item = &'a usize>) -> CliError {
         let names: Vec<_> = held
             .map(|at| self.stack.services[*at].name.as_str())
@@ -106,7 +106,7 @@ impl Plan {
         Ok(())
     }
 
-    /// What happens to each service, and which others of this deploy it depends on.
+    /// Builds the dependency graph, with the action for each service.
     async fn nodes(&self, client: &Client) -> Result<Vec<Node>> {
         let services = &self.stack.services;
         let mut nodes = Vec::new();

@@ -1,5 +1,5 @@
-//! Checks a whole stack before its first change. The leader does; where it cannot, this program
-//! applies the same rules to what it can read of the cluster.
+//! Validates a whole stack before the first change. If the leader does not support that, the client
+//! applies the same rules to the objects that it can list.
 
 use control::check::{Checker, Listed};
 use manager_client::check::check;
@@ -55,7 +55,8 @@ async fn require_seeding(client: &Client, plan: &Plan) -> Result<()> {
     )))
 }
 
-/// Fails if a new cluster of this release that has the external objects would refuse a part.
+/// Validates the stack against an empty cluster of this release, assuming that external objects
+/// exist.
 pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| CliError::Failed(error.to_string());
     let cluster = api::Cluster {
@@ -72,7 +73,7 @@ pub(crate) fn without_cluster(plan: &Plan) -> Result<()> {
 
 fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     let mut changes = plan.changes()?;
-    // After the stack's own networks, which may want the subnets that these would be given.
+    // Placeholders follow the stack's networks, so that they do not take a requested subnet.
     let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
     changes.splice(at..at, placeholders(plan));
     for change in changes {
@@ -84,7 +85,7 @@ fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     verdict(&checker.finish())
 }
 
-/// Objects with the names of those that are somebody else's.
+/// Returns placeholders for the external secrets, configs and networks.
 fn placeholders(plan: &Plan) -> Vec<Change> {
     let file = |(kind, name)| {
         files::change(

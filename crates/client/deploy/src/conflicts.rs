@@ -1,5 +1,5 @@
-//! Networks and volumes that exist with other settings than the files declare. Neither can be
-//! changed, and a deploy removes neither: `compose up` refuses, and `stack deploy` warns.
+//! Detects existing networks and volumes whose settings differ from the files. They are immutable
+//! and a deploy never removes them, so `compose up` fails and `stack deploy` warns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +83,7 @@ fn of_network(existing: &Network, new: &NetworkSpec) -> Vec<String> {
     if labels(&old).get(STACK_LABEL) == labels(new).get(STACK_LABEL) {
         compare("labels", &pairs(&labels(&old)), &pairs(&labels(new)));
     }
-    // What the file leaves open, the cluster has chosen.
+    // The cluster chooses the values that the file omits.
     let has = existing.ipam.as_ref().or(old.ipam.as_ref());
     for wants in new.ipam.iter().flat_map(|ipam| &ipam.configs) {
         let of_its_family = |ipam: Option<&wire::api::IpamOptions>| {

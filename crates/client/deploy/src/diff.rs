@@ -17,8 +17,8 @@ use crate::plan::{Action, PLACEHOLDER_ID, Plan};
 type Lines = BTreeMap<String, Vec<String>>;
 
 impl Plan {
-    /// What applying would change, line by line. The values of variables, secrets and credentials
-    /// are never shown, because such output ends up in logs.
+    /// Lists the changes of the plan. The values of variables, secrets and credentials are never
+    /// shown, because this output often ends up in logs.
     ///
     /// # Errors
     /// If registry credentials cannot be read.

@@ -1,4 +1,4 @@
-//! Secrets and configs of a stack. Their values cannot change, so another value is another version:
+//! The secrets and configs of a stack. They are immutable, so a new value creates a new version:
 //! `NAME`, `NAME.v2`, `NAME.v3`.
 
 use compose::FileKind;
@@ -9,18 +9,18 @@ use manager_client::out;
 use manager_client::payload::{Entry, Kind, New};
 use wire::swarm::v1::proposed_change::Change;
 
-/// Tells a later version from an object that somebody named like one.
+/// Distinguishes a version from an unrelated object with a similar name.
 const VERSION_LABEL: &str = "swarmctl.version-of";
 
-/// A secret or config that is to be there.
+/// A secret or config that the stack declares.
 pub(crate) struct File {
     pub kind: Kind,
-    /// The name by which services ask for it.
+    /// The name that services refer to.
     pub declared: String,
-    /// Under the name of its version.
+    /// The object to create, with its versioned name.
     pub new: New,
     has_fixed_name: bool,
-    /// The one in the cluster that has this value.
+    /// The existing object that has the same value, if any.
     pub found: Option<Entry>,
 }
 
@@ -41,7 +41,7 @@ impl File {
         }
     }
 
-    /// Settles on the newest version if it has this value, else on the next one.
+    /// Reuses the newest version if it has the same value, and otherwise chooses the next version.
     pub(crate) async fn choose_version(&mut self, client: &Client) -> Result<()> {
         let filters = Filters::parse(&[format!("name={}", self.declared)], &["name"])?;
         let listed = self.kind.list(client, &filters).await?.into_iter();
@@ -77,7 +77,7 @@ impl File {
         }
     }
 
-    /// Creates it unless it is there, and returns its id.
+    /// Creates the object unless it exists, and returns its ID.
     pub(crate) async fn make(&self, client: &Client) -> Result<String> {
         if let Some(found) = &self.found {
             self.kind.relabel(client, found, &self.new).await?;
@@ -96,7 +96,7 @@ pub(crate) fn kind(kind: FileKind) -> Kind {
     }
 }
 
-/// The change that makes a secret or config.
+/// Returns the change that creates a secret or config.
 pub(crate) fn change(kind: Kind, new: &New) -> Change {
     match kind {
         Kind::Secret => Change::Secret(new.secret()),

@@ -1,5 +1,4 @@
-//! What a service keeps when its stack is deployed again, so that only a change of meaning
-//! replaces tasks.
+//! Preserves parts of a service's spec across deploys, so that only a real change replaces tasks.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -10,7 +9,7 @@ use manager_client::error::Result;
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
 
-/// What the command leaves as the service has it.
+/// The values to preserve from the deployed service.
 #[derive(Clone, Copy)]
 pub(crate) struct Kept {
     /// The digest, if the file names the same image.
@@ -18,7 +17,7 @@ pub(crate) struct Kept {
     pub credentials: bool,
 }
 
-/// Takes over what a file does not say, or says in another order.
+/// Copies the values that the file omits, and the order of unchanged lists, from the deployed spec.
 pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> Result<()> {
     let keeps_image = kept.image && names_same_image(before, spec);
     keep_replicas(before, spec);
@@ -86,7 +85,7 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     keep_order(&old.mounts, &mut new.mounts, |mount| {
         without_labels(mount, ignored)
     });
-    // Of two addresses for one name the first counts.
+    // If a name has two addresses, the first wins, so the order matters.
     let names: HashSet<_> = new
         .hosts
         .iter()
@@ -107,12 +106,13 @@ pub(crate) fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool
     named(before) == named(spec)
 }
 
-/// A spec as the cluster stores it; `None` if it would be refused.
+/// Normalizes a spec to its stored form. Returns `None` if the cluster would reject it.
 pub(crate) fn meaning(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
     control::service::spec(Some(spec.clone())).ok()
 }
 
-/// Whether a service has this spec. One whose last update did not succeed does not: it tries again.
+/// Returns whether a service is up to date. An unsuccessful update does not count, so it is
+/// retried.
 pub(crate) fn has_spec(service: &Service, spec: &ServiceSpec) -> bool {
     let update = service.update_status.as_ref();
     update.is_none_or(|update| update.state() == UpdateState::Completed)
@@ -126,8 +126,8 @@ fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, meaning: impl
     }
 }
 
-/// A mount without labels that earlier releases did not set: a volume that is in use exists, and
-/// new tasks would not give it a label that it lacks.
+/// Returns a comparison key that ignores labels which earlier releases did not set. The volume
+/// already exists, so replacing the tasks would not add them.
 fn without_labels(mount: &Mount, labels: &[&str]) -> String {
     let mut mount = mount.clone();
     let options = mount.volume_options.get_or_insert_default();

@@ -1,7 +1,7 @@
-//! Makes a cluster run a [`compose::Stack`]. `stack deploy` and `compose up` both use it.
+//! Deploys a [`compose::Stack`] to a cluster, for both `stack deploy` and `compose up`.
 //!
-//! [`Plan::prepare`] compares the stack with the cluster and has every change checked, without
-//! making one. [`Plan::diff`] shows the changes, and [`Plan::apply`] makes them.
+//! [`Plan::prepare`] compares the stack with the cluster and validates the changes. [`Plan::diff`]
+//! shows them, and [`Plan::apply`] applies them.
 
 mod apply;
 mod check;

@@ -9,7 +9,7 @@ use types::options::DependencyCondition;
 
 use crate::plan::Action;
 
-/// A service of the stack. Services are known by their positions.
+/// A service in the dependency graph. Services are identified by their index.
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     pub action: Action,
@@ -23,8 +23,8 @@ pub(crate) struct Wave {
     pub wait: Vec<usize>,
 }
 
-/// Each service is sent in exactly one wave. Jobs are always waited for, and changed services that
-/// must be healthy if `waits_for_health` says so.
+/// Assigns each service to exactly one wave. Jobs are always awaited. Changed dependencies that
+/// must be healthy are awaited only with `waits_for_health`.
 pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
     let mut unsent: BTreeSet<_> = (0..nodes.len()).collect();
     let mut converged = BTreeSet::new();
@@ -44,7 +44,7 @@ pub(crate) fn waves(nodes: &[Node], waits_for_health: bool) -> Vec<Wave> {
         let mut send: Vec<_> = unsent.difference(&held).copied().collect();
         let gates = held.iter().flat_map(|at| &nodes[*at].dependencies);
         let gates = gates.filter(|edge| is_gate(**edge) && !held.contains(&edge.0));
-        // What the gates wait for is watched too, or its failure would go unnoticed.
+        // Also watch transitive dependencies, or their failure would go unnoticed.
         let mut wait = with_dependencies(nodes, gates.map(|edge| edge.0).collect());
         wait.retain(|at| !held.contains(at) && !converged.contains(at));
         if send.is_empty() && wait.is_empty() {

@@ -1,4 +1,4 @@
-//! A stack beside what the cluster has of it.
+//! Compares a stack with the cluster and plans the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub(crate) const PLACEHOLDER_ID: &str = "0000000000000000000000001";
 /// How a stack is deployed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// Whose habits apply: those of `docker compose` or of `docker stack`.
+    /// Whether to behave like `docker compose` or like `docker stack`.
     pub dialect: Dialect,
     /// Whether services that the files do not declare are removed.
     pub prune: bool,
@@ -44,7 +44,7 @@ pub struct Options {
     pub force: bool,
 }
 
-/// Images that are looked up at the same time.
+/// The maximum number of concurrent image lookups.
 const LOOKUPS_MAX: usize = 4;
 
 /// What a deploy does with a service.
@@ -69,7 +69,7 @@ pub struct Plan {
     pub(crate) networks: BTreeMap<String, Network>,
     /// The secrets and configs that exist.
     pub(crate) file_ids: FileIds,
-    /// One for each service of the stack.
+    /// The resolved image of each service.
     images: Vec<Pinned>,
 }
 
@@ -102,7 +102,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The same for a dry run. Without a cluster, it plans for an empty one.
+    /// Prepares a plan for a dry run. If no cluster is reachable, it assumes an empty one.
     ///
     /// # Errors
     /// As [`Self::prepare`].
@@ -146,7 +146,7 @@ impl Plan {
         used
     }
 
-    /// The same for networks of the cluster.
+    /// Cluster networks that services use and that the stack does not create.
     pub(crate) fn external_networks(&self) -> BTreeSet<String> {
         let tasks = self
             .stack
@@ -169,7 +169,7 @@ impl Plan {
         used
     }
 
-    /// Finds out what the cluster has. What is external must be there.
+    /// Looks up the existing objects. Fails if an external one is missing.
     async fn look_up(&mut self, client: &Client) -> Result<()> {
         for (kind, name) in self.external_files() {
             let id = kind.find(client, &name).await?.id;
@@ -230,7 +230,7 @@ impl Plan {
         Ok(wanted.iter().map(|lookup| found[lookup].clone()).collect())
     }
 
-    /// The image that a service names, the one that it has, and whether the registry is asked.
+    /// Returns the declared image, the deployed image, and whether to resolve the tag.
     fn lookup_of<'a>(&'a self, service: &'a compose::Service) -> (&'a str, &'a str, bool) {
         let before = self.services.get(&service.name);
         let before = before.and_then(|service| service.spec.as_ref());
@@ -238,7 +238,7 @@ impl Plan {
         (&service.image, image, self.resolves(service, before))
     }
 
-    /// Whether the registry is asked what the tag of a service means now.
+    /// Returns whether the service's tag must be resolved at the registry.
     fn resolves(&self, service: &compose::Service, before: Option<&ServiceSpec>) -> bool {
         match self.options.pull.or(service.pull).unwrap_or(Pull::Changed) {
             Pull::Always => true,
@@ -247,7 +247,7 @@ impl Plan {
         }
     }
 
-    /// What deploying does, in its order. The check finds secrets and configs by name.
+    /// Returns the changes in order, for validation, which finds secrets and configs by name.
     pub(crate) fn changes(&self) -> Result<Vec<Change>> {
         let pruned = self.orphans().filter(|_| self.options.prune);
         let pruned = pruned.map(|name| Change::RemoveServiceId(self.services[name].id.clone()));
@@ -336,7 +336,7 @@ impl Plan {
         }
     }
 
-    /// What to do with the service at a position, given what the cluster has, and with which spec.
+    /// Chooses the action and the spec for the service at index `at`.
     pub(crate) async fn decide(
         &self,
         client: Option<&Client>,
@@ -373,13 +373,14 @@ impl Plan {
     }
 }
 
-/// Whether tasks have ended that the restart policy does not replace. Compose starts such again.
+/// Returns whether tasks have ended that the restart policy does not replace. Compose restarts
+/// them.
 fn has_stopped(progress: ServiceProgress) -> bool {
     matches!(progress.phase(), Phase::Converged | Phase::Failed)
         && progress.tasks_running < progress.tasks_desired
 }
 
-/// The state of a service now, if the manager tells it.
+/// Returns the current progress of a service, if the manager reports it.
 async fn progress(client: &Client, service: &Service) -> Option<ServiceProgress> {
     let request = WatchServiceRequest {
         service_id: service.id.clone(),
@@ -400,7 +401,7 @@ pub(crate) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
     }
 }
 
-/// What has this name; not what has an id that begins so.
+/// Keeps a lookup result only if it matched by name, and not by ID prefix.
 pub(crate) fn exactly<T: Named>(found: Result<T>, name: &str) -> Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found).filter(|found| found.name() == name)),

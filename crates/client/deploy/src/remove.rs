@@ -1,4 +1,4 @@
-//! What was made for a stack, found by its label.
+//! Finds and removes the objects of a stack by its label.
 
 use std::time::Duration;
 
@@ -14,17 +14,16 @@ use manager_client::{list, network, out, service};
 use tokio::time::{Instant, sleep};
 use wire::{Refusal, api};
 
-/// How long a network may be in use after its services were removed: as long as tasks usually take
-/// to stop, and then some.
+/// How long to retry removing a network that stopping tasks still use.
 const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Pause between two tries to remove a network.
+/// The delay between attempts to remove a network.
 const NETWORK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The services of a stack, or those of all stacks.
 ///
 /// # Errors
-/// If the cluster cannot be asked.
+/// If the request fails.
 pub async fn services(client: &Client, stack: Option<&str>) -> Result<Vec<api::Service>> {
     let value = stack.unwrap_or_default().to_owned();
     let filters = api::list_services_request::Filters {
@@ -47,7 +46,7 @@ async fn networks(client: &Client, stack: &str) -> Result<Vec<String>> {
 /// Removes services, then what they used.
 ///
 /// # Errors
-/// If there is no such stack, or something of it stays.
+/// If the stack does not exist, or an object cannot be removed.
 pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()> {
     let services = services(client, Some(stack)).await?;
     let services: Vec<_> = services.iter().map(|s| s.name().to_owned()).collect();

@@ -21,7 +21,7 @@ pub enum Device {
 }
 
 impl Device {
-    /// What a container has only once: the path in the container, or the CDI name.
+    /// Returns the key that is unique within a container: the target path or the CDI name.
     pub fn target(&self) -> &str {
         match self {
             Self::Path { target, .. } | Self::Cdi(target) => target,

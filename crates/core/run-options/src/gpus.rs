@@ -1,4 +1,4 @@
-//! The value of `--gpus`, and which GPUs of a node it means.
+//! Parses `--gpus` and matches it against the GPUs of a node.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use crate::device::{cdi_parts, is_cdi_name, is_digits, is_name};
 /// The kind of generic resource under which nodes offer their GPUs.
 pub const GPU_KIND: &str = "gpu";
 
-/// The GPUs that each task has to itself.
+/// A request for GPUs, which each task uses exclusively.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Gpus {
     /// How many, or which.
@@ -24,11 +24,11 @@ pub struct Gpus {
 /// How many GPUs a task gets, or which.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GpuChoice {
-    /// All that its node has.
+    /// All GPUs of the node.
     All,
-    /// Any, as many as this.
+    /// This number of GPUs.
     Count(usize),
-    /// Those with these indexes or IDs.
+    /// The GPUs with these indexes or IDs.
     Named(BTreeSet<String>),
 }
 
@@ -41,7 +41,7 @@ impl Gpus {
         }
     }
 
-    /// How many GPUs a task takes on a node with these resources.
+    /// Returns how many GPUs a task reserves on a node with these resources.
     pub fn wanted(&self, resources: &[GenericResource]) -> usize {
         match &self.choice {
             GpuChoice::All => resources
@@ -128,7 +128,7 @@ fn choice(text: &str) -> Result<GpuChoice, String> {
 /// Checks the name under which a node offers one GPU.
 ///
 /// # Errors
-/// If it is malformed, or stands for several.
+/// If the name is malformed, or refers to several GPUs.
 pub fn gpu_name(text: &str) -> Result<String, String> {
     let name = cdi_parts(text).map_or(text, |(_, _, name)| name);
     match is_name(name) && name != "all" {

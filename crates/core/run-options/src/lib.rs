@@ -1,9 +1,9 @@
 //! The options of `docker run` that SwarmKit's spec has no field for.
 //!
-//! Each option is a container label below [`PREFIX`], named after its flag. Every client keeps
-//! labels when it writes back what it read, they reach the node with the task, and changing one
-//! replaces the tasks. [`RunOptions::read`] gives their meaning, [`Offer`] is what a node reports
-//! and permits, and [`Needs`] is what the scheduler compares with that report.
+//! Each option is a container label whose key is [`PREFIX`] followed by its flag. Clients preserve
+//! labels in a read-modify-write, labels reach the node with the task, and changing one replaces
+//! the tasks. [`RunOptions::read`] parses them, [`Offer`] is what a node allows, and the scheduler
+//! compares [`RunRequirements`] with what the node reports.
 
 mod device;
 mod gpus;

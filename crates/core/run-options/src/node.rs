@@ -1,4 +1,4 @@
-//! What a node offers, and what a task needs of it.
+//! The capabilities that a node offers and that a task requires.
 //!
 //! A node reports both its abilities and its consent as plugins of its engine. One that reports
 //! none, such as a stock engine or an older release, therefore gets no task that has options.
@@ -18,13 +18,13 @@ const ALLOW: &str = "Allow";
 const RUNTIME: &str = "OCIRuntime";
 const DEVICE: &str = "Device";
 
-/// The feature of a node that reads the options.
+/// The feature that a node lists if it supports run options.
 const RUN_OPTIONS: &str = "run-options";
 
-/// The device of a node that may have any CDI device: its engine does not list them.
+/// A wildcard device for engines that support CDI but do not list their devices.
 const ANY_CDI_DEVICE: &str = "cdi";
 
-/// Most CDI devices that a node lists, because managers limit the size of its description.
+/// The maximum number of CDI devices that a node lists. Managers limit the size of its description.
 const CDI_DEVICES_MAX: usize = 512;
 
 /// Access to a node that its operator must allow.
@@ -41,7 +41,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// All of them.
+    /// All permissions.
     pub const ALL: [Self; 4] = [
         Self::Privileged,
         Self::Devices,
@@ -49,7 +49,7 @@ impl Permission {
         Self::Unconfined,
     ];
 
-    /// Its word in `--allow`.
+    /// Returns the name that `--allow` accepts.
     pub fn name(self) -> &'static str {
         match self {
             Self::Privileged => "privileged",
@@ -71,7 +71,7 @@ impl FromStr for Permission {
     }
 }
 
-/// What an engine says that it has.
+/// The runtimes and devices that an engine reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineFacts {
     /// Names of its OCI runtimes.
@@ -80,12 +80,12 @@ pub struct EngineFacts {
     pub cdi_devices: Option<Vec<String>>,
 }
 
-/// What the operator of a node lets tasks have.
+/// The permissions and GPUs that a node's operator grants to tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Offer {
-    /// What tasks may do.
+    /// The granted permissions.
     pub allowed: BTreeSet<Permission>,
-    /// The GPUs, as CDI names or as IDs for the engine's driver; empty takes the engine's.
+    /// The GPUs, as CDI names or driver IDs. If empty, they are discovered from the engine.
     pub gpus: Vec<String>,
 }
 
@@ -126,7 +126,7 @@ impl Offer {
     /// Checks on the node itself that it allows what a container asks for.
     ///
     /// # Errors
-    /// A sentence that names the flag.
+    /// If a permission is missing. The message names the flag that grants it.
     pub fn check(&self, options: &RunOptions) -> Result<(), String> {
         let needed = options.permissions();
         match refusal(needed.difference(&self.allowed)) {
@@ -148,10 +148,10 @@ fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> 
     (!names.is_empty()).then(|| format!("runs swarmd without --allow {}", names.join(",")))
 }
 
-/// What the options of a task need of its node.
+/// The requirements that a task's run options place on its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Needs {
-    /// The GPUs that it takes.
+    /// The requested GPUs.
     pub gpus: Option<Gpus>,
     permissions: BTreeSet<Permission>,
     runtime: Option<String>,
@@ -182,7 +182,7 @@ impl From<&InvalidOption> for Needs {
 }
 
 impl Needs {
-    /// The first thing that a node lacks, as the rest of a sentence about it.
+    /// Describes the first missing capability as a predicate, such as "has no GPU".
     pub fn lacking(&self, node: &NodeDescription) -> Option<String> {
         if let Some(why) = &self.invalid {
             return Some(format!("cannot read the {why}"));
@@ -203,7 +203,7 @@ impl Needs {
         (!lists(node, DEVICE, ANY_CDI_DEVICE)).then(|| format!("has no CDI device {device}"))
     }
 
-    /// What a node does not allow, as the rest of a sentence about it.
+    /// Describes the missing permissions as a predicate whose subject is the node.
     pub fn refused(&self, node: &NodeDescription) -> Option<String> {
         let needed = self.permissions.iter();
         refusal(needed.filter(|permission| !lists(node, ALLOW, permission.name())))

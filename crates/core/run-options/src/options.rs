@@ -11,7 +11,7 @@ use crate::node::Permission;
 use crate::platform::Platform;
 use crate::security::{may_weaken, security_option};
 
-/// The beginning of the keys of container labels that carry options.
+/// The key prefix of the container labels that store run options.
 pub const PREFIX: &str = "swarmd.run.";
 
 /// The mode of a namespace that is shared with the node.
@@ -20,7 +20,7 @@ const HOST: &str = "host";
 /// The kernel's limit for a domain name.
 const DOMAIN_BYTES_MAX: usize = 64;
 
-/// What a container asks for beyond its spec. `None` and empty lists are the engine's defaults.
+/// The run options of a container. `None` and empty lists select the engine's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunOptions {
     /// All capabilities and all devices.
@@ -45,9 +45,9 @@ pub struct RunOptions {
     pub cgroupns: Option<String>,
     /// Size of `/dev/shm`.
     pub shm_bytes: Option<i64>,
-    /// Weight against other containers when processor time is short.
+    /// The CPU weight relative to other containers.
     pub cpu_shares: Option<i64>,
-    /// The processors that it may use, such as `0-2,4`.
+    /// The CPUs that the container may use, such as `0-2,4`.
     pub cpuset: Option<String>,
     /// NIS domain name.
     pub domainname: Option<String>,
@@ -70,7 +70,7 @@ pub enum Pull {
     Never,
 }
 
-/// A label below [`PREFIX`] that cannot be read.
+/// An unknown or malformed label with the prefix [`PREFIX`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("label {key}: {problem}")]
 pub struct InvalidOption {
@@ -85,17 +85,17 @@ pub fn label(flag: &str) -> String {
     format!("{PREFIX}{flag}")
 }
 
-/// The options among the labels of a container, as flag and value.
+/// Returns the flag and unparsed value of each run option among a container's labels.
 pub fn given(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
     let from = labels.range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded));
     from.map_while(|(key, value)| Some((key.strip_prefix(PREFIX)?, value.as_str())))
 }
 
 impl RunOptions {
-    /// The options among the labels of a container; `None` if it has none.
+    /// Parses the run options among a container's labels. Returns `None` if there are none.
     ///
     /// # Errors
-    /// The first one that is malformed or unknown, so that none is ever ignored.
+    /// If an option is malformed or unknown. Options are never silently ignored.
     pub fn read(labels: &Labels) -> Result<Option<Self>, InvalidOption> {
         let mut options = None;
         for (flag, text) in given(labels) {
@@ -120,7 +120,7 @@ impl RunOptions {
     /// Sets one option from the value of its label. Lists have one item on each line.
     ///
     /// # Errors
-    /// What was expected instead.
+    /// If the flag is unknown or the value is invalid.
     pub fn set(&mut self, flag: &str, text: &str) -> Result<(), String> {
         let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty());
         let one_of = |words: &[&str]| {
@@ -162,7 +162,7 @@ impl RunOptions {
         Ok(())
     }
 
-    /// What a node must allow to run the container.
+    /// Returns the permissions that a node must grant to run the container.
     pub fn permissions(&self) -> BTreeSet<Permission> {
         let modes = [
             &self.pid,

@@ -11,7 +11,7 @@ use crate::device::is_name;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Platform {
     os: String,
-    /// Empty is that of the node.
+    /// Empty for the node's own architecture.
     architecture: String,
     variant: String,
 }

@@ -1,6 +1,6 @@
 //! The values of `--security-opt`.
 
-/// The option that shows all of `/proc` and `/sys`. The engine has other fields for it.
+/// The option that unmasks `/proc` and `/sys`. The Engine API uses separate fields for it.
 pub const UNMASKED_PATHS: &str = "systempaths=unconfined";
 
 /// Options that cannot give a container more than it has by default.
@@ -12,10 +12,11 @@ const HARMLESS: [&str; 3] = [
 
 const SELINUX_PARTS: [&str; 5] = ["user", "role", "type", "level", "filetype"];
 
-/// An option as `NAME=VALUE`; Docker also reads `NAME:VALUE`. A seccomp profile is its JSON.
+/// Normalizes an option to `NAME=VALUE`; Docker also accepts `NAME:VALUE`. A seccomp profile must
+/// be inline JSON.
 ///
 /// # Errors
-/// If the engine would not know it.
+/// If the engine would reject the option.
 pub fn security_option(text: &str) -> Result<String, String> {
     let (name, value) = text.split_once(['=', ':']).unwrap_or((text, ""));
     let value = match (name, value) {
@@ -42,7 +43,7 @@ pub fn security_option(text: &str) -> Result<String, String> {
     })
 }
 
-/// Whether an option may weaken isolation. What a profile or a label permits is not known here.
+/// Returns whether an option may weaken isolation. Any custom profile or label is assumed to.
 pub(crate) fn may_weaken(option: &str) -> bool {
     !HARMLESS.contains(&option) && option != "writable-cgroups=false"
 }

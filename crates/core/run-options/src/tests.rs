@@ -1,4 +1,4 @@
-//! What the labels mean, and what they need of a node.
+//! Tests of parsing run options and matching them against nodes.
 
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;

@@ -1,11 +1,11 @@
-//! Go's template language, as far as people use it.
+//! The commonly used subset of Go's template language.
 //!
 //! Text with actions in `{{ }}`: fields (`.A.B`, `$.A`), calls, pipelines, parentheses, `if`,
 //! `with` and `range` with `else`, variables (`$x := .A`, `$x = .B`, `range $key, $value := .A`),
 //! `and`, `or`, comments, and `{{-`/`-}}` trimming. No definitions, no `break` or `continue`.
 //!
-//! What values and functions there are is up to a [`Dialect`]. That of specs, secrets and configs
-//! is in [`spec`]; the command line has another for `--format`.
+//! A [`Dialect`] defines the values and functions. [`spec`] has the dialect for specs, secrets and
+//! configs; the CLI has its own for `--format`.
 
 mod names;
 mod parse;
@@ -27,9 +27,9 @@ pub struct Template {
 enum Node {
     Text(String),
     Show(Pipeline),
-    /// Makes a variable.
+    /// Declares a variable.
     Declare(String, Pipeline),
-    /// Gives a variable another value.
+    /// Assigns to an existing variable.
     Assign(String, Pipeline),
     Block(Block),
 }
@@ -37,7 +37,7 @@ enum Node {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Block {
     kind: BlockKind,
-    /// Variables for the value; of two in a `range` the first is for the key.
+    /// The declared variables. If a `range` declares two, the first receives the key.
     names: Vec<String>,
     over: Pipeline,
     body: Vec<Node>,
@@ -51,55 +51,55 @@ enum BlockKind {
     With,
 }
 
-/// Calls whose results go into the next one as its last argument.
+/// A chain of commands. Each result becomes the last argument of the next command.
 pub type Pipeline = Vec<Vec<Term>>;
 
-/// A word of an action.
+/// An operand or function name in an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Term {
-    /// Fields from the present value or from a variable.
+    /// A chain of fields, starting at dot or at a variable.
     Path {
-        /// The one without a name is the outermost value.
+        /// The variable, or `None` for dot. The empty name is `$`, the root value.
         variable: Option<String>,
-        /// From the outside in.
+        /// The field names, outermost first.
         fields: Vec<String>,
     },
     /// The name of a function.
     Function(String),
-    /// A value that is written out.
+    /// A literal.
     Literal(Literal),
-    /// What stands in parentheses.
+    /// A pipeline in parentheses.
     Nested(Pipeline),
 }
 
-/// A value that is written out.
+/// A literal value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Literal {
     /// `nil`.
     Nil,
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Number(i64),
-    /// A text in quotes.
+    /// A quoted string.
     Text(String),
-    /// A text with an escape that is not known here, without that backslash.
+    /// A string that contains an unsupported escape sequence, with the backslash removed.
     OddText(String),
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// If it is not one, saying where.
+    /// If the syntax is invalid.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         parse::template(text).map(|nodes| Self { nodes })
     }
 
-    /// Fills the template from a value.
+    /// Executes the template with a root value.
     ///
     /// # Errors
-    /// Those of the dialect, and for a variable that does not exist.
+    /// If the dialect fails, or a variable is undefined.
     pub fn fill<D: Dialect>(&self, dialect: &D, value: &D::Value) -> Result<String, D::Error> {
         walk::fill(&self.nodes, dialect, value)
     }

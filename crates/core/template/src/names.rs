@@ -1,4 +1,4 @@
-//! What a template names, also in branches that one value would not lead to.
+//! Visits the functions, fields and variables in all branches of a template, without executing it.
 
 use crate::{Block, BlockKind, Node, Pipeline, Term};
 
@@ -6,15 +6,15 @@ use crate::{Block, BlockKind, Node, Pipeline, Term};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Name<'a> {
     Function(&'a str),
-    /// Fields of the outermost value.
+    /// A chain of fields of the root value.
     Path(&'a [String]),
-    /// A variable that is made.
+    /// A variable declaration.
     Declared,
-    /// A variable that is used where it does not exist.
+    /// A variable that is used outside its scope.
     Undeclared(&'a str),
 }
 
-/// Tells of each name, until that fails.
+/// Calls `visit` for each name, and stops at the first error.
 pub(crate) fn each<'a, E>(
     nodes: &'a [Node],
     tell: impl FnMut(Name<'a>) -> Result<(), E>,
@@ -28,7 +28,7 @@ struct Names<'a, F> {
     tell: F,
 }
 
-/// `is_outermost` says whether the present value is the outermost one.
+/// In these methods, `is_root` is true while dot is the root value.
 impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
     fn nodes(&mut self, nodes: &'a [Node], is_outermost: bool) -> Result<(), E> {
         let outer = self.variables.len();

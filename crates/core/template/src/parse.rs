@@ -1,19 +1,19 @@
-//! From text to a template.
+//! The template parser.
 
 use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
 
 type Result<T> = std::result::Result<T, ParseError>;
 
-/// Why a text is no template.
+/// A syntax error in a template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// `{{` without `}}`, with the text from there on.
     #[error("an action is not closed: \"}}}}\" is missing after \"{0}\"")]
     Unclosed(String),
-    /// Nothing stands where a value must.
+    /// An action or command is empty.
     #[error("an action is empty")]
     Empty,
-    /// Anything else, in words.
+    /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
 }
@@ -22,7 +22,7 @@ fn wrong<T>(why: impl Into<String>) -> Result<T> {
     Err(ParseError::Other(why.into()))
 }
 
-/// Deepest nesting of parentheses and blocks; people write two or three.
+/// The maximum nesting depth of parentheses and blocks. Real templates use two or three levels.
 const DEPTH_MAX: usize = 32;
 
 enum Piece {
@@ -65,7 +65,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
-/// Where the action's `}}` is, leaving out those inside quotes and comments.
+/// Finds the `}}` that ends an action, skipping quotes and comments.
 fn action_end(action: &str) -> Option<usize> {
     if action.trim_start_matches(['-', ' ']).starts_with("/*") {
         let end = action.find("*/")?;
@@ -109,7 +109,7 @@ fn trim_markers(action: &str) -> (&str, bool, bool) {
 enum End {
     Text,
     Block,
-    /// With what follows the word.
+    /// Holds the text after `else`.
     Else(String),
 }
 
@@ -146,7 +146,7 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     Ok((nodes, End::Text))
 }
 
-/// An action that is no block.
+/// Parses an action that does not open a block.
 fn plain(action: &str) -> Result<Node> {
     if let Some((name, value)) = action.split_once('=')
         && let Some(name) = variable(name.trim())
@@ -161,7 +161,7 @@ fn plain(action: &str) -> Result<Node> {
     })
 }
 
-/// The variables that an action gives a value, as in `$key, $value := .Labels`, and that value.
+/// Splits an action such as `$key, $value := .Labels` into its variables and its pipeline.
 fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
     let Some((before, value)) = action.split_once(":=") else {
         return Ok((Vec::new(), action));
@@ -175,13 +175,13 @@ fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
             wrong(format!("too many variables in \"{action}\""))
         }
         Some(names) => Ok((names, value)),
-        // The mark stands in a quoted text.
+        // The `:=` is inside a string.
         None => Ok((Vec::new(), action)),
     }
 }
 
 fn variable(word: &str) -> Option<String> {
-    /// Names are copied and compared in loops, at no charge.
+    /// Loops copy and compare names without charging the budget, so their length is limited.
     const NAME_BYTES_MAX: usize = 256;
     let name = word.strip_prefix('$')?;
     let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
@@ -208,7 +208,7 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     }))
 }
 
-/// What follows an `else` that has these words behind it.
+/// Parses an `else` branch. `words` is the text after the keyword.
 fn otherwise(words: &str, pieces: &mut Pieces, depth: usize) -> Result<Vec<Node>> {
     match words.split_once(char::is_whitespace) {
         Some(("if", over)) => Ok(vec![block(BlockKind::If, over, pieces, depth)?]),
@@ -267,7 +267,7 @@ fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     match rest.split_first() {
         Some((Token::Close, after)) => {
             *rest = after;
-            // `(index .A 0).B` reads a field of what the parentheses give.
+            // `(index .A 0).B` reads a field of the parenthesized result.
             if let Some((Token::Word(word), after)) = rest.split_first()
                 && let Some(fields) = word.strip_prefix("\u{0}.")
             {

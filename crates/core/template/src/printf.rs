@@ -1,9 +1,10 @@
-//! The places of `printf`: `%s`, `%v`, `%d` and `%q`, with a width.
+//! The parts of Go's `fmt` that both dialects share: `printf` and the format of maps.
 
-/// Fills the places of a text. `next` gives the text for a verb, and is told the width.
+/// Expands the verbs `%s`, `%v`, `%d` and `%q`, each with an optional width. `next` receives the
+/// verb and the width, and returns the formatted argument.
 ///
 /// # Errors
-/// Those of `next`, and for another verb or width.
+/// If `next` fails or has no argument left, or a verb or width is unsupported.
 pub fn printf<E: From<String>>(
     format: &str,
     mut next: impl FnMut(char, usize) -> Option<Result<String, E>>,

@@ -1,8 +1,8 @@
-//! Templates in specs, secrets and configs: the task's surroundings, Go's own functions, `join`,
-//! and in payloads `secret`, `config` and `env`.
+//! The dialect for specs, secrets and configs. It provides the task's context, Go's built-in
+//! functions and `join`. Payloads may also call `secret`, `config` and `env`.
 //!
-//! What is expanded gives what a Docker Engine gives. All else is an error that says so; nothing is
-//! ever passed through unexpanded.
+//! A template either expands to the same result as on a Docker Engine, or fails. It is never passed
+//! through unexpanded.
 
 mod functions;
 #[cfg(test)]
@@ -19,20 +19,20 @@ use self::value::{Part, Value};
 use crate::names::{self, Name};
 use crate::{Action, Dialect, Literal, Pairs, ParseError, Template};
 
-/// Bytes that the values of a spec's template may have in all: twice the longest variable that
-/// Linux passes to a program. Leaders expand templates too, and loops multiply.
+/// The byte budget for expanding a spec field: twice the longest environment variable that Linux
+/// allows. It protects the leader, which expands templates too, from nested loops.
 const FIELD_BYTES_MAX: usize = 256 << 10;
 
-/// The same for a payload, which may quote several others.
+/// The byte budget for a payload, which may include several other payloads.
 const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 
-/// What a step counts as, and what each byte of the template adds to the limit.
+/// The cost of one step. Each byte of the template also adds this much to the budget.
 const STEP_BYTES: usize = 32;
 
-/// Most variables that one template makes.
+/// The maximum number of variable declarations in a template.
 const VARIABLES_MAX: usize = 1_024;
 
-/// What Go has beyond [`functions::KNOWN`].
+/// Go's keywords and built-in functions that are not in [`functions::KNOWN`].
 const ELSEWHERE: &str = "block break call continue define else html if js range template \
     urlquery with";
 
@@ -48,7 +48,7 @@ pub enum TemplateError {
     /// A function or variable that Go does not know either.
     #[error("the template uses {0:?}, which is not defined")]
     Undefined(String),
-    /// A form that is wrong, or that only Go knows.
+    /// A construct that is invalid, or that only Go supports.
     #[error("the template is not supported: {0}")]
     Unsupported(String),
     /// A field that does not exist.
@@ -57,7 +57,7 @@ pub enum TemplateError {
     /// A label, secret, config or variable that does not exist.
     #[error("the template asks for {kind} {name:?}, which does not exist")]
     Missing {
-        /// Kind of thing.
+        /// The kind of the missing item.
         kind: &'static str,
         /// Its name.
         name: String,
@@ -85,7 +85,7 @@ impl From<ParseError> for TemplateError {
 
 type Result<T, E = TemplateError> = std::result::Result<T, E>;
 
-/// What templates may name.
+/// The values that templates can refer to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TemplateContext {
     /// `.Service.ID`.
@@ -111,7 +111,7 @@ pub struct TemplateContext {
 }
 
 impl TemplateContext {
-    /// The facts of a task on a node.
+    /// Creates the context for a task on a node.
     pub fn of(task: &Task, node: Option<NodeId>, hostname: &str, platform: &Platform) -> Self {
         let node_id = node.map(|id| id.to_string()).unwrap_or_default();
         Self {
@@ -133,9 +133,9 @@ impl TemplateContext {
     }
 }
 
-/// What payload templates may name besides the facts.
+/// Resolves the secrets, configs and environment variables that payload templates refer to.
 pub trait Lookup {
-    /// What a function (`secret`, `config` or `env`) gives for a name.
+    /// Returns the result of `secret`, `config` or `env` for a name.
     ///
     /// # Errors
     ///
@@ -187,14 +187,14 @@ struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// What is wrong for one task is refused for all, so that a leader sees it.
+    /// Checks all branches, so that the leader finds errors that only some tasks would hit.
     fn check_names(&self, template: &Template) -> Result<()> {
         let mut variables = 0;
         names::each(&template.nodes, |name| match name {
             Name::Function(name) => self.check_function(name),
             Name::Undeclared(name) => Err(TemplateError::Undefined(format!("${name}"))),
             Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.facts) {
-                // A branch may be there for the case that the label is.
+                // The branch may be conditional on the label's existence.
                 Ok(_) | Err(TemplateError::Missing { .. }) => Ok(()),
                 Err(error) => Err(error),
             },
@@ -216,7 +216,7 @@ impl Scope<'_> {
         if among(functions::OF_PAYLOADS) {
             return Err(format!("{name} is for secrets and configs only").into());
         }
-        // What is no name may be a character or a number as Go writes them.
+        // A token that is not an identifier may be a Go character or number literal.
         match among(ELSEWHERE) || !name.starts_with(char::is_alphabetic) {
             true => Err(format!("it uses {name}").into()),
             false => Err(TemplateError::Undefined(name.to_owned())),

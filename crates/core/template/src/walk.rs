@@ -1,4 +1,4 @@
-//! From a template and a value to text: blocks, variables and pipelines.
+//! Executes a template: blocks, variables and pipelines.
 
 use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
 
@@ -9,9 +9,9 @@ pub type Pairs<V> = Vec<(V, V)>;
 
 /// The values and functions that a kind of template has.
 pub trait Dialect: Sized {
-    /// What fields, functions and variables give.
+    /// The type of all values.
     type Value: Clone;
-    /// Why a template cannot be filled. A text tells of a misuse of the language.
+    /// An execution error. Errors of the language itself are converted from a message.
     type Error: From<String>;
 
     /// The value of a literal.
@@ -20,10 +20,10 @@ pub trait Dialect: Sized {
     /// If the dialect has no such values.
     fn literal(&self, literal: &Literal) -> Result<Self::Value, Self::Error>;
 
-    /// Follows a path of fields. `is_tested` says that a block asks for it.
+    /// Resolves a chain of fields. `is_tested` is true in the pipeline of `if`, `with` or `range`.
     ///
     /// # Errors
-    /// If one does not exist.
+    /// If a field does not exist.
     fn field(
         &self,
         from: &Self::Value,
@@ -34,10 +34,10 @@ pub trait Dialect: Sized {
     /// Calls a function other than `and` and `or`.
     ///
     /// # Errors
-    /// If there is none, or not for these arguments.
+    /// If the function is unknown or rejects the arguments.
     fn call(&self, name: &str, args: &[Self::Value]) -> Result<Self::Value, Self::Error>;
 
-    /// What a value gives that is called with an argument, if it takes one.
+    /// Calls a value with one argument. Returns `None` if the value is not callable.
     fn apply(&self, _value: &Self::Value, _argument: &Self::Value) -> Option<Self::Value> {
         None
     }
@@ -45,49 +45,49 @@ pub trait Dialect: Sized {
     /// Whether a value counts as true.
     fn truth(&self, value: &Self::Value) -> bool;
 
-    /// What `range` goes through.
+    /// Returns the entries that `range` iterates over.
     ///
     /// # Errors
     /// If the value has no items.
     fn entries(&self, value: &Self::Value) -> Result<Pairs<Self::Value>, Self::Error>;
 
-    /// What an action writes.
+    /// Returns the output of an action.
     ///
     /// # Errors
-    /// If it has no value.
+    /// If the action cannot be evaluated.
     fn show(&self, action: &Action<'_, Self>) -> Result<String, Self::Error>;
 
-    /// Hears of each piece of the template's own text that is written, and of each call.
+    /// Charges the budget. It is called for each piece of literal text and each function call.
     ///
     /// # Errors
-    /// If that is too much.
+    /// If the budget is exhausted.
     fn spend(&self, _bytes: usize) -> Result<(), Self::Error> {
         Ok(())
     }
 }
 
-/// An action whose value is to be written.
+/// An action that produces output.
 #[derive(Debug)]
 pub struct Action<'a, D: Dialect> {
-    /// What it says.
+    /// The action's pipeline.
     pub calls: &'a Pipeline,
     walk: &'a Walk<'a, D>,
     present: &'a D::Value,
 }
 
 impl<D: Dialect> Action<'_, D> {
-    /// Its value.
+    /// Evaluates the action.
     ///
     /// # Errors
-    /// Those of the dialect.
+    /// If the dialect fails.
     pub fn value(&self) -> Result<D::Value, D::Error> {
         self.walk.pipeline(self.calls, self.present, false)
     }
 
-    /// Its value if all that it can read were changed first.
+    /// Evaluates the action after applying `change` to dot and all variables.
     ///
     /// # Errors
-    /// Those of the dialect.
+    /// If the dialect fails.
     pub fn value_after(
         &self,
         change: impl Fn(&D::Value) -> D::Value,
@@ -117,7 +117,7 @@ pub(crate) fn fill<D: Dialect>(
 #[derive(Debug)]
 struct Walk<'a, D: Dialect> {
     dialect: &'a D,
-    /// The innermost last. The outermost value has the empty name.
+    /// The variables in scope, innermost last. The root value has the empty name.
     variables: Vec<(String, D::Value)>,
 }
 
@@ -203,7 +203,7 @@ impl<D: Dialect> Walk<'_, D> {
                 ([Term::Function(name), args @ ..], piped) => {
                     self.call(name, args.iter().map(term).chain(piped.map(Ok)))?
                 }
-                // A field after parentheses reads from what they gave.
+                // A field after parentheses reads from their result.
                 ([path @ Term::Path { variable: None, .. }, ..], Some(piped)) => {
                     self.term(path, &piped, is_tested)?
                 }
@@ -218,7 +218,7 @@ impl<D: Dialect> Walk<'_, D> {
         last.map_or_else(|| self.dialect.literal(&Literal::Nil), Ok)
     }
 
-    /// `and` and `or` look at no argument behind the one that decides.
+    /// `and` and `or` short-circuit.
     fn call(
         &self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The cluster, nodes, secrets and configs.
+//! Validates cluster, node, secret and config specs.
 
 use std::time::Duration;
 
@@ -9,26 +9,27 @@ use types::{ClusterSpec, ConfigSpec, NodeSpec, SecretSpec};
 use crate::names::{check_file_name, check_labels};
 use crate::problem::{Check, Invalid};
 
-/// A secret is shorter than this (SwarmKit's number).
+/// SwarmKit's exclusive limit for the size of a secret.
 const SECRET_LEN_MAX: usize = 500 * 1024;
 
-/// A config is shorter than this (SwarmKit's number).
+/// SwarmKit's exclusive limit for the size of a config.
 const CONFIG_LEN_MAX: usize = 1000 * 1024;
 
-/// How the content of secrets and configs can be expanded.
+/// The only template driver for secrets and configs.
 const TEMPLATING: &str = "golang";
 
 /// Longest heartbeat period: a dead node keeps its tasks for three of them.
 const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(600);
 
-/// Most old snapshots: each is all tables once more on the disk of every manager.
+/// The maximum number of old snapshots. Each is a copy of the cluster state on every manager's
+/// disk.
 const OLD_SNAPSHOTS_MAX: u64 = 100;
 
-/// Most entries behind a snapshot: they are in the memory of every manager.
+/// The maximum number of log entries kept after a snapshot. Every manager holds them in memory.
 const KEPT_ENTRIES_MAX: u64 = 1_000_000;
 
-/// Checks settings that are raised against their upper limits. A value that is stored already
-/// stands in the way of no other change.
+/// Checks increased settings against their upper limits. A stored value that already exceeds its
+/// limit does not block other changes.
 ///
 /// # Errors
 /// If one is raised beyond its limit.
@@ -98,7 +99,7 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
-/// Checks what users decide about a node.
+/// Checks a node spec.
 ///
 /// # Errors
 /// If a field is wrong.

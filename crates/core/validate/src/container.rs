@@ -1,4 +1,4 @@
-//! What a container runs.
+//! Validates container specs.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::counts::{Counted, Counts};
 use crate::image::parse_image;
 use crate::problem::Check;
 
-/// Shortest time of a health check that is not "take the default".
+/// The minimum for the durations of a health check. Zero selects the default.
 const HEALTH_TIME_MIN: Duration = Duration::from_millis(1);
 
 pub(crate) const PATH: &str = "task.container";
@@ -25,7 +25,7 @@ impl Counted for ContainerSpec {
             secrets, configs, hosts, mounts, dns, healthcheck,
             // In `check_container`.
             image: _, pids_limit: _, oom_score_adj: _, privileges: _, stop_signal: _,
-            // Any value will do.
+            // Any value is valid.
             hostname: _, dir: _, user: _, pull_options: _, isolation: _, init: _, tty: _,
             open_stdin: _, read_only: _, stop_grace_period: _,
         } = self;
@@ -71,7 +71,7 @@ pub(crate) fn check_container(check: &mut Check, spec: &ContainerSpec) {
     check_limits(check, spec);
     for (at, line) in spec.hosts.iter().enumerate() {
         let mut words = line.split_whitespace();
-        // The engine puts the address of its host for that word.
+        // The engine replaces `host-gateway` with the address of its host.
         let is_address =
             |word: &str| word == "host-gateway" || word.parse::<std::net::IpAddr>().is_ok();
         check.require(

@@ -12,22 +12,22 @@ use types::{
 
 use crate::problem::{Check, Invalid};
 
-/// Most entries of one list or map.
+/// The maximum number of entries in one list or map.
 const ENTRIES_MAX: usize = 4_096;
 
-/// Most published ports: media servers ask for ranges of ten thousand.
+/// The maximum number of published ports. Media servers publish ranges of ten thousand.
 const PORTS_MAX: usize = 16_384;
 
-/// Most entries of all lists and maps of a spec together.
+/// The maximum number of entries in all lists and maps of a spec.
 const TOTAL_MAX: usize = 20_000;
 
-/// Most placement preferences: each is a level of the tree that nodes are sorted into.
+/// The maximum number of placement preferences. Each adds a level to the scheduler's node tree.
 const PREFERENCES_MAX: usize = 64;
 
 const PORTS: &str = "endpoint.ports";
 const PREFERENCES: &str = "task.placement.preferences";
 
-/// Refuses a spec with too many entries. What is `stored` with more may keep them, but not grow.
+/// Rejects a spec with too many entries. A `stored` spec that exceeds a limit may not grow further.
 ///
 /// # Errors
 /// If a list or map is too long, or all of them together.
@@ -61,7 +61,7 @@ pub trait Counted {
     fn count(&self, counts: &mut Counts);
 }
 
-/// Numbers of entries by path. What is nested in the entries of a list counts for that list.
+/// Entry counts by field path. Nested entries count toward the enclosing list.
 #[derive(Debug, Default)]
 pub struct Counts(BTreeMap<&'static str, usize>);
 

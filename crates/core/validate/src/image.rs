@@ -12,10 +12,10 @@ const DIGEST_LEN_MIN: usize = 32;
 /// Hexadecimal characters of a SHA-256 digest, which are also the characters of an image id.
 const SHA256_LEN: usize = 64;
 
-/// Why a text is not an image reference.
+/// An error from parsing an image reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
-    /// Nothing there.
+    /// The reference is empty.
     #[error("an image is required")]
     Empty,
     /// The repository holds upper-case letters.

@@ -1,10 +1,9 @@
-//! Policies that can never be carried out on the cluster as it is, found before anything is begun.
+//! Detects update policies and replica counts that the current nodes can never satisfy.
 //!
-//! A node counts if the service may use it: it is let in, not being drained, and fits the
-//! constraints; whether it is up just now does not matter. How many tasks of the service it can
-//! take is what the service's fixed ports, its limit per node and the node's resources allow, with
-//! nothing else there but the ports that other services hold. So what is refused is refused for
-//! certain, and what passes may still have to wait.
+//! A node counts if it is admitted, not drained, and matches the constraints, even if it is down.
+//! Its capacity follows from the service's fixed ports, the per-node limit and the node's
+//! resources. The node is assumed to be empty, except for the ports that other services hold. A
+//! rejected spec is therefore certain to stall, while an accepted one may still have to wait.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +29,8 @@ struct NodeCapacity {
     limit: String,
 }
 
-/// What the service asks for and can never have on the nodes that are there. `id` is the service
-/// itself when it exists already.
+/// Returns the policies that the current nodes can never satisfy. `id` is the service's ID if it
+/// already exists.
 pub fn impossible(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     let policies = [("update", &spec.update), ("rollback", &spec.rollback)];
@@ -44,8 +43,8 @@ pub fn impossible(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Ve
     check.into_problems()
 }
 
-/// Refuses what is [`impossible`] in a new service, or in an update of one. What was impossible
-/// already (nodes have gone since) and is not touched does not stand in the way of other changes.
+/// Rejects a new or updated service with [`unsatisfiable_policies`]. A policy that became
+/// unsatisfiable because nodes have left does not block unrelated changes.
 ///
 /// # Errors
 /// If there is such a problem.
@@ -76,7 +75,7 @@ pub fn service_policies(
     }
 }
 
-/// What is allowed and yet leaves tasks waiting on the nodes that are there.
+/// Returns warnings for a valid spec that would leave tasks pending on the current nodes.
 pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     warn_deadline(&mut check, spec);
@@ -165,7 +164,7 @@ fn total(rooms: &[NodeCapacity]) -> u64 {
         .fold(0, |sum: u64, r| sum.saturating_add(r.tasks))
 }
 
-/// What sets the limit on the node with the least room.
+/// Describes the limit of the node with the least capacity.
 fn narrowest(rooms: &[NodeCapacity]) -> &str {
     let least = rooms.iter().min_by_key(|r| r.tasks);
     least.map_or("", |r| &r.limit)
@@ -179,7 +178,7 @@ fn rooms(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCap
         .collect()
 }
 
-/// Tables without any node, as a check without a cluster has them, rule nothing out.
+/// Without any nodes, as in an offline check, a stock engine cannot be ruled out.
 fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
     let mut described = usable(view, spec).filter_map(|node| node.description.as_ref());
     view.nodes().is_empty() || described.any(|node| !node.is_of_own_agent())
@@ -188,7 +187,7 @@ fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
 fn usable<'a>(view: &'a State, spec: &ServiceSpec) -> impl Iterator<Item = &'a Node> {
     let placement = spec.task.placement.as_ref();
     let texts = placement.map_or(&[][..], |p| &p.constraints);
-    // One that cannot be read is told of by its own path.
+    // Invalid constraints are reported by the check of their own field.
     let mut constraints = constraint::parse_all(texts).unwrap_or_default();
     constraints.retain(|c| !c.is_soft());
     let nodes = view.nodes().iter().map(AsRef::as_ref);
@@ -255,7 +254,7 @@ fn by_resources(has: &Resources, wanted: &Resources) -> Vec<(u64, String)> {
     limits
 }
 
-/// Ports that each task takes on its node under a fixed number.
+/// Returns the host-mode ports that have a fixed published number.
 fn fixed_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     ports

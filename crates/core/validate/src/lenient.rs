@@ -1,4 +1,4 @@
-//! What Docker accepts although it is hardly meant. It is accepted here too, with a warning.
+//! Likely mistakes that Docker accepts. They are accepted here too, with a warning.
 
 use types::ServiceSpec;
 use types::network_status::SYSCTLS_OPTION;
@@ -37,7 +37,7 @@ pub(crate) fn warn(check: &mut Check, spec: &ServiceSpec) {
     }
 }
 
-/// What the spec has that managers below [`types::level::LENIENT_SPECS`] refuse, if anything.
+/// Names the part of a spec that requires [`types::level::LENIENT_SPECS`], if there is one.
 pub fn lenient_part(spec: &ServiceSpec) -> Option<&'static str> {
     let mut attachments = spec.attachments().iter();
     if attachments.any(|network| !network.driver_attachment_opts.is_empty()) {

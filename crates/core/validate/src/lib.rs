@@ -1,8 +1,8 @@
-//! Checks every field of a spec and names the ones that are wrong, by path and in words.
+//! Validates specs, and reports each invalid field with its path and a message.
 //!
-//! Two kinds of functions: those that need the spec alone, and those ending in `_refs` that need
-//! the tables too (does the secret exist, is the port taken). All problems are reported, not only
-//! the first. Nothing here changes a spec or decides what is done with it.
+//! Most functions need only the spec. Those that take the cluster state also check references and
+//! capacity, such as whether a secret exists or a port is free. A function reports all the problems
+//! that it finds, and never modifies the spec.
 
 mod cluster;
 mod container;

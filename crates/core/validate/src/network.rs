@@ -1,4 +1,4 @@
-//! Networks and cluster volumes.
+//! Validates network and CSI volume specs.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -15,11 +15,10 @@ use crate::problem::{Check, Invalid};
 /// Marks the networks that every node has; users may not set it.
 const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 
-/// Sizes of a network's largest packet in bytes: what every host must take (RFC 791), up to the
-/// largest packet without the 50 bytes of VXLAN.
+/// The valid MTUs: from the minimum of RFC 791 to the largest IP packet less 50 bytes for VXLAN.
 const MTU_RANGE: RangeInclusive<u16> = 576..=65_485;
 
-/// The largest IPv6 subnet, which leaves room for those that the cluster chooses.
+/// Limits the size of an IPv6 subnet, so that the cluster can still allocate others.
 const IPV6_PREFIX_LEN_MIN: u8 = 32;
 
 /// Checks a network.

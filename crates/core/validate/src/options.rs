@@ -1,4 +1,4 @@
-//! What services ask for beyond SwarmKit's spec, as far as placement is concerned.
+//! Validates the placement options of a service: priority and affinities.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use types::options::PRIORITY_MAX;
 
 use crate::problem::Check;
 
-/// Most affinities of one service: each is asked on each node.
+/// The maximum number of affinities of a service. Each is evaluated for every node.
 const AFFINITIES_MAX: usize = 32;
 
 /// Checks affinities and priority.

@@ -1,8 +1,8 @@
-//! What is wrong with a spec.
+//! Validation errors, and the collector that gathers them.
 
 use std::fmt;
 
-/// One field that is wrong.
+/// One invalid field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// Path of the field, for example `task.container.image`.
@@ -25,7 +25,7 @@ pub struct Invalid {
     pub problems: Vec<Problem>,
 }
 
-/// A refusal travels in a header of gRPC, where a long one breaks the call instead of explaining.
+/// Errors are sent in a gRPC header, and an oversized header would fail the call.
 const TOLD_BYTES_MAX: usize = 2_000;
 
 fn join(problems: &[Problem]) -> String {
@@ -42,7 +42,7 @@ fn join(problems: &[Problem]) -> String {
     told
 }
 
-/// The middle of a long sentence is the value that it quotes.
+/// Cuts out the middle of a long message, which is usually the quoted value.
 fn shortened(text: String) -> String {
     let kept = TOLD_BYTES_MAX / 4;
     if text.len() <= 2 * kept {
@@ -53,14 +53,14 @@ fn shortened(text: String) -> String {
     format!("{head}…{tail}")
 }
 
-/// Collects problems below one path.
+/// Collects the problems of a spec.
 #[derive(Debug, Default)]
 pub(crate) struct Check {
     problems: Vec<Problem>,
 }
 
 impl Check {
-    /// Notes a problem.
+    /// Records a problem.
     pub(crate) fn fail(&mut self, path: impl fmt::Display, text: impl fmt::Display) {
         self.problems.push(Problem {
             path: path.to_string(),
@@ -68,7 +68,7 @@ impl Check {
         });
     }
 
-    /// Notes a problem unless the condition holds.
+    /// Records a problem unless the condition holds.
     pub(crate) fn require(
         &mut self,
         holds: bool,
@@ -80,12 +80,12 @@ impl Check {
         }
     }
 
-    /// What was found.
+    /// Returns the recorded problems.
     pub(crate) fn into_problems(self) -> Vec<Problem> {
         self.problems
     }
 
-    /// The verdict.
+    /// Completes the validation.
     ///
     /// # Errors
     /// If there is a problem.

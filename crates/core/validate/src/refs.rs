@@ -1,4 +1,4 @@
-//! Checks that need the tables: what a service refers to, and what an update may change.
+//! Validates a service's references against the cluster state, and its immutable fields.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub fn service_refs(
     check.finish()
 }
 
-/// Checks what an update of a service may not change.
+/// Checks that an update does not change immutable fields.
 ///
 /// # Errors
 /// If the update changes the mode or the name.
@@ -79,7 +79,7 @@ fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
     }
 }
 
-/// A task is on networks of the cluster, or on one that every node has by itself.
+/// A task uses either cluster networks or exactly one predefined node network.
 fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[NetworkAttachmentConfig]) {
     for (at, network) in wanted.iter().enumerate() {
         let target = network.target.as_str();
@@ -109,7 +109,7 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
     }
 }
 
-/// Two host-mode ports do not meet, since the scheduler keeps their tasks on different nodes.
+/// Two host-mode ports do not conflict, because the scheduler puts their tasks on different nodes.
 fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     let key = |port: &PortConfig| (port.published_port, port.protocol);
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports).enumerate();

@@ -1,4 +1,4 @@
-//! Services.
+//! Validates service specs.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ use crate::task::check_task;
 use crate::templates::check_templates;
 use crate::timing::check_timing;
 
-/// Most tasks of one service. A million tasks is what a cluster is built for; a larger number is
-/// a slip of the keyboard that would only fill the tables.
+/// The maximum number of tasks of a service. A cluster is designed for a million tasks, so a larger
+/// number is a typo that would only fill the cluster state.
 pub const REPLICAS_MAX: u64 = 1_000_000;
 
 /// Checks a service spec.
@@ -49,7 +49,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
-/// Checks what a standalone container asks of its node.
+/// Checks the spec of a standalone container.
 ///
 /// # Errors
 /// If a field is wrong.
@@ -68,7 +68,7 @@ pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
-/// What is allowed and yet hardly meant.
+/// Returns warnings for settings that are valid but probably unintended.
 pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
@@ -194,7 +194,7 @@ fn check_networks(check: &mut Check, path: &str, networks: &[NetworkAttachmentCo
     }
 }
 
-/// Ports that every node opens lead to tasks that have an address of their own.
+/// The routing mesh can forward only to tasks that have their own IP address.
 fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAttachmentConfig]) {
     let mut without = networks.iter().map(|network| network.target.as_str());
     let without = without.find(|name| matches!(*name, "host" | "none"));

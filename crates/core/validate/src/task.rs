@@ -1,4 +1,4 @@
-//! What tasks of a service need and where they may run.
+//! Validates task specs: runtime, resources, restart policy and placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,19 +12,19 @@ use types::{GenericResource, Resources, Runtime, TaskSpec};
 use crate::container::check_container;
 use crate::problem::Check;
 
-/// Least CPU that means something: a thousandth of a core (SwarmKit's number).
+/// SwarmKit's minimum CPU amount: a thousandth of a core.
 const NANO_CPUS_MIN: i64 = 1_000_000;
 
-/// Least memory that an engine starts a container with (SwarmKit's number).
+/// SwarmKit's minimum amount of memory.
 const MEMORY_BYTES_MIN: i64 = 4 << 20;
 
-/// Most restart attempts that can be asked for: every counted attempt keeps a record.
+/// The maximum number of restart attempts. Each counted attempt keeps a task record.
 pub const RESTART_ATTEMPTS_MAX: u64 = 10_000;
 
-/// Shortest kind of a generic runtime (SwarmKit's number).
+/// SwarmKit's minimum length for the kind of a generic runtime.
 const RUNTIME_KIND_LEN_MIN: usize = 3;
 
-/// Most constraints of one service: each is asked on each node.
+/// The maximum number of constraints of a service. Each is evaluated for every node.
 const CONSTRAINTS_MAX: usize = 64;
 
 /// Longest kind of a generic resource, in bytes.
@@ -167,7 +167,7 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
     }
 }
 
-/// Whether executors can hand it on: it becomes part of the name of an environment variable.
+/// The kind becomes part of the name of an environment variable, which restricts its characters.
 fn is_kind(kind: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
     (1..=GENERIC_KIND_LEN_MAX).contains(&kind.len()) && kind.chars().all(allowed)

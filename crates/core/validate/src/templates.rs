@@ -1,5 +1,5 @@
-//! Templates that nodes would reject are refused here, before a task is stopped for one that cannot
-//! start. Our nodes know most of Go's templates, stock engines all of them.
+//! Rejects templates that nodes would reject, before an update stops a task for a replacement that
+//! cannot start. `swarmd` nodes support most of Go's template language, stock engines all of it.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +11,17 @@ use types::{ContainerSpec, Driver, ServiceSpec};
 use crate::container::PATH;
 use crate::problem::Check;
 
-/// Stands for a text that only a node knows. It is long, so that any part of it can be taken.
+/// A placeholder for values that only a node knows. It is long, so that `slice` succeeds on it.
 const SOME_TEXT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
-/// What templates may add to a spec in all. Linux passes no larger environment to a program.
+/// How many bytes expansion may add to a spec. Linux passes no larger environment to a program.
 const GROWTH_BYTES_MAX: usize = 6 << 20;
 
-/// How to keep the template of another program.
+/// The hint for escaping a template that is meant for another program.
 const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 
-/// Expands what nodes expand, with the labels that the service has. What only stock engines know
-/// passes here; see [`check_supported`].
+/// Expands the fields that nodes expand, using the service's labels. Constructs that only stock
+/// engines support are left to [`check_supported`].
 pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &ServiceSpec) {
     let (facts, mut grown) = (facts(service), 0);
     each_template(spec, |path, text| match expand_text(text, &facts) {
@@ -36,8 +36,8 @@ pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: 
     );
 }
 
-/// Refuses what none of the nodes that the service may use can expand, in its spec and in its
-/// secrets and configs. What the `stored` spec has already stands in the way of no other change.
+/// Rejects templates in a spec, its secrets or its configs that no eligible node can expand.
+/// Templates that the `stored` spec already has are exempt.
 pub(crate) fn check_supported(
     check: &mut Check,
     view: &State,
@@ -86,8 +86,8 @@ pub(crate) fn check_supported(
     check_references(check, view, stored, spec);
 }
 
-/// Refuses a template that reads a secret or config that the service does not have. What the
-/// `stored` spec lacks already stands in the way of no other change.
+/// Rejects a template that reads a secret or config that the service does not have. References that
+/// are already missing in the `stored` spec are exempt.
 fn check_references(
     check: &mut Check,
     view: &State,
@@ -100,7 +100,7 @@ fn check_references(
     }
 }
 
-/// For each template that is certain to ask for a file that the service lacks: its kind, and why.
+/// Returns the kind of file and a message for each template that always reads a missing file.
 fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, String)> {
     let mut missing = BTreeSet::new();
     let Some(container) = spec.task.container() else {
@@ -139,7 +139,7 @@ fn has_block(text: &str) -> bool {
     })
 }
 
-/// Has the secrets and configs of a container, by their targets, and every variable.
+/// Resolves the container's secrets and configs by target, and any environment variable.
 struct Granted<'a>(&'a ContainerSpec);
 
 impl Lookup for Granted<'_> {
@@ -159,7 +159,7 @@ impl Lookup for Granted<'_> {
     }
 }
 
-/// The facts of a first task.
+/// Returns a sample context for the task in slot 1.
 fn facts(spec: &ServiceSpec) -> TemplateContext {
     let service = &spec.annotations;
     let some = || SOME_TEXT.to_owned();
@@ -184,7 +184,7 @@ fn facts(spec: &ServiceSpec) -> TemplateContext {
     }
 }
 
-/// Has every secret, config and variable: only the form of a template is judged.
+/// Resolves every name, so that only the structure of a template is checked.
 struct Anything;
 
 impl Lookup for Anything {
@@ -193,7 +193,7 @@ impl Lookup for Anything {
     }
 }
 
-/// The secrets and configs of a container that are templates, each once, with kind and name.
+/// Visits each templated secret and config of a container once, with its kind and name.
 fn each_file<'a>(
     view: &'a State,
     spec: &ContainerSpec,

@@ -1,4 +1,4 @@
-//! Tests of the rules, as tables.
+//! Table-driven tests of the validation rules.
 
 mod timing;
 

@@ -1,4 +1,4 @@
-//! What services ask for beyond SwarmKit's spec, as far as it says when their tasks run.
+//! Validates the timing options of a service: schedule, dependencies and deadlines.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use types::{ServiceSpec, Timestamp, defaults};
 use crate::names::is_service_name;
 use crate::problem::Check;
 
-/// Most finished runs of a schedule whose tasks can be kept.
+/// The maximum number of finished runs that a schedule keeps.
 pub const SCHEDULE_HISTORY_MAX: u32 = 1_000;
 
-/// Most services that one service can wait for.
+/// The maximum number of dependencies of a service.
 pub const DEPENDENCIES_MAX: usize = 64;
 
 /// Checks schedule, start order and deadlines.
@@ -45,7 +45,7 @@ pub(crate) fn check_timing(check: &mut Check, spec: &ServiceSpec) {
 }
 
 fn check_schedule(check: &mut Check, schedule: &Schedule) {
-    // One at a time, so that each is told by its own path.
+    // Checked separately, so that each problem is reported under its own path.
     let cron = Schedule::of(schedule.cron.clone());
     match Calendar::of(&cron) {
         Err(error) => check.fail("options.schedule.cron", error),
@@ -104,9 +104,9 @@ fn check_dependencies(check: &mut Check, spec: &ServiceSpec) {
     }
 }
 
-/// Checks against the tables: is the schedule ever due again, do services wait for one another, and
-/// can those that exist come as far as is asked. Services that do not exist yet may be named: those
-/// of a compose file are created in any order.
+/// Checks against the cluster state that the schedule is due again, that dependencies form no
+/// cycle, and that existing dependencies can meet their conditions. A dependency need not exist
+/// yet, because the services of a compose file are created in any order.
 pub(crate) fn check_timing_refs(check: &mut Check, view: &State, spec: &ServiceSpec) {
     let schedule = spec.options.schedule.as_ref();
     if let Some(calendar) = schedule.and_then(|s| Calendar::of(s).ok()) {
@@ -147,7 +147,7 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
     );
 }
 
-/// The way from a service over one of its dependencies back to itself, if there is one.
+/// Returns the dependency cycle that starts with `first`, if there is one.
 fn circle(view: &State, spec: &ServiceSpec, first: &Dependency) -> Option<String> {
     let own = spec.annotations.name.to_lowercase();
     let mut seen = BTreeSet::new();
@@ -172,7 +172,7 @@ fn circle(view: &State, spec: &ServiceSpec, first: &Dependency) -> Option<String
     None
 }
 
-/// Warns of a progress deadline that the stop of an old task can use up.
+/// Warns if stopping an old task could exhaust the progress deadline.
 pub(crate) fn warn_deadline(check: &mut Check, spec: &ServiceSpec) {
     let Some(deadline) = spec.options.progress_deadline.filter(|d| !d.is_zero()) else {
         return;

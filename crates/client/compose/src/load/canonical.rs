@@ -1,4 +1,4 @@
-//! Brings keys that can be written in several ways into one form, in which files are merged.
+//! Normalizes keys that have several syntaxes, so that files can be merged.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::clean;
 
-/// The most ports that the ranges of one service may stand for.
+/// The maximum number of ports of one service, after ranges are expanded.
 const PORTS_MAX: usize = 65_536;
 
 /// The top-level mappings besides `services`.
@@ -77,7 +77,7 @@ fn each(list: &Field<'_>, item: impl FnMut(&Field<'_>) -> Result<Value>) -> Resu
     list.items().iter().map(item).collect()
 }
 
-/// A mapping, where a single value stands for the one key that is required.
+/// Expands a scalar to a mapping with the single key `key`.
 fn long(field: &Field<'_>, key: &str) -> Value {
     match field.value.is_object() {
         true => field.value.clone(),
@@ -85,7 +85,7 @@ fn long(field: &Field<'_>, key: &str) -> Value {
     }
 }
 
-/// A mapping of texts, also from a list of `KEY=VALUE`. A key that stands alone gets `absent`.
+/// Converts a mapping or a `KEY=VALUE` list to a mapping of strings. A bare key gets `absent`.
 fn mapping(field: &Field<'_>, absent: Value) -> Result<Value> {
     let entry = |pair: String| match pair.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.into()),

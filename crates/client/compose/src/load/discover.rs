@@ -32,7 +32,7 @@ const OVERRIDE_FILES: [&str; 4] = [
 
 pub(super) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
-/// What is known before the compose files are read.
+/// The files, directory and variables of a project, found before any compose file is read.
 pub(super) struct Found {
     pub files: Vec<PathBuf>,
     pub dir: PathBuf,

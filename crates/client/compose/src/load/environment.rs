@@ -1,4 +1,4 @@
-//! The environment and the labels of a service, with the files that it names for them.
+//! Resolves the `env_file` and `label_file` keys of a service.
 
 use std::path::PathBuf;
 
@@ -61,7 +61,7 @@ impl<'a> EnvFile<'a> {
     }
 }
 
-/// Moves what `env_file` and `label_file` name into `environment` and `labels` of a service in
+/// Merges `env_file` into `environment` and `label_file` into `labels`. The service must be in
 /// canonical form.
 pub(super) fn resolve(reader: &Reader<'_>, project: &Project, name: &str) -> Result<Value> {
     let mut service = project.model["services"][name].clone();

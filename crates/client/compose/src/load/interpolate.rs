@@ -9,7 +9,7 @@ use super::Dialect;
 use crate::error::{ComposeError, Result};
 use crate::field::join;
 
-/// More levels of `${A:-${B}}` than any file has; stops what would use up the stack.
+/// The maximum nesting of `${A:-${B}}`, which prevents a stack overflow.
 const DEPTH_MAX: usize = 64;
 
 /// How much text variables may insert in one project. `A=$A$A` doubles with each line.
@@ -17,7 +17,7 @@ const INSERTED_BYTES_MAX: usize = 64 << 20;
 
 const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
 
-/// Gives the value of a variable.
+/// Looks up the value of a variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Replaces variables by their values, and remembers which were missing.
@@ -72,7 +72,7 @@ impl Interpolator {
                     let end = closing(inner, self.dialect).map_err(invalid)?;
                     (self.braced(&inner[..end], path, lookup)?, &inner[end + 1..])
                 }
-                // Mostly a password hash, whose other parts would be taken for names.
+                // This is usually a password hash, whose other parts would be read as variables.
                 (Some('0'..='9'), _) if self.dialect == Dialect::Stack => {
                     return Err(invalid("the value has a $ without a variable name"));
                 }

@@ -35,7 +35,7 @@ pub(super) fn merge(under: &mut Value, over: Value, path: &[&str]) {
     }
 }
 
-/// Lets a later item of the list at `key` take the place of an earlier one with the same identity.
+/// Deduplicates the list at `key`. A later item replaces an earlier one with the same identity.
 pub(super) fn unique(key: &str, list: Value) -> Value {
     let Value::Array(items) = list else {
         return list;

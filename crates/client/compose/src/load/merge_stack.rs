@@ -19,18 +19,17 @@ const PAIRS: [&str; 8] = [
     "sysctls",
 ];
 
-/// Lists of which one item may stand alone.
+/// Lists that may also be written as a single item.
 const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 
-/// Lists with one item for each place, port or name.
+/// Lists whose items are unique by target, port or name.
 const PLACES: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
 
 fn is_pairs(key: &str) -> bool {
     PAIRS.contains(&key)
 }
 
-/// Puts `over` on top of what `key` has: mappings grow together, lists too unless they are one
-/// value.
+/// Merges `over` into the value of `key`. Mappings and lists are combined, except for [`WHOLE`].
 pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     if over.is_null() {
         return;
@@ -43,7 +42,7 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
             }
             for (name, value) in over {
                 let below = fields.entry(name.clone()).or_insert(Value::Null);
-                // Names in there are people's own.
+                // These keys are user-defined, so no special rule applies to them.
                 let name = if is_pairs(key) { "" } else { &name };
                 merge(below, value, name);
             }
@@ -67,7 +66,7 @@ fn differs(under: &Map<String, Value>, over: &Map<String, Value>, key: &str) -> 
     over.get(key).is_some_and(|new| under.get(key) != Some(new))
 }
 
-/// The same in the form that all forms of it can be merged in.
+/// Converts a value's alternative syntaxes to one that can be merged.
 fn shaped(key: &str, value: Value) -> Value {
     match value {
         Value::Array(items) if is_pairs(key) => {
@@ -93,7 +92,7 @@ fn pair(key: &str, item: &str) -> Option<(String, Value)> {
     })
 }
 
-/// What there can be only one of: the place of a volume, a published port, the name of a secret.
+/// Returns the unique key of an item: a volume's target, a published port or a secret's name.
 fn place(key: &str, item: &Value) -> Option<String> {
     let field = match key {
         _ if !PLACES.contains(&key) => return None,

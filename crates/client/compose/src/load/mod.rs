@@ -1,4 +1,4 @@
-//! From files to one model.
+//! Loads compose files into one model.
 
 mod canonical;
 mod compare;
@@ -40,16 +40,16 @@ pub enum Dialect {
     Stack,
 }
 
-/// What the command line says about a project.
+/// The command-line options that select and load a project.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// How files are read.
     pub dialect: Dialect,
-    /// The compose files; `-` is standard input. Without any, they are looked for.
+    /// The compose files; `-` is standard input. If empty, the default files are searched for.
     pub files: Vec<PathBuf>,
     /// The name of the project.
     pub name: Option<String>,
-    /// Where relative paths begin, if not at the first file.
+    /// The base of relative paths. The default is the directory of the first file.
     pub project_directory: Option<PathBuf>,
     /// Files that are read instead of `.env`.
     pub env_files: Vec<PathBuf>,
@@ -68,7 +68,7 @@ pub struct Project {
     pub name: String,
     /// Variables that were taken as empty because they are not set.
     pub unset: Vec<String>,
-    /// What the files say that probably does not mean what their author thinks.
+    /// Warnings about likely mistakes in the files.
     pub warnings: Vec<String>,
     pub(crate) dialect: Dialect,
     pub(crate) dir: PathBuf,
@@ -205,7 +205,7 @@ impl Project {
             return name.text();
         }
         match declared.get("external")? {
-            // `external: {name: …}` is how old files say it.
+            // `external: {name: …}` is the legacy syntax.
             Some(old) if old.value.is_object() => match old.get("name")? {
                 Some(name) => name.text(),
                 None => Ok(name.to_owned()),

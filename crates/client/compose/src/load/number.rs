@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// The number that a text stands for. A fraction is returned as the text that a container gets.
+/// Parses a number. A float is returned as the string that a container would receive.
 pub(super) fn parse(text: &str) -> Option<Value> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
         return None;

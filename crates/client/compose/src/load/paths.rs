@@ -8,7 +8,7 @@ use super::canonical::entries;
 use super::short::{is_path, volume_parts};
 use crate::host::clean;
 
-/// Makes relative paths that begin at `from` begin at `to`. Those that leave `to` become absolute.
+/// Rebases a relative path from `from` to `to`. A path outside `to` becomes absolute.
 pub(super) fn rebased(path: &str, from: &Path, to: &Path) -> String {
     if path.starts_with(['/', '~']) || path.contains("://") || path.is_empty() {
         return path.to_owned();

@@ -18,15 +18,15 @@ use crate::host::{Host, Variables, clean};
 /// The longest chain of `include` or of `extends`.
 const CHAIN_MAX: usize = 32;
 
-/// The most compose files that one project reads. A file counts each time it is included.
+/// The maximum number of files that a project reads. A file counts each time it is included.
 const FILES_MAX: usize = 512;
 
-/// The most values that `extends` may copy in one project.
+/// The maximum number of values that `extends` may copy in one project.
 const COPIED_MAX: usize = 1_000_000;
 
 /// What the files of one project, or of one `include`, have in common.
 pub(super) struct Scope<'a> {
-    /// Where relative paths begin.
+    /// The base of relative paths.
     pub dir: &'a Path,
     pub variables: &'a Variables,
     /// The files that led here by `include`.
@@ -37,7 +37,7 @@ pub(super) struct Scope<'a> {
 #[derive(Clone, Copy)]
 struct Source<'a> {
     path: &'a Path,
-    /// Where its relative paths begin.
+    /// The base of its relative paths.
     dir: &'a Path,
     document: &'a Document,
 }

@@ -74,7 +74,7 @@ pub(super) fn profiles_of(service: &Field<'_>) -> Result<Vec<String>> {
         .collect()
 }
 
-/// The services that one needs, each with its key and whether it is required.
+/// Returns a service's dependencies, each with its field and whether it is required.
 fn dependencies<'a>(service: &Field<'a>) -> Result<Vec<(String, Field<'a>, bool)>> {
     let mut found = Vec::new();
     if let Some(depends_on) = service.get("depends_on")? {

@@ -22,7 +22,7 @@ pub(crate) fn volume_parts(text: &str) -> Option<(&str, &str, &str)> {
     })
 }
 
-/// The same for the text of a field.
+/// Like [`volume_parts`], but reports invalid syntax as an error of `field`.
 pub(crate) fn checked_volume_parts<'a>(
     field: &Field<'_>,
     text: &'a str,

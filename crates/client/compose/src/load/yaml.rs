@@ -11,14 +11,14 @@ use super::{Dialect, number};
 use crate::error::{ComposeError, Problem, Result};
 use crate::field::join;
 
-/// More levels than any file has; stops what would use up the stack.
+/// The maximum nesting depth, which prevents a stack overflow.
 const DEPTH_MAX: usize = 64;
 
 /// How many values aliases may repeat. A text counts once more for each [`BYTES_PER_VALUE`].
 const REPEATED_MAX: usize = 100_000;
 const BYTES_PER_VALUE: usize = 256;
 
-/// How many bytes may be parsed again for the sake of misplaced brackets.
+/// The maximum number of bytes that are parsed again to work around misplaced brackets.
 const REPARSED_BYTES_MAX: usize = 32 << 20;
 
 /// Lines are not recorded for longer paths, so that their memory stays bounded.
@@ -36,7 +36,7 @@ const OVERRIDE: &str = "\0override";
 #[derive(Debug, Default)]
 pub(super) struct Document {
     pub value: Value,
-    /// Keys with `!reset` or `!override`: what earlier files say there is discarded.
+    /// Keys with `!reset` or `!override`, whose values from earlier files are discarded.
     pub replaced: Vec<Vec<String>>,
     /// The line of each key.
     pub lines: Vec<(String, usize)>,
@@ -82,7 +82,7 @@ fn invisible_cause(text: &str) -> String {
     }
 }
 
-/// The text with a line further to the right.
+/// Returns the text with one line indented further.
 fn with_indented(text: &str, line: usize) -> String {
     let lines = text.split_inclusive('\n').zip(1..);
     let indented = |(text, number)| match number == line {
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
         event.or_else(|error| wrong(*error.marker(), error.info()))
     }
 
-    /// What an alias stands for.
+    /// Resolves an alias.
     fn repeat(&mut self, anchor: usize, mark: Marker, depth: usize) -> Parsed<Value> {
         let Some(value) = self.anchors.get(&anchor) else {
             return wrong(mark, "an alias refers to the value that contains it");
@@ -269,7 +269,7 @@ fn untagged(value: Value, path: &mut Vec<String>, found: &mut Vec<Vec<String>>) 
     }
 }
 
-/// How many values a value has, and on how many levels.
+/// Returns the size of a tree, counted in values, and its depth.
 pub(super) fn extent(value: &Value) -> (usize, usize) {
     let (parts, bytes): (Vec<_>, _) = match value {
         Value::Array(items) => (items.iter().map(extent).collect(), 0),
@@ -285,8 +285,8 @@ pub(super) fn extent(value: &Value) -> (usize, usize) {
     (count + 1 + bytes / BYTES_PER_VALUE, height)
 }
 
-/// A value without quotes. In a stack, a number stays as it was written where that says more than
-/// its value: `3.10` is a version, `0440` a file mode.
+/// Converts an unquoted scalar. In a stack, a number stays a string if its spelling matters: `3.10`
+/// is a version, and `0440` is a file mode.
 fn scalar(text: String, dialect: Dialect) -> Value {
     match text.as_str() {
         "" | "~" | "null" | "Null" | "NULL" => Value::Null,
@@ -300,7 +300,7 @@ fn scalar(text: String, dialect: Dialect) -> Value {
     }
 }
 
-/// Takes over the fields of `<<`; of several mappings the first one counts.
+/// Applies a `<<` merge key. If several mappings have a key, the first wins.
 fn inherit(all: &mut Map<String, Value>, from: Value) {
     let mappings = match from {
         Value::Array(items) => items,

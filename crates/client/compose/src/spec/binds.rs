@@ -1,5 +1,5 @@
-//! Paths that are bound from inside the project. They exist only where the user deploys, so files
-//! travel as configs, and a directory for data becomes a volume.
+//! Bind mounts from inside the project. Their sources exist only on the client, so files are sent
+//! as configs, and a data directory becomes a volume.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -17,10 +17,10 @@ use crate::field::Field;
 use crate::host::clean;
 use crate::load::short::volume_parts;
 
-/// The most files and directories in one bound directory. Each file is a mount of its own.
+/// The maximum number of entries in a bound directory. Each file becomes a separate mount.
 const ENTRIES_MAX: usize = 256;
 
-/// The most bytes that travel with one project. Managers and nodes keep them in memory.
+/// The maximum size of all files of a project. Managers and nodes keep them in memory.
 pub(super) const TOTAL_BYTES_MAX: usize = 16 << 20;
 
 const SECRET_BYTES_MAX: u64 = 500 << 10;
@@ -148,7 +148,7 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A directory for data. If it has `content`, a new volume begins with a copy of that.
+/// Converts a data directory to a volume, which is seeded with `content` if there is any.
 fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, content: Option<&Path>) -> Result<()> {
     let context = b.context;
     let shown = format!("./{}", bind.source.display());
@@ -218,7 +218,7 @@ fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str) -> Result
     )
 }
 
-/// A read-only directory: an empty one, which hides what the image has there, and its files on top.
+/// Mounts a read-only directory as an empty tmpfs, which hides the image's content, plus its files.
 fn directory(b: &mut Builder<'_>, bind: &Bind<'_>, path: &Path) -> Result<()> {
     let context = b.context;
     let shown = format!("./{}", bind.source.display());

@@ -1,4 +1,4 @@
-//! The keys that concern the containers of a service alone.
+//! The container-level keys of a service.
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::{env, resource, scalar};
@@ -56,7 +56,7 @@ pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> 
 pub(super) fn entrypoint(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let words = match (value.is_empty(), b.context.is_compose()) {
         (false, _) => value.words()?,
-        // The engine takes one empty word for "none", and no word for "that of the image".
+        // For the engine, `[""]` clears the entrypoint and `[]` keeps that of the image.
         (true, true) => vec![String::new()],
         (true, false) => {
             let what = "an empty value keeps the entrypoint of the image, although `compose up` \
@@ -120,7 +120,7 @@ pub(super) fn ulimits(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 }
 
 pub(super) fn logging(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    // Options alone are for the driver that the engines have unless told otherwise.
+    // Options without a driver apply to the engine's default driver.
     let driver = value.text_of("driver")?;
     b.flag("log-driver", &driver);
     b.args.container.log_driver = Some(driver);

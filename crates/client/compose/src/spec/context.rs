@@ -1,4 +1,4 @@
-//! What the services of one project share while they are converted.
+//! The state that is shared while the services of a project are converted.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,18 +12,18 @@ use crate::field::Field;
 use crate::host::Host;
 use crate::load::{Dialect, Project};
 
-/// What is found on the way.
+/// The warnings, errors and files that the conversion collects.
 #[derive(Default)]
 pub(super) struct Notes {
     pub ignored: Vec<String>,
     pub warnings: Vec<String>,
     pub unsupported: Vec<Problem>,
-    /// Files of the project that travel with it, by name.
+    /// The project files that are sent to the cluster, by name.
     pub files: BTreeMap<String, File>,
 }
 
-/// The project, and the facts about it that no single service has. These come from all services,
-/// so that a spec does not depend on which ones are selected.
+/// The project and its cross-service facts. They are computed from all services, so that a spec
+/// does not depend on which ones are selected.
 pub(super) struct Context<'a> {
     pub project: &'a Project,
     pub host: &'a Host,
@@ -62,7 +62,7 @@ impl<'a> Context<'a> {
         self.project.dialect == Dialect::Compose
     }
 
-    /// What the file says of a name in one of its parts (`networks`, `volumes` …).
+    /// Looks up a declaration in a top-level mapping such as `networks` or `volumes`.
     pub(super) fn declared(&self, part: &str, name: &str) -> Result<Option<Field<'a>>> {
         self.project.part(part).get(name)
     }
@@ -75,7 +75,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Notes a key that the stack dialect does not carry out.
+    /// Records a key that the stack dialect ignores.
     pub(super) fn ignore(&self, what: String) {
         self.notes.borrow_mut().ignored.push(what);
     }
@@ -102,7 +102,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A text for a field in which nodes expand templates. Compose has none, so braces stay text.
+    /// Escapes `{{` in a field that nodes expand, because the Compose dialect has no templates.
     pub(super) fn literal(&self, text: &str) -> String {
         match self.is_compose() {
             true => text.replace("{{", r#"{{"{{"}}"#),

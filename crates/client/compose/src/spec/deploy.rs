@@ -1,4 +1,4 @@
-//! How many tasks a service has, where they run, and when they are replaced.
+//! The `deploy` section and related keys: mode, placement, resources, updates and restarts.
 
 use docker_cli::flags::lists::List;
 use docker_cli::flags::policy::Policy;
@@ -12,7 +12,7 @@ use super::service::Builder;
 use crate::error::Result;
 use crate::field::Field;
 
-/// The fields of a mapping that say something to the cluster.
+/// Returns the non-empty fields of a mapping, without `x-` extensions.
 fn given<'a>(field: &Field<'a>) -> Result<Vec<(&'a str, Field<'a>)>> {
     let mut fields = field.map()?;
     fields.retain(|(key, value)| !value.is_empty() && !key.starts_with("x-"));
@@ -88,7 +88,7 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
     Ok(policy)
 }
 
-/// How the new tasks of an update have to prove themselves.
+/// Reads the canary and error rate extensions of `update_config`.
 fn trial(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
         match *key {
@@ -156,7 +156,7 @@ pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Sets what follows from keys that are absent.
+/// Applies the default mode and restart policy.
 pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
     let is_implied_job = b.context.jobs.contains(b.name) && !b.mode.ends_with("-job");
     if is_implied_job {

@@ -43,7 +43,7 @@ impl FileKind {
 /// A secret or config of a stack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    /// Which of the two it is.
+    /// Whether it is a secret or a config.
     pub kind: FileKind,
     /// The name in the cluster.
     pub name: String,

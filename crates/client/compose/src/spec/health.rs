@@ -1,4 +1,4 @@
-//! When a container is healthy, and which other services one waits for.
+//! The keys `healthcheck`, `depends_on` and `links`.
 
 use docker_cli::flags::lists::List;
 use docker_cli::spec::container::HealthArgs;

@@ -1,5 +1,5 @@
-//! The keys of a service and what each dialect does with them. The manual's table is made from
-//! this.
+//! The keys of a service and how each dialect handles them. The manual's table is generated from
+//! this list.
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;

@@ -1,4 +1,4 @@
-//! From the model to specs.
+//! Converts the model to specs.
 
 mod backup;
 mod binds;
@@ -62,7 +62,7 @@ pub struct Stack {
     pub declared: BTreeSet<String>,
     /// The keys that the stack dialect leaves out.
     pub ignored: Vec<String>,
-    /// Where the result differs from what a single machine would do.
+    /// Warnings about differences from running on a single machine.
     pub warnings: Vec<String>,
 }
 
@@ -97,14 +97,14 @@ pub struct Service {
     pub(crate) command: Vec<String>,
 }
 
-/// When the registry is asked which image a tag means.
+/// When an image tag is resolved to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pull {
     /// At each deploy.
     Always,
-    /// When the file names another image than the service has.
+    /// When the image in the file differs from the service's.
     Changed,
-    /// Never; each node finds out by itself.
+    /// Never; each node resolves the tag itself.
     Never,
 }
 

@@ -20,7 +20,7 @@ pub(super) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 /// A mount as the keys and values of `--mount`.
 pub(super) type Pairs = Vec<(&'static str, String)>;
 
-/// Adds a mount. One that the service has already is no second one.
+/// Adds a mount, unless the service already has an identical one.
 pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
     let owned = pairs
         .iter()
@@ -152,7 +152,7 @@ fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
             _ if is_propagation(option) && is_path(source) => {
                 pairs.push(("bind-propagation", option.to_owned()))
             }
-            // Docker passes over these without a word.
+            // Docker silently ignores these.
             _ => context.ignore(format!("{}:{option}", field.path)),
         }
     }
@@ -231,7 +231,7 @@ pub(super) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
     )
 }
 
-/// A volume by its name in the file; without one the engine makes one for the container.
+/// Converts a declared volume. An empty name gives an anonymous volume.
 fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<Pairs> {
     let mut pairs = vec![("type", "volume".to_owned())];
     if name.is_empty() {

@@ -1,4 +1,4 @@
-//! Names in the cluster, which allow less than names in a compose file.
+//! Maps compose names to cluster names, which are more restricted.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::load::Project;
 /// The longest name of a service or network.
 const NAME_BYTES_MAX: usize = 63;
 
-/// The longest name of a secret or config that leaves room for the number of a version.
+/// The maximum length of a secret's or config's name without its version suffix.
 const FILE_NAME_BYTES_MAX: usize = 56;
 
 impl Project {
@@ -16,7 +16,7 @@ impl Project {
         fitted(&format!("{}_{name}", self.name))
     }
 
-    /// The names in the files of all services, selected or not, by their names in the cluster.
+    /// Maps the cluster name of every service, selected or not, to its name in the files.
     pub fn service_names(&self) -> BTreeMap<String, String> {
         let names = self.model["services"].as_object().into_iter().flatten();
         names
@@ -25,7 +25,7 @@ impl Project {
     }
 }
 
-/// The name of a service or network. One that is valid stays as it is.
+/// Returns a valid name for a service or network. A valid name is returned unchanged.
 pub(super) fn fitted(name: &str) -> String {
     let slug = name.replace('.', "-");
     match slug.len() <= NAME_BYTES_MAX && slug.ends_with(|c: char| c.is_ascii_alphanumeric()) {
@@ -34,7 +34,7 @@ pub(super) fn fitted(name: &str) -> String {
     }
 }
 
-/// The same for a secret or config.
+/// Returns a valid name for a secret or config.
 pub(super) fn fitted_file(name: &str) -> String {
     match name.len() <= FILE_NAME_BYTES_MAX && name.ends_with(|c: char| c.is_ascii_alphanumeric()) {
         true => name.to_owned(),
@@ -42,7 +42,7 @@ pub(super) fn fitted_file(name: &str) -> String {
     }
 }
 
-/// A name for an object that has none in the files, made from a text that identifies it.
+/// Derives a name for an unnamed object from a string that identifies it.
 pub(super) fn derived(text: &str) -> String {
     hashed(text, FILE_NAME_BYTES_MAX)
 }

@@ -23,7 +23,7 @@ const IPV4_ONLY: &str = "without enable_ipv6, the network has IPv4 addresses onl
 
 const IPV6_FOLLOWS: &str = "has no effect, because IPv6 addresses follow from the IPv4 addresses";
 
-/// The services that one links to, each with the name by which it knows it.
+/// Returns the name and alias of each linked service.
 pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
     let link = |item: &Field<'_>| {
         let text = item.text()?;
@@ -80,7 +80,7 @@ fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> R
     })
 }
 
-/// Puts a service on a network, where the others of its stack know it by its own name.
+/// Attaches a service to a network, with its name in the file as an alias.
 fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
     let context = b.context;
     let target = match context.declared("networks", name)? {

@@ -32,7 +32,7 @@ pub(super) fn publish(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Whether a port with this address is open at that one alone.
+/// Returns whether the address restricts the port, and records an unusable one as unsupported.
 fn is_bound(b: &Builder<'_>, field: &Field<'_>, address: &str) -> bool {
     port::is_bound(address).unwrap_or_else(|why| {
         b.context.refuse_because(field, why, ADDRESS_HINT);

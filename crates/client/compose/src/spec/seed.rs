@@ -81,7 +81,7 @@ fn pack(dir: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         } else {
             0
         };
-        // Each entry that is still open takes at least a header.
+        // Each pending entry needs at least a header.
         let least = (archive.get_ref().len() + open.len() * size_of::<Header>()) as u64 + size;
         if least > bytes_max as u64 {
             return Err(io::Error::other(format!(

@@ -89,7 +89,7 @@ impl Builder<'_> {
         parse(&text).map(Some).or_else(invalid)
     }
 
-    /// A text or a number.
+    /// Parses a string or a number, and records its flag.
     pub(super) fn value<T: FromStr<Err: Display>>(
         &mut self,
         flag: &str,
@@ -217,7 +217,7 @@ impl Builder<'_> {
     }
 }
 
-/// A later value of a variable takes the place of an earlier one.
+/// Keeps the last value of each variable.
 fn last_of_each_name(variables: Vec<String>) -> Vec<String> {
     let (mut kept, mut places) = (Vec::new(), HashMap::new());
     for variable in variables {

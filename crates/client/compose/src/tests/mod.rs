@@ -1,4 +1,4 @@
-//! Files that people write, and what they mean.
+//! Tests of loading and converting compose files.
 
 mod build;
 mod loader;

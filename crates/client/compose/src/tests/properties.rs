@@ -1,4 +1,4 @@
-//! What holds for any input, on seeded random input.
+//! Property tests on seeded random input.
 
 use serde_json::{Map, Value, json};
 use types::entropy::{Entropy, SeededEntropy};

@@ -1,4 +1,4 @@
-//! Projects from a seed. They avoid only the differences that the manual lists.
+//! Generates random projects. They avoid only the differences that the manual lists.
 
 use serde_json::{Value, json};
 use types::entropy::{Entropy, SeededEntropy};

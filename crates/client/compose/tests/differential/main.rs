@@ -1,9 +1,8 @@
 //! Compares the loader with Docker's own programs on generated input.
 //!
 //! Docker Compose 5 is `docker-compose-5` from `.ci/tools`, or what `DOCKER_COMPOSE` names.
-//! `docker` (25 or later) must
-//! be in the path. Neither needs an engine. `DIFFERENTIAL_SEED` sets the first seed and
-//! `DIFFERENTIAL_CASES` their number.
+//! `docker` (25 or later) must be in the path. Neither needs an engine. `DIFFERENTIAL_SEED` sets
+//! the first seed, and `DIFFERENTIAL_CASES` the number of cases.
 
 #![cfg(test)]
 
@@ -107,7 +106,7 @@ fn difference(path: &str, ours: &Value, theirs: &Value) -> Option<String> {
     }
 }
 
-/// Removes what the two print differently although it means the same.
+/// Removes differences in output that do not affect the meaning.
 fn normalized(key: &str, value: Value) -> Value {
     let is_default = |key: &str, value: &Value| match key {
         "create_host_path" => *value == true,

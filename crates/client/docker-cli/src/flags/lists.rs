@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-/// A list or map inside a spec that flags add to and take from.
+/// A list or map in a spec that repeatable flags modify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum List {
     /// Environment variables.
@@ -28,7 +28,7 @@ pub enum List {
     Route,
     /// Placement preferences.
     Preference,
-    /// Generic resources set aside.
+    /// Reserved generic resources.
     Generic,
     /// Secrets.
     Secret,
@@ -68,7 +68,7 @@ struct Flag {
     name: &'static str,
     short: Option<char>,
     value: &'static str,
-    /// What names an item to take away; `None` where the same flag adds in both commands.
+    /// The value name of the `-rm` flag; `None` if `create` and `update` share a single flag.
     removed: Option<&'static str>,
     what: &'static str,
 }
@@ -286,7 +286,7 @@ const FLAGS: [Flag; 26] = [
     ),
 ];
 
-/// What to add to and to take from each list.
+/// The items to add to and remove from each list.
 #[derive(Debug, Clone, Default)]
 pub struct Edits {
     add: BTreeMap<List, Vec<String>>,
@@ -300,12 +300,12 @@ impl Edits {
         self.add.get(&list).map_or(&[], Vec::as_slice)
     }
 
-    /// Names of what to take away.
+    /// Returns the keys of the items to remove.
     pub fn removed(&self, list: List) -> &[String] {
         self.remove.get(&list).map_or(&[], Vec::as_slice)
     }
 
-    /// Adds a value that did not come from the list's own flag, before those that did.
+    /// Inserts values from another source before those of the list's own flag.
     pub fn prepend(&mut self, list: List, values: Vec<String>) {
         self.add.entry(list).or_default().splice(0..0, values);
     }

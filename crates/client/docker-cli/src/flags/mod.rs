@@ -1,4 +1,4 @@
-//! Flags of services that are made from tables: for lists, and for two policies alike.
+//! Service flags that are generated from declarations: lists, and the update and rollback policies.
 
 pub mod lists;
 pub mod policy;

@@ -9,7 +9,7 @@ use wire::api::update_config::{FailureAction, UpdateOrder};
 
 use crate::parse::scalar;
 
-/// Flags of one policy; what was not given stays as it is.
+/// The flags of one policy. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policy {
     /// How many tasks are replaced at the same time.
@@ -29,9 +29,9 @@ pub struct Policy {
 /// Both policies.
 #[derive(Debug, Clone, Default)]
 pub struct Policies {
-    /// How tasks are replaced by an update.
+    /// The update policy.
     pub update: Policy,
-    /// How they go back.
+    /// The rollback policy.
     pub rollback: Policy,
 }
 
@@ -96,7 +96,7 @@ impl Policy {
         }
     }
 
-    /// Changes a policy where a flag was given; without any flag there may go on to be none.
+    /// Applies the flags to a policy. If no flag was given, an absent policy stays absent.
     pub fn apply(&self, config: &mut Option<UpdateConfig>) {
         if *self == Self::default() {
             return;

@@ -1,15 +1,15 @@
-//! Text that others wrote, made harmless for a terminal.
+//! Escapes untrusted text for a terminal.
 //!
-//! Control characters are written as in JSON, so JSON that passes through keeps its meaning.
+//! Control characters use JSON's escape sequences, so escaping JSON preserves its meaning.
 
 use serde_json::Value;
 
-/// A text that stays on one line and in one column.
+/// Escapes all control characters, including newlines and tabs.
 pub fn line(text: &str) -> String {
     escaped(text, |_| false)
 }
 
-/// Appends a text so that it stays on one line and in one column.
+/// Appends text, escaped as by [`line()`].
 pub(super) fn push_line(to: &mut String, text: &str) {
     match text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         true => to.push_str(text),
@@ -17,14 +17,14 @@ pub(super) fn push_line(to: &mut String, text: &str) {
     }
 }
 
-/// A text that keeps its lines and tabs.
+/// Escapes control characters except newlines and tabs.
 pub fn lines(text: &str) -> String {
     escaped(text, |rest| {
         rest.starts_with(['\n', '\t']) || rest.starts_with("\r\n")
     })
 }
 
-/// A line of a program's output: it keeps tabs and colours, and its colours end with it.
+/// Escapes a line of program output. Tabs and colors are kept, and colors are reset at the end.
 pub fn coloured(text: &str) -> String {
     let is_colour = |rest: &str| {
         let is_parameter = |c: char| c.is_ascii_digit() || c == ';' || c == ':';
@@ -38,7 +38,7 @@ pub fn coloured(text: &str) -> String {
     }
 }
 
-/// A value with all its texts and keys escaped.
+/// Escapes all strings and keys in a JSON value.
 pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
     let key = |key: String| match key.starts_with(&super::object::unprinted("")) {
         true => key,
@@ -55,7 +55,7 @@ pub(super) fn value(given: Value, escape: fn(&str) -> String) -> Value {
     }
 }
 
-/// `keeps` is shown the text from a control character on.
+/// `keeps` receives the rest of the text from each control character, and may exempt it.
 fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
@@ -70,7 +70,7 @@ fn escaped(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     out
 }
 
-/// Also Unicode's line separators and what changes the direction of writing.
+/// Includes Unicode line separators and bidirectional controls.
 fn is_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')

@@ -1,11 +1,11 @@
-//! Times, durations and sizes as Docker's command line words them.
+//! Formats times, durations and sizes as the Docker CLI does.
 
 use std::time::Duration;
 
 pub use docker_json::time::{duration, moment, span};
 use types::Timestamp;
 
-/// How long ago a moment was; empty for one that is not set.
+/// Formats how long ago a time was. Returns an empty string if it is not set.
 pub fn ago(moment: Timestamp, now: Timestamp) -> String {
     if moment.is_set() {
         format!("{} ago", duration(now.since(moment)))
@@ -17,7 +17,7 @@ pub fn ago(moment: Timestamp, now: Timestamp) -> String {
 /// A number of bytes with four digits and a binary unit, such as `1.5GiB`.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    // Rounded to four digits, so what a double cannot hold is not shown anyway.
+    // The result has four digits, so the loss of precision is invisible.
     let mut value = count as f64;
     let mut unit = 0;
     while value >= 1024.0 && unit + 1 < UNITS.len() {
@@ -37,7 +37,7 @@ pub fn bytes(count: u64) -> String {
     format!("{text}{}", UNITS[unit])
 }
 
-/// Processor cores from billionths, such as `0.5`.
+/// Formats nano-CPUs as cores, such as `0.5`.
 pub fn cpus(nano: i64) -> String {
     let cores = nano as f64 / 1e9;
     format!("{cores}")
@@ -66,7 +66,7 @@ pub fn go_duration(length: Duration) -> String {
     }
 }
 
-/// The present moment.
+/// Returns the current time.
 pub fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     Timestamp(since.map_or(0, |d| u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))

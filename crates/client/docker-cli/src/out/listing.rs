@@ -32,16 +32,16 @@ impl ListArgs {
     }
 }
 
-/// One object of a list: field names as templates have them, in order.
+/// One row of a list, keyed by template field name, in order.
 pub type Row = Map<String, Value>;
 
 /// Objects with the columns of their table.
 pub struct Listing {
     /// Field and header of each column of the default table.
     pub columns: &'static [(&'static str, &'static str)],
-    /// Field and header of what only templates show.
+    /// The field and header of each column that only templates can show.
     pub extra: &'static [(&'static str, &'static str)],
-    /// Template of the default table where a column is more than a field.
+    /// The template of the default table, if its columns are not plain fields.
     pub table: Option<&'static str>,
     /// The objects.
     pub rows: Vec<Row>,
@@ -51,7 +51,7 @@ pub struct Listing {
 const QUIET_FIELD: &str = "ID";
 
 impl Listing {
-    /// The text that a user asked for.
+    /// Renders the list in the requested format.
     ///
     /// # Errors
     /// If the format is not a template or names a field that the objects do not have.
@@ -59,7 +59,7 @@ impl Listing {
         self.render_rows(self.rows.iter().cloned(), args)
     }
 
-    /// The same for rows that are made one by one and not kept.
+    /// Renders rows from an iterator, without storing them.
     ///
     /// # Errors
     /// As [`Self::render`].
@@ -71,10 +71,10 @@ impl Listing {
         printer.finish()
     }
 
-    /// For rows that are written as they come.
+    /// Returns a printer for streaming rows.
     ///
     /// # Errors
-    /// If the format is not a template, or a table of fields that the objects do not have.
+    /// If the template is invalid, or a table names an unknown field.
     pub fn printer(&self, args: &ListArgs) -> Result<Printer> {
         let table = |text: &str| {
             let template = Template::parse(text)?;
@@ -102,7 +102,7 @@ impl Listing {
         Ok(Printer { form, text })
     }
 
-    /// The template over the names of the columns.
+    /// Renders the header line.
     fn headers(&self, template: &Template) -> Result<String> {
         let all = self.columns.iter().chain(self.extra);
         let headers: Row = all
@@ -118,21 +118,21 @@ pub struct Printer {
     text: String,
 }
 
-/// Tables keep their lines to the end: the widths of the columns depend on all of them.
+/// A table is buffered until the end, because its column widths depend on all rows.
 enum Form {
     Ids,
     Json,
-    /// Until there is a row, with what is wrong with it also when there is nothing to show.
+    /// Holds the error to report if the list turns out to be empty. The first row clears it.
     Template(Template, Option<FormatError>),
     Table(&'static [(&'static str, &'static str)], Vec<String>),
     TemplateTable(Template, Vec<String>),
 }
 
 impl Printer {
-    /// Takes the next row.
+    /// Adds a row.
     ///
     /// # Errors
-    /// If the template does not fit it.
+    /// If the template fails for the row.
     pub fn row(&mut self, row: Row) -> Result<()> {
         match &mut self.form {
             Form::Ids => self.line(&cell(&row, QUIET_FIELD)),
@@ -151,8 +151,7 @@ impl Printer {
         Ok(())
     }
 
-    /// The same for the longest lists: a row with fields by name is made only where neither its id
-    /// nor the cells of its columns do.
+    /// Adds a row lazily, for long lists. `row` is called only if the format needs named fields.
     ///
     /// # Errors
     /// As [`Self::row`].
@@ -170,12 +169,12 @@ impl Printer {
         Ok(())
     }
 
-    /// What can be written so far.
+    /// Takes the output that is ready so far.
     pub fn take(&mut self) -> String {
         std::mem::take(&mut self.text)
     }
 
-    /// The rest.
+    /// Returns the remaining output.
     ///
     /// # Errors
     /// If there was no row, and the template names a field that the objects do not have.
@@ -203,7 +202,7 @@ fn cell(row: &Row, field: &str) -> String {
     }
 }
 
-/// Shells pass `\t` and `\n` on as two characters each.
+/// Replaces the two-character sequences `\t` and `\n`, which shells do not interpret.
 pub fn unescape(text: &str) -> String {
     text.replace("\\t", "\t").replace("\\n", "\n")
 }

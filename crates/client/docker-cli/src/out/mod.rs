@@ -1,4 +1,4 @@
-//! How results are written. Pure functions.
+//! Output formatting.
 
 pub mod escape;
 pub mod human;
@@ -9,7 +9,7 @@ pub mod template;
 
 pub use docker_json::object;
 
-/// A `--format` that cannot be used: no template, or one that names what does not exist.
+/// An invalid `--format`: a syntax error or an unknown field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("--format: {0}")]
 pub struct FormatError(pub String);

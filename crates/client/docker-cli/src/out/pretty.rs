@@ -1,4 +1,4 @@
-//! Objects laid out for reading: one field a line, nested ones indented.
+//! The layout of `inspect --pretty`: one field per line, with nested fields indented.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{escape, human, object};
 
-/// Fields that hold nanoseconds.
+/// Fields that hold nanoseconds, in addition to those of the settings table.
 const DURATIONS: [&str; 13] = [
     "Delay",
     "Monitor",
@@ -23,7 +23,7 @@ const DURATIONS: [&str; 13] = [
     "JobDeadline",
 ];
 
-/// The lines of an object; what is empty is left out.
+/// Lays out an object, omitting empty fields.
 pub fn layout(value: &Value) -> String {
     let mut text = String::new();
     fields(&object::printed(value), 0, &mut text);
@@ -50,7 +50,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
             for item in items {
                 let mut inner = String::new();
                 fields(item, depth + 1, &mut inner);
-                // The first line of an item carries its mark.
+                // The first line of an item gets the bullet.
                 let start = indent.len() + 2;
                 out.push_str(&format!(
                     "{indent}- {}",
@@ -69,7 +69,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
     }
 }
 
-/// A value that fits behind its name.
+/// Formats a value that fits on the line of its name.
 fn plain(name: &str, value: &Value) -> Option<String> {
     match value {
         Value::Number(number) => Some(quantity(name, number.as_i64(), value)),
@@ -97,7 +97,7 @@ fn quantity(name: &str, number: Option<i64>, value: &Value) -> String {
     }
 }
 
-/// Fields whose being there says which of several forms was chosen.
+/// Empty objects that are shown anyway, because their presence selects a variant.
 const FORMS: [&str; 3] = ["Global", "GlobalJob", "Runtime"];
 
 fn is_empty(name: &str, value: &Value) -> bool {

@@ -6,8 +6,7 @@ const GAP: usize = 3;
 /// A longer cell pushes the rest of its own line aside, instead of widening every line.
 const WIDTH_MAX: usize = 1_000;
 
-/// Lines of cells as a text with aligned columns; the last column is not padded. Control characters
-/// in cells are escaped.
+/// Aligns rows of cells in columns, and escapes control characters. The last column is not padded.
 pub fn align(lines: &[Vec<String>]) -> String {
     let lines: Vec<_> = lines.iter().map(tabbed).collect();
     align_tabbed(&lines)

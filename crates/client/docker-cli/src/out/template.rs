@@ -21,10 +21,10 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// If it is not one, saying where.
+    /// If the syntax is invalid.
     pub fn parse(text: &str) -> Result<Self> {
         if ["yaml", "yml", "csv", "wide"].contains(&text) {
             let known = "use json, or a Go template such as '{{.ID}}'";
@@ -46,8 +46,8 @@ impl Template {
         }
     }
 
-    /// Fills the template from a value. Control characters of the value are escaped, those of the
-    /// template are not.
+    /// Executes the template. Control characters from the value are escaped; those in the template
+    /// itself are not.
     ///
     /// # Errors
     /// If it names a field that the value does not have, or calls a function wrongly.
@@ -55,8 +55,8 @@ impl Template {
         self.fill(value, false)
     }
 
-    /// Fills the template from the headers of columns instead of their values: functions that
-    /// change values or take them apart leave headers whole.
+    /// Executes the template on column headers. Functions that transform or split values return
+    /// headers unchanged.
     ///
     /// # Errors
     /// If it names a column that does not exist, or calls a function wrongly.

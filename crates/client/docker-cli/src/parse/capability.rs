@@ -1,10 +1,10 @@
-//! What docker's `--cap-add` and `--cap-drop` make of the capabilities of a container.
+//! Applies `--cap-add` and `--cap-drop` as Docker does.
 
 use std::collections::BTreeSet;
 
 use wire::api::ContainerSpec;
 
-/// Adds and drops capabilities. What both flags name is added.
+/// Adds and drops capabilities. A capability that is in both lists is added.
 pub fn apply(add: &[String], drop: &[String], container: &mut ContainerSpec) {
     let (added, dropped) = (
         &mut container.capability_add,
@@ -38,7 +38,7 @@ fn capability(text: &str) -> String {
     }
 }
 
-/// Adding what was dropped only takes the drop back, and the other way round.
+/// Adding a dropped capability only cancels the drop, and vice versa.
 fn turn(name: &str, list: &mut Vec<String>, opposite: &mut Vec<String>) {
     if opposite.iter().any(|other| other == name) {
         opposite.retain(|other| other != name);

@@ -2,8 +2,8 @@
 
 type Result<T> = std::result::Result<T, String>;
 
-/// A variable as containers take it; one without `=` takes its value from `lookup`. If there is
-/// none, the bare name stays: it takes the variable away that the image sets.
+/// Parses `NAME=VALUE` or `NAME`. A bare name gets its value from `lookup`. If there is none, the
+/// name stays bare, which unsets the image's variable.
 ///
 /// # Errors
 /// If it has no name.
@@ -21,11 +21,11 @@ pub fn variable(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<S
     }
 }
 
-/// The variables of a file: one a line. Left out are lines that are empty or begin with `#` and,
-/// as docker has it, names without a value anywhere.
+/// Parses an env file with one variable per line. Like Docker, it skips empty lines, comments, and
+/// bare names that `lookup` does not know.
 ///
 /// # Errors
-/// If a line is no variable, with its number.
+/// If a line is invalid. The error has the line number.
 pub fn file(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
     let mut variables = Vec::new();
     for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::keyed::label;
 
-/// A filter that cannot be used.
+/// An invalid filter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value \"{value}\" for --filter: {why}")]
 pub struct FilterError {
@@ -23,7 +23,7 @@ impl FilterError {
 
 type Result<T> = std::result::Result<T, FilterError>;
 
-/// Filters by key. Values of one key are alternatives, keys narrow each other down.
+/// Filters by key. Values of one key are combined with OR, and different keys with AND.
 #[derive(Debug, Default, Clone)]
 pub struct Filters(BTreeMap<String, Vec<String>>);
 

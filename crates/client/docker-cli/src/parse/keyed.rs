@@ -1,4 +1,4 @@
-//! Values made of `key=value` pairs, separated by commas, with quotes as CSV has them.
+//! Parses comma-separated `key=value` pairs with CSV quoting.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ fn append(fields: &mut [String], c: char) {
     }
 }
 
-/// `KEY=VALUE`, or `KEY` with an empty value, as labels and options have it.
+/// Parses `KEY=VALUE`. A bare `KEY` has an empty value.
 ///
 /// # Errors
 /// If the key is empty.
@@ -75,10 +75,10 @@ pub fn labels(texts: &[String]) -> Result<BTreeMap<String, String>> {
     texts.iter().map(|text| label(text)).collect()
 }
 
-/// A truth value of a long syntax; a bare key means yes.
+/// Parses a boolean of the long syntax. A bare key means true.
 ///
 /// # Errors
-/// If it is neither.
+/// If the value is not a boolean.
 pub fn truth(key: &str, value: &str) -> Result<bool> {
     match value.to_lowercase().as_str() {
         "" | "true" | "1" | "t" => Ok(true),

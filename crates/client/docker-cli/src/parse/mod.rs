@@ -1,4 +1,4 @@
-//! From the values of flags to typed values. Pure functions; texts say what is expected.
+//! Parsers for flag values. Their errors describe the expected syntax.
 
 pub mod capability;
 pub mod env;

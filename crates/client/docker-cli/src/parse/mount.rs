@@ -30,7 +30,7 @@ pub fn mount(text: &str) -> Result<Mount> {
     from_pairs(pairs(text)?)
 }
 
-/// Makes a mount from the keys and values of the flag.
+/// Builds a mount from the keys and values of the flag.
 ///
 /// # Errors
 /// As [`mount`].
@@ -155,7 +155,7 @@ fn tmpfs(options: &mut TmpfsOptions, key: &str, value: &str) -> Result<()> {
             let mode = u32::from_str_radix(value, 8);
             options.mode = mode.map_err(|_| "tmpfs-mode must be octal, such as 1777")?;
         }
-        // Engines read a list of lists: `noexec` is one word, `uid=5` are two.
+        // The engine expects a list of lists: `["noexec"]`, or `["uid", "5"]` for `uid=5`.
         "options" | "opt" => {
             let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
             let list: Vec<Vec<String>> = value.split(',').map(words).collect();

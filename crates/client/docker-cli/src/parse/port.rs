@@ -59,10 +59,10 @@ fn long(text: &str) -> Result<PortConfig> {
     }
 }
 
-/// Whether a port with this address is open at that one alone, and not at all of a node's.
+/// Returns whether the address restricts a port, as opposed to being a wildcard.
 ///
 /// # Errors
-/// If no port can be opened there: what is bound to one address must not be opened wider.
+/// If the address is unusable. Ignoring it would expose the port more widely than requested.
 pub fn is_bound(address: &str) -> Result<bool> {
     Ok(Bind::address(address)? != Bind::Any)
 }
@@ -95,7 +95,7 @@ fn short(text: &str) -> Result<Vec<PortConfig>> {
     };
     let count = |range: &RangeInclusive<u32>| range.clone().count();
     match (count(&published), count(&target)) {
-        // All of them lead to the one.
+        // All published ports map to the one target.
         (_, 1) => Ok(published
             .map(|port| config(port, *target.start()))
             .collect()),
@@ -147,8 +147,8 @@ fn mode(text: &str) -> Result<PublishMode> {
     }
 }
 
-/// Target ports to take back: `80`, `80/udp`, or what [`publish`] reads, whose published ports do
-/// not matter.
+/// Parses the target ports of `--publish-rm`: `80`, `80/udp`, or any syntax of [`publish`].
+/// Published ports are ignored.
 ///
 /// # Errors
 /// If it is not a port.
@@ -160,8 +160,8 @@ pub fn targets(text: &str) -> Result<Vec<(u32, Protocol)>> {
         .collect())
 }
 
-/// A published port as tables show it: `*:8080->80/tcp`. Where each node's engine chooses one, the
-/// service has none, and its tasks say which they have.
+/// Formats a published port, as in `*:8080->80/tcp`. If each node's engine chooses the port, only
+/// the tasks know the number.
 pub fn shown(port: &PortConfig) -> String {
     let protocol = port.protocol().as_str_name().to_lowercase();
     let published = match port.published_port {

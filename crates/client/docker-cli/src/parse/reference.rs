@@ -47,8 +47,8 @@ pub fn file(text: &str) -> Result<FileReference> {
     Ok(FileReference { source, file })
 }
 
-/// Always octal. Docker takes a number without a leading zero for decimal; one that would keep the
-/// owner out and let everybody else in, as 256 would, was meant so.
+/// Parses a mode as octal. Docker reads a number without a leading zero as decimal. Such a number
+/// is rejected if, as octal, it lets others read but not the owner: 256 was meant as decimal.
 fn mode(text: &str) -> Result<u32> {
     let mode = u32::from_str_radix(text.trim_start_matches("0o"), 8).ok();
     let is_meant = |mode: &u32| text.starts_with('0') || mode & 0o404 != 0o004;
@@ -81,14 +81,14 @@ pub fn network(text: &str) -> Result<NetworkAttachmentConfig> {
     }
 }
 
-/// Ids of what a service refers to by name.
+/// The IDs of the objects that a service refers to, by name.
 #[derive(Debug, Default, Clone)]
 pub struct Ids {
-    /// Of secrets.
+    /// Secret IDs.
     pub secrets: BTreeMap<String, String>,
-    /// Of configs.
+    /// Config IDs.
     pub configs: BTreeMap<String, String>,
-    /// Of networks.
+    /// Network IDs.
     pub networks: BTreeMap<String, String>,
 }
 

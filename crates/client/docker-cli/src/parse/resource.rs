@@ -89,7 +89,7 @@ pub fn ulimit(text: &str) -> Result<Ulimit> {
 /// `NAME:ADDRESS` as a line of a hosts file.
 ///
 /// # Errors
-/// If either is missing or the address is none.
+/// If either part is missing or the address is invalid.
 pub fn host(text: &str) -> Result<String> {
     const EXPECTED: &str = "expected NAME:ADDRESS such as db:10.0.0.7";
     let split = text

@@ -18,7 +18,7 @@ const DURATION_UNITS: [(&str, f64); 7] = [
 /// A duration as Go writes it: `300ms`, `1h30m`, `0`.
 ///
 /// # Errors
-/// If it is not one, is negative or exceeds 292 years.
+/// If it is malformed, is negative or exceeds 292 years.
 pub fn duration(text: &str) -> Result<Duration> {
     const EXPECTED: &str = "expected a duration such as 300ms, 10s or 1h30m";
     if text == "0" {
@@ -55,7 +55,7 @@ pub fn duration(text: &str) -> Result<Duration> {
 /// A number of bytes with an optional binary unit: `512m`, `1.5GiB`, `1024`.
 ///
 /// # Errors
-/// If it is not one or exceeds 8 EiB.
+/// If it is malformed or exceeds 8 EiB.
 pub fn size(text: &str) -> Result<i64> {
     const EXPECTED: &str = "expected a size such as 512m, 1.5GiB or a number of bytes";
     let digits = text
@@ -80,7 +80,7 @@ pub fn size(text: &str) -> Result<i64> {
     Ok(bytes as i64)
 }
 
-/// Processor cores, such as `0.5`, as billionths.
+/// Parses a number of cores, such as `0.5`, into nano-CPUs.
 ///
 /// # Errors
 /// If it is not a number, is negative or finer than a billionth.
@@ -102,10 +102,10 @@ pub fn cpus(text: &str) -> Result<i64> {
     nano.ok_or_else(|| "too many cores".into())
 }
 
-/// A share from 0 to 1.
+/// Parses a ratio from 0 to 1.
 ///
 /// # Errors
-/// If it is not one.
+/// If it is malformed or out of range.
 pub fn ratio(text: &str) -> Result<f32> {
     let value: Option<f32> = text.parse().ok();
     value
@@ -113,7 +113,7 @@ pub fn ratio(text: &str) -> Result<f32> {
         .ok_or_else(|| "expected a number from 0 to 1".into())
 }
 
-/// A duration as the wire has it.
+/// Converts a duration to its protobuf message.
 pub fn wire_duration(length: Duration) -> prost_types::Duration {
     wire::convert::duration(length)
 }

@@ -1,11 +1,11 @@
-//! Text files as editors and shells save them.
+//! Reads and decodes text files.
 
 use std::io::{self, Read};
 
 /// The largest file that is read. It stops an endless input.
 const BYTES_MAX: usize = 16 << 20;
 
-/// Reads a file that a user has named to its end.
+/// Reads all input, up to a size limit.
 ///
 /// # Errors
 /// If it cannot be read or is too long.
@@ -23,7 +23,7 @@ pub fn read_bounded(from: impl Read) -> io::Result<Vec<u8>> {
 /// UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. The mark is dropped.
 ///
 /// # Errors
-/// If it is neither, with the line.
+/// If the encoding is neither. The error has the line number, if known.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
@@ -33,7 +33,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
             text.to_owned()
         }
     };
-    // YAML readers take a zero for the end, and would drop the rest without a word.
+    // YAML parsers treat NUL as the end of input, and would silently drop the rest.
     match text.split_once('\0') {
         Some((before, _)) => Err(not_text(before.as_bytes())),
         None if text.contains('\n') => Ok(text),

@@ -1,7 +1,7 @@
 //! A command line in one value, split as a shell splits it.
 
-/// The words of a text; quotes and backslashes keep spaces, and what stands behind a `#` that
-/// begins a word is a comment to the end of its line. Nothing is expanded.
+/// Splits text into words. Quotes and backslashes preserve spaces, and a `#` at the start of a word
+/// begins a comment. Nothing is expanded.
 ///
 /// # Errors
 /// If a quote is not closed.

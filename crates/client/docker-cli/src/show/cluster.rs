@@ -7,7 +7,7 @@ use wire::api::{Cluster, ClusterSpec};
 
 use super::{Fields, texts};
 
-/// The whole object.
+/// Converts the cluster to JSON.
 pub fn cluster(cluster: &Cluster) -> Value {
     let mut shown = docker::cluster(cluster);
     if let Some(given) = &cluster.spec {
@@ -20,7 +20,7 @@ fn spec(spec: &ClusterSpec) -> Value {
     let mut named = spec.annotations.clone().unwrap_or_default();
     let whole = named.labels.clone();
     let options = ClusterOptions::take(&mut named.labels).unwrap_or_else(|_| {
-        // Written by a newer manager: shown as the labels that they are.
+        // A newer manager wrote these options, so show them as plain labels.
         named.labels = whole;
         ClusterOptions::default()
     });

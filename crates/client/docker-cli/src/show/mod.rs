@@ -1,4 +1,4 @@
-//! Objects as `swarmctl` shows them: Docker's JSON, and what goes beyond it.
+//! Converts objects to the JSON that `swarmctl` shows: Docker's fields and our extensions.
 
 pub mod cluster;
 pub mod node;
@@ -13,7 +13,7 @@ pub use docker_json::show::{
 use serde_json::{Value, json};
 use wire::api;
 
-/// A network.
+/// Converts a network to JSON.
 pub fn network(network: &api::Network) -> Value {
     let empty = api::NetworkSpec::default();
     let spec = network.spec.as_ref().unwrap_or(&empty);

@@ -1,4 +1,4 @@
-//! A node with its present role and its membership, which Docker's JSON lacks.
+//! Adds a node's current role and membership to Docker's JSON.
 
 pub use docker_json::show::node::role;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use wire::api::Node;
 
 use super::dashed;
 
-/// The whole object.
+/// Converts a node to JSON.
 pub fn node(node: &Node) -> Value {
     let mut shown = docker_json::show::node::node(node);
     if let Some(spec) = &node.spec {

@@ -1,4 +1,4 @@
-//! What labels below `swarm.` carry, read for people.
+//! Reads the options of a service from its API message, for display.
 
 use calendar::{Calendar, LeftOut};
 use types::Timestamp;
@@ -8,8 +8,8 @@ use wire::api::{Meta, Service, ServiceSpec, Task};
 
 use crate::out::human;
 
-/// The options that a spec's labels carry, and the labels that are the user's own. What cannot be
-/// read stays among the labels: the cluster may be newer than this program.
+/// Splits a spec's labels into options and the user's own labels. If an option cannot be parsed,
+/// all stay labels, because the cluster may be newer than this program.
 pub fn read(spec: &ServiceSpec) -> (ServiceOptions, Labels) {
     let labels = spec.annotations.as_ref().map(|a| a.labels.clone());
     let mut own = labels.unwrap_or_default();
@@ -23,7 +23,7 @@ pub fn read(spec: &ServiceSpec) -> (ServiceOptions, Labels) {
     }
 }
 
-/// When a service's job runs next, as its manager decides it; `None` if it has no schedule.
+/// Returns the time of a job's next run, or `None` if it has no schedule.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let (options, _) = read(service.spec.as_ref()?);
     let calendar = Calendar::of(options.schedule.as_ref()?).ok()?;
@@ -32,7 +32,7 @@ pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     calendar.next_after(now.max(last))
 }
 
-/// Due times that began no run of a service's job since its present one, as its tasks tell.
+/// Returns the scheduled runs that were skipped since the current run began.
 pub fn left_out(service: &Service, tasks: &[Task]) -> Option<LeftOut> {
     let (options, _) = read(service.spec.as_ref()?);
     let created = |meta: Option<&Meta>| human::moment(meta.and_then(|m| m.created_at.as_ref()));
@@ -48,7 +48,7 @@ pub fn left_out(service: &Service, tasks: &[Task]) -> Option<LeftOut> {
     LeftOut::of(options.schedule.as_ref()?, begun, dealt_with)
 }
 
-/// The present run of a service's job.
+/// Returns the number of a job's current run.
 pub fn run(service: &Service) -> Option<u64> {
     let job = service.job_status.as_ref()?;
     Some(job.job_iteration.map_or(0, |v| v.index))

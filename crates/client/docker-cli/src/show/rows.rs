@@ -1,4 +1,4 @@
-//! Tasks as rows of a table, with Docker's columns. Pure.
+//! Formats tasks as table rows with Docker's columns.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -33,10 +33,10 @@ const COLUMNS: [(&str, &str); 8] = [
     ("Ports", "PORTS"),
 ];
 
-/// Sets in what a slot had before, below its newest task.
+/// The prefix of a slot's older tasks, which are listed below its newest one.
 const PAST: &str = " \\_ ";
 
-/// How rows are shown.
+/// The context for formatting task rows.
 pub struct View {
     /// Services by id.
     pub services: BTreeMap<String, Served>,
@@ -44,23 +44,23 @@ pub struct View {
     pub nodes: BTreeMap<String, String>,
     /// Ids and texts are not shortened.
     pub no_trunc: bool,
-    /// The present moment.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What the tasks of a service are named by.
+/// The details of a service that its task rows need.
 #[derive(Debug, Clone, Default)]
 pub struct Served {
     /// Its name.
     pub name: String,
     /// Its tasks have nodes instead of slots.
     pub by_node: bool,
-    /// The present run of its job, with the due times that were left out since it began.
+    /// The job's current run, and the scheduled runs that were skipped since it began.
     pub left_out: Option<(u64, LeftOut)>,
 }
 
 impl Served {
-    /// As a service says, of which these tasks are among others known.
+    /// Summarizes a service. `tasks` may include tasks of other services.
     pub fn of(service: &Service, tasks: &[Task]) -> Self {
         let left_out = options::left_out(service, tasks);
         let spec = service.spec.as_ref();
@@ -74,7 +74,7 @@ impl Served {
     }
 }
 
-/// The beginning of an id.
+/// Shortens an ID.
 pub fn short(id: &str) -> String {
     beginning(id).to_owned()
 }
@@ -85,7 +85,7 @@ fn beginning(id: &str) -> &str {
         .map_or(id, |(end, _)| &id[..end])
 }
 
-/// What a list shows of a task.
+/// The fields of a task that a list shows.
 #[derive(Debug)]
 pub struct Listed {
     /// Id.
@@ -107,13 +107,13 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Whether it has to be shown at one time with another. The tasks of a slot are sorted among
-    /// themselves; of a job, the first task of a run tells what was left out since.
+    /// Returns whether two tasks must be printed in the same batch. A slot's tasks are sorted
+    /// together, and a job's skipped runs are computed from the first task of its run.
     pub fn goes_with(&self, other: &Self) -> bool {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
 
-    /// Says that its state is only the last one known, unless it has ended or has an error.
+    /// Notes that the task's node is down, unless the task has ended or already has an error.
     pub fn note_node_down(&mut self) {
         if self.state <= TaskState::Running && self.err.is_empty() {
             "its node is down".clone_into(&mut self.err);
@@ -147,10 +147,10 @@ impl From<Task> for Listed {
     }
 }
 
-/// What turns tasks into the text that a user asked for.
+/// Returns a printer for tasks in the requested format.
 ///
 /// # Errors
-/// If the format makes no sense.
+/// If the format is invalid.
 pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
     let listing = Listing {
         columns: &COLUMNS,
@@ -162,11 +162,10 @@ pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
 }
 
 impl View {
-    /// Hands on tasks by service and slot, the newest of each slot first and the others marked as
-    /// its past.
+    /// Prints tasks by service and slot. A slot's newest task comes first, followed by its history.
     ///
     /// # Errors
-    /// If the format does not fit them.
+    /// If the template fails for a task.
     pub fn show(&self, tasks: &[Listed], printer: &mut Printer) -> Result<(), FormatError> {
         let mut sorted: Vec<_> = tasks.iter().map(|task| (self.place(task), task)).collect();
         sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
@@ -184,7 +183,7 @@ impl View {
         known.map_or_else(|| beginning(id), |service| &service.name)
     }
 
-    /// What tasks of one name have in common, in the order of the list.
+    /// Returns the sort key, which is equal for tasks of the same name.
     fn place<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
         let rest = match task.service_id.as_str() {
             "" => &task.own_name,
@@ -194,13 +193,13 @@ impl View {
         (self.service(task), task.slot, rest)
     }
 
-    /// Slots of jobs are counted from 0; without its service a task does not say what its 0 is.
+    /// Slot 0 is ambiguous without the service, because both jobs and global services use it.
     fn by_node(&self, task: &Listed) -> bool {
         let known = self.services.get(&task.service_id);
         known.map_or(task.slot == 0, |service| service.by_node)
     }
 
-    /// Tasks of one slot share the name, tasks of a global service that of their node.
+    /// Returns `service.slot`, or `service.node` for a global service.
     pub fn name(&self, task: &Listed) -> String {
         match task.service_id.as_str() {
             "" => task.own_name.clone(),
@@ -216,7 +215,7 @@ impl View {
         }
     }
 
-    /// What the [`COLUMNS`] have.
+    /// Returns one cell for each of the [`COLUMNS`].
     fn cells<'a>(&'a self, task: &'a Listed, indent: &str) -> [Cow<'a, str>; COLUMNS.len()] {
         let node = self.nodes.get(&task.node_id).map(String::as_str);
         let mut name = self.name(task);
@@ -255,8 +254,8 @@ impl View {
         }
     }
 
-    /// What is wrong; for a task that waits, what it waits for; for one that runs beyond the next
-    /// due time of its schedule, what was left out because of it.
+    /// Returns the task's error or pending reason. For a job that overruns its schedule, returns
+    /// the runs that were skipped.
     fn error(&self, task: &Listed) -> String {
         let text = match task.err.as_str() {
             "" => self.left_out(task),

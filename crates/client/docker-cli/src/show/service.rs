@@ -9,8 +9,7 @@ use wire::api::{Service, ServiceSpec, Task};
 use super::{Fields, options, texts};
 use crate::out::human;
 
-/// The whole object. The tasks are those of the service; only what a schedule left out is read
-/// from them.
+/// Converts a service to JSON. Its tasks are used only to find skipped runs.
 pub fn service(service: &Service, tasks: &[Task]) -> Value {
     let next = options::next_run(service, human::now()).map(|at| at.to_string());
     let job = service.job_status.as_ref().map(|job| {
@@ -34,7 +33,7 @@ fn left_out(left_out: LeftOut) -> Value {
     })
 }
 
-/// A spec.
+/// Converts a service spec to JSON.
 pub fn spec(spec: &ServiceSpec) -> Value {
     let (options, labels) = options::read(spec);
     docker::spec(spec)

@@ -1,4 +1,4 @@
-//! A task with the version of its spec, and its networks in short.
+//! Adds a task's spec version and a summary of its networks to Docker's JSON.
 
 pub use docker_json::show::task::state;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use wire::api::{NetworkAttachment, Task};
 
 use super::{Fields, each};
 
-/// The whole object.
+/// Converts a task to JSON.
 pub fn task(task: &Task) -> Value {
     let version = task.spec_version.map(|v| json!({"Index": v.index}));
     docker_json::show::task::task(task)

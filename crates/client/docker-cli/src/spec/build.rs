@@ -1,4 +1,4 @@
-//! A new service's spec from flags, and changes of an existing one.
+//! Builds or updates a service spec from flags.
 
 use wire::api::endpoint_spec::ResolutionMode;
 use wire::api::restart_policy::RestartCondition;
@@ -19,7 +19,7 @@ use crate::parse::keyed;
 use crate::parse::reference::Ids;
 use crate::parse::scalar::wire_duration;
 
-/// What a new service is, beside the flags that an update has too.
+/// The arguments that only `service create` has.
 #[derive(Debug, Default)]
 pub struct New<'a> {
     /// Name; the cluster refuses an empty one.
@@ -40,7 +40,7 @@ pub struct Changes<'a> {
     pub policies: &'a Policies,
     /// Flags that may be repeated.
     pub edits: &'a Edits,
-    /// Ids of what the flags name.
+    /// The IDs of the objects that the flags name.
     pub ids: &'a Ids,
 }
 
@@ -114,7 +114,7 @@ pub fn update(spec: &mut ServiceSpec, changes: &Changes<'_>) -> Result<()> {
 /// The container of a task's spec.
 ///
 /// # Errors
-/// If tasks are something else.
+/// If the task does not run a container.
 pub fn container_mut(task: &mut TaskSpec) -> Result<&mut ContainerSpec> {
     match &mut task.runtime {
         Some(Runtime::Container(container)) => Ok(container),

@@ -99,7 +99,7 @@ pub struct HealthArgs {
     pub no_healthcheck: bool,
 }
 
-/// Changes what a flag with one value was given for.
+/// Applies the single-valued container flags.
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
@@ -109,7 +109,7 @@ pub fn apply(container: &mut ContainerSpec, args: &ContainerArgs, ids: &Ids) -> 
     let ContainerSpec {
         hostname, user, dir, stop_signal, command, tty, open_stdin, read_only, init, oom_score_adj,
         stop_grace_period,
-        // Further down.
+        // Set below.
         isolation: _, privileges: _, healthcheck: _,
         // In `lists`.
         labels: _, sysctls: _, groups: _, env: _, mounts: _, secrets: _, configs: _, dns_config: _,

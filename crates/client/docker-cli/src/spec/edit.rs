@@ -1,4 +1,4 @@
-//! Applies the flags that may be repeated to a spec: first takes away, then adds or replaces.
+//! Applies repeatable flags to a spec: first the removals, then the additions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -44,7 +44,7 @@ pub fn wanted(edits: &Edits, list: List) -> Result<Vec<String>> {
         .collect()
 }
 
-/// What the flags of one list say.
+/// The changes to one list.
 pub(super) struct Edit<'a> {
     pub(super) list: List,
     pub(super) edits: &'a Edits,
@@ -53,8 +53,9 @@ pub(super) struct Edit<'a> {
 type Read<T> = std::result::Result<T, String>;
 
 impl Edit<'_> {
-    /// Takes away what `named` says, then adds, replacing what has the same `key`. Two files,
-    /// mounts or ports of one command in the same place are a slip: one of them would be missing.
+    /// Removes the items that `named` matches, then adds items, replacing those with the same
+    /// `key`. Duplicate files, mounts or ports in one command are rejected, because one would be
+    /// lost.
     pub(super) fn items<T, K: Eq + Hash>(
         &self,
         items: &mut Vec<T>,
@@ -85,7 +86,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Items that are their own names.
+    /// Edits a list of strings, where each item is its own key.
     pub(super) fn texts(
         &self,
         items: &mut Vec<String>,

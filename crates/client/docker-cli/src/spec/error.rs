@@ -1,6 +1,6 @@
-//! Why flags make no spec.
+//! Errors from building a spec.
 
-/// Why flags make no spec.
+/// An error from applying flags to a spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     /// The value of a flag cannot be read.
@@ -8,17 +8,17 @@ pub enum SpecError {
     Flag {
         /// Name of the flag without dashes.
         flag: String,
-        /// As it was given.
+        /// The value as it was given.
         value: String,
         /// What is wrong and what is expected.
         why: String,
     },
-    /// The service does not run what the flags are about.
+    /// The flags do not apply to the service's runtime.
     #[error("{0}")]
     Failed(String),
 }
 
-/// A spec, or a part of it.
+/// The result of building a spec or a part of it.
 pub type Result<T, E = SpecError> = std::result::Result<T, E>;
 
 impl SpecError {

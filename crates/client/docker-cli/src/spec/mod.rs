@@ -1,4 +1,4 @@
-//! From flags to a service's spec. Pure functions: what they need to know is handed in.
+//! Converts flags to a service spec, without contacting the cluster.
 
 pub mod args;
 pub mod build;

@@ -55,7 +55,7 @@ pub fn update(mode: &mut Mode, args: &SpecArgs) -> Result<()> {
 /// Sets the number of tasks.
 ///
 /// # Errors
-/// If the mode has none.
+/// If the mode is global.
 pub fn scale(mode: &mut Mode, replicas: u64) -> Result<()> {
     match mode {
         Mode::Replicated(service) => service.replicas = replicas,
@@ -78,7 +78,7 @@ pub fn name(mode: Option<&Mode>) -> &'static str {
     }
 }
 
-/// Whether tasks run to an end.
+/// Returns whether tasks run to completion.
 pub fn is_job(mode: Option<&Mode>) -> bool {
     matches!(mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
 }

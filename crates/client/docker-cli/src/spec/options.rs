@@ -1,4 +1,4 @@
-//! Flags for what SwarmKit's spec has no field for; labels below `swarm.` carry their values.
+//! The flags for the service options of [`types::settings`].
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use super::mode;
 use crate::flags::lists::{Edits, List};
 use crate::parse::scalar;
 
-/// The strategy of a service that takes the cluster's.
+/// The value of `--strategy` that selects the cluster's default.
 const STRATEGY_OF_CLUSTER: &str = "default";
 
-/// A schedule that is taken away.
+/// The value of `--schedule` that removes the schedule.
 const NO_SCHEDULE: &str = "none";
 
 /// Flags with one value.
@@ -81,7 +81,7 @@ pub struct OptionArgs {
     pub autoscale: Option<String>,
 }
 
-/// Applies the flags; labels that users gave themselves are read and checked in the same way.
+/// Applies the flags. Options that were given with `--label` are parsed and checked too.
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
@@ -122,7 +122,7 @@ pub fn apply(spec: &mut ServiceSpec, args: &OptionArgs, edits: &Edits) -> Result
 /// # Errors
 /// If a value cannot be read, naming its flag.
 pub fn lists(labels: &mut Labels, edits: &Edits) -> Result<ServiceOptions> {
-    // Sent as they are stored, so that managers of every version take them.
+    // Labels are sent in their stored form, which managers of every version accept.
     wire::labels::escape(labels);
     let mut options = ServiceOptions::take(labels).map_err(|e| {
         let mut given = edits.added(List::Label).iter();

@@ -66,10 +66,10 @@ impl RunArgs {
     }
 }
 
-/// The value of the label for the value of a flag; `None` if that asks for the default.
+/// Converts a flag's value to its label value. Returns `None` if it selects the default.
 ///
 /// # Errors
-/// What was expected instead.
+/// If the value is invalid.
 pub fn value(flag: &str, text: &str) -> std::result::Result<Option<String>, String> {
     let value = match (flag, text.trim()) {
         (_, "") | ("privileged", "false") | ("gpus" | "cpu-shares", "0") => return Ok(None),
@@ -167,7 +167,7 @@ fn device_target(text: &str) -> String {
     device.map_or_else(|_| text.to_owned(), |device| device.target().to_owned())
 }
 
-/// What a container has only one value for: the option, or the part of the SELinux label.
+/// Returns the key that is unique within a container: the option name or the SELinux label part.
 fn security_subject(option: &str) -> &str {
     let end = if option.starts_with("label=") {
         ':'

@@ -1,4 +1,4 @@
-//! Flags against the fields that they set: each row is one claim.
+//! Table-driven tests of the spec fields that each flag sets.
 
 use clap::Parser;
 use wire::api::container_spec::Isolation;
@@ -130,7 +130,7 @@ fn run_options_are_added_replaced_and_removed() {
     }
 }
 
-/// A flag of `service create` and whether the spec has what it asks for.
+/// Flags of `service create`, and a predicate on the resulting spec.
 type Claim = (&'static str, fn(&ServiceSpec) -> bool);
 
 fn check(claims: &[Claim]) {

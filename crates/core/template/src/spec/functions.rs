@@ -1,5 +1,5 @@
-//! The functions of a spec's template. Where Go would write a complaint into the result, as for
-//! `%d` with a text, they fail.
+//! The functions of spec templates. They fail where Go would print an error into the output, as for
+//! `%d` with a string.
 
 use std::cmp::Ordering;
 
@@ -7,11 +7,11 @@ use super::value::Value;
 use super::{Result, Scope};
 use crate::Dialect;
 
-/// Those of every template.
+/// The functions that every template may call.
 pub(super) const KNOWN: &str = "and eq ge gt index join le len lt ne not or print printf println \
     slice";
 
-/// Those of secrets and configs alone.
+/// The functions that only secrets and configs may call.
 pub(super) const OF_PAYLOADS: &str = "config env secret";
 
 pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Value> {
@@ -48,7 +48,7 @@ pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Valu
     })
 }
 
-/// A value as text, paid for.
+/// Formats a value and charges the result to the budget.
 pub(super) fn printed(scope: &Scope<'_>, value: &Value) -> Result<String> {
     let text = value.text(scope.facts);
     scope.spend(text.len() - value.bytes())?;
@@ -88,7 +88,7 @@ fn join(scope: &Scope<'_>, separator: &str, parts: &[Value]) -> Result<String> {
     Ok(parts.collect::<Result<Vec<_>>>()?.join(separator))
 }
 
-/// A blank stands between two values of which neither is a text.
+/// As in Go, adds a space between two operands if neither is a string.
 fn print(scope: &Scope<'_>, values: &[Value]) -> Result<String> {
     let is_text = |value: &Value| matches!(value, Value::Text(_));
     let runs = values.chunk_by(|a, b| !is_text(a) && !is_text(b));
@@ -110,7 +110,7 @@ fn printf(scope: &Scope<'_>, format: &str, values: &[Value]) -> Result<String> {
 }
 
 fn place(scope: &Scope<'_>, verb: char, value: &Value) -> Result<String> {
-    // Of these, Rust and Go quote the same in the same way.
+    // Rust and Go quote these characters identically.
     let is_plain = |c: char| matches!(c, ' '..='~' | '\n' | '\r' | '\t');
     match (verb, value) {
         ('v', _) | ('s', Value::Text(_)) | ('d', Value::Number(_)) => printed(scope, value),

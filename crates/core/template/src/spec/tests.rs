@@ -1,4 +1,4 @@
-//! What the templates of a spec give, and what they refuse.
+//! Tests of the spec dialect.
 
 use proptest::prelude::*;
 

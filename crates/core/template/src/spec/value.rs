@@ -7,12 +7,12 @@ pub(super) enum Value {
     Bool(bool),
     Number(i64),
     Text(String),
-    /// Those of the service.
+    /// The labels of the service.
     Labels,
     Part(Part),
 }
 
-/// A part of the facts that has fields.
+/// A struct within the template context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     All,
@@ -23,7 +23,7 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// In the order in which they are printed.
+    /// Returns the field names in print order.
     fn names(self) -> &'static [&'static str] {
         match self {
             Self::All => &["Service", "Node", "Task"],
@@ -71,7 +71,7 @@ impl Value {
         Ok(value)
     }
 
-    /// What a copy costs.
+    /// Returns the cost of copying the value, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
@@ -79,7 +79,7 @@ impl Value {
         }
     }
 
-    /// As Go prints it.
+    /// Formats the value as Go does.
     pub(super) fn text(&self, facts: &TemplateContext) -> String {
         match self {
             Self::Bool(truth) => truth.to_string(),

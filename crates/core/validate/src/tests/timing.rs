@@ -1,4 +1,4 @@
-//! Schedules, start order, and policies that cannot be carried out.
+//! Tests of schedules, dependencies and unsatisfiable policies.
 
 use types::node::{NodeDescription, NodeStatus};
 use types::options::{Rebalance, Schedule};
@@ -188,7 +188,7 @@ fn scheduled_as(name: &str) -> ServiceSpec {
     spec
 }
 
-/// A cluster of nodes with so much memory in GiB each, and what else there is.
+/// Creates a cluster with one node for each memory size. `edit` customizes each node.
 fn cluster(memory_gib: &[i64], edit: impl Fn(usize, &mut Node)) -> State {
     let mut entropy = SeededEntropy::new(9);
     let node = |(at, gib): (usize, &i64)| {

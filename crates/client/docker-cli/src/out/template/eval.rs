@@ -7,14 +7,14 @@ use crate::out::{escape, object};
 
 type Result<T> = std::result::Result<T, String>;
 
-/// What a map has for a key that is not in it, as Go prints it.
+/// Go's output for a missing map key.
 const NO_VALUE: &str = "<no value>";
 
 /// Templates over JSON.
 pub(super) struct Format {
-    /// The values are headers of columns.
+    /// Whether the values are column headers.
     pub(super) headers: bool,
-    /// Makes a text harmless that is shown.
+    /// Escapes output for the terminal.
     pub(super) escape: fn(&str) -> String,
 }
 
@@ -42,7 +42,7 @@ impl Dialect for Format {
         }
     }
 
-    /// One value of a map, as lists have `.Label "key"`. Its header is the end of the key.
+    /// Looks up a map key, as in `.Label "key"`. The header is the key's last segment.
     fn apply(&self, map: &Value, key: &Value) -> Option<Value> {
         let name = key.as_str()?;
         if self.headers {
@@ -58,7 +58,7 @@ impl Dialect for Format {
     }
 
     fn entries(&self, value: &Value) -> Result<Pairs<Value>> {
-        // A header stands for all that its column has.
+        // A header counts as a list with one item.
         if self.headers && value.is_string() {
             return Ok(vec![(Value::Null, value.clone())]);
         }
@@ -66,8 +66,8 @@ impl Dialect for Format {
         Ok(entries.map(|(key, item)| (key, item.clone())).collect())
     }
 
-    /// Where an action adds control characters of its own, such as the line feed of `println`, its
-    /// result cannot be escaped; then what it reads is.
+    /// If an action emits its own control characters, as `println` does, its inputs are escaped
+    /// instead of its result.
     fn show(&self, action: &Action<'_, Self>) -> Result<String> {
         if !adds_controls(action.calls) {
             return Ok((self.escape)(&text(&action.value()?)));
@@ -111,7 +111,7 @@ fn field_of(from: &Value, fields: &[String], lenient: bool) -> Result<Value> {
     for field in fields {
         match object::field(value, field) {
             Some(next) => value = next,
-            // Of what is not set, nothing is set.
+            // Every field of a null value is null.
             None if lenient || value.is_null() => return Ok(Value::Null),
             None if object::is_map(value) => return Ok(NO_VALUE.into()),
             None => return Err(no_field(value, field, fields)),
@@ -176,7 +176,7 @@ const FUNCTIONS: [&str; 15] = [
     "len", "index", "eq", "ne", "not",
 ];
 
-/// Functions that give the header of a column back as it is.
+/// Functions that return a column header unchanged.
 const KEEPS_HEADERS: [&str; 8] = [
     "json", "upper", "lower", "title", "join", "split", "truncate", "index",
 ];
@@ -244,7 +244,7 @@ fn truth(value: &Value) -> bool {
     }
 }
 
-/// As Go prints a value.
+/// Formats a value as Go does.
 fn text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".into(),
