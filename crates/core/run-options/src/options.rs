@@ -12,7 +12,7 @@ use crate::platform::Platform;
 use crate::security::{may_weaken, security_option};
 
 /// The key prefix of the container labels that store run options.
-pub const PREFIX: &str = "swarmd.run.";
+pub const PREFIX: &str = types::settings::RUN_OPTIONS_PREFIX;
 
 /// The mode of a namespace that is shared with the node.
 const HOST: &str = "host";

@@ -21,10 +21,6 @@ pub const WAITING_LABELS: u32 = 2;
 /// A port may be published on localhost only.
 pub const LOCALHOST_PORTS: u32 = 2;
 
-/// The error for such a port below that level.
-pub const LOCALHOST_PORTS_REFUSAL: &str = "a port on 127.0.0.1 needs feature level 2; upgrade all \
-    managers, and see `swarmctl cluster status` for what the level waits for";
-
 /// The root CA may be rotated, and external CAs may sign. A leader at level 1 supports neither.
 pub const ROOT_ROTATION: u32 = 2;
 
@@ -91,9 +87,6 @@ pub const WEBHOOKS: u32 = 3;
 
 /// An update prepares a task with a new image while the old task still runs.
 pub const STANDBY_TASKS: u32 = 3;
-
-/// A run of a job may have a deadline.
-pub const JOB_DEADLINES: u32 = 3;
 
 /// The newest level that this program knows. New clusters begin with it.
 pub const NEWEST: u32 = VOLUME_CLAIMS;

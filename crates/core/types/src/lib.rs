@@ -31,6 +31,7 @@ pub mod reason;
 pub mod resources;
 pub mod secret;
 pub mod service;
+pub mod settings;
 pub mod slot;
 pub mod standalone;
 pub mod subnet;

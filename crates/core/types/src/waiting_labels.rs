@@ -4,7 +4,7 @@
 use crate::meta::Labels;
 
 /// This avoids the prefix `swarm.`, under which managers at level 1 reject unknown keys.
-const PREFIX: &str = "swarmd.node/";
+pub(crate) const PREFIX: &str = "swarmd.node/";
 
 /// Returns the key of the cluster label that holds a waiting node label.
 pub fn key(hostname: &str, key: &str) -> String {

@@ -7,12 +7,10 @@ use super::mounts::Pairs;
 use crate::error::Result;
 use crate::field::Field;
 
-const TARGET_LABEL: &str = "swarm.volume.backup.to";
-
 /// Reads the name of a target, or a mapping of settings. The manager checks the values.
 pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
     let label = |key: &str, text: &str| {
-        let prefix = TARGET_LABEL.trim_end_matches("to");
+        let prefix = types::backup::label::TARGET.trim_end_matches("to");
         (
             "volume-label",
             format!("{prefix}{key}={}", context.literal(text)),

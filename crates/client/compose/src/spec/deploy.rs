@@ -94,7 +94,7 @@ fn trial(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
         match *key {
             "x-canary" => b.args.options.canary = b.value("canary", value)?,
             "x-rollback-on-errors" => {
-                let margin = b.parsed("rollback-on-errors", value, types::options::percent)?;
+                let margin = b.parsed("rollback-on-errors", value, types::settings::percent)?;
                 b.args.options.rollback_on_errors = margin;
             }
             _ => {}

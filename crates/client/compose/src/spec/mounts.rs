@@ -1,6 +1,7 @@
 //! Volumes and other mounts of a service.
 
 use docker_cli::parse::mount;
+use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 
 use super::context::{Context, is_external};
 use super::keys::REMOVE_HINT;
@@ -254,12 +255,9 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             "driver" => pairs.push(("volume-driver", value.text()?)),
             "driver_opts" => pairs.extend(each("volume-opt")?),
             "labels" => pairs.extend(each("volume-label")?),
-            "x-pin" => pairs.push((
-                "volume-label",
-                format!("swarm.volume.pin={}", value.truth()?),
-            )),
+            "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.truth()?))),
             "x-exclusive" if value.truth()? => {
-                pairs.push(("volume-label", "swarm.volume.exclusive=true".to_owned()))
+                pairs.push(("volume-label", format!("{EXCLUSIVE_LABEL}=true")))
             }
             "x-backup" => pairs.extend(super::backup::labels(context, &value)?),
             "name" | "external" => {}

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use types::settings::is_duration_field;
 
 use super::{escape, human, object};
 
 /// Fields that hold nanoseconds, in addition to those of the settings table.
-const DURATIONS: [&str; 13] = [
+const DURATIONS: [&str; 11] = [
     "Delay",
     "Monitor",
     "Window",
@@ -19,8 +20,6 @@ const DURATIONS: [&str; 13] = [
     "NodeCertExpiry",
     "HeartbeatPeriod",
     "Since",
-    "ProgressDeadline",
-    "JobDeadline",
 ];
 
 /// Lays out an object, omitting empty fields.
@@ -90,7 +89,7 @@ fn quantity(name: &str, number: Option<i64>, value: &Value) -> String {
     match (name, whole) {
         ("NanoCPUs", Some(_)) => human::cpus(number.unwrap_or(0)),
         ("MemoryBytes" | "SizeBytes", Some(bytes)) => human::bytes(bytes),
-        (name, Some(nanos)) if DURATIONS.contains(&name) => {
+        (name, Some(nanos)) if DURATIONS.contains(&name) || is_duration_field(name) => {
             human::go_duration(Duration::from_nanos(nanos))
         }
         _ => value.to_string(),

@@ -5,7 +5,7 @@ use serde_json::Value;
 use types::options::ClusterOptions;
 use wire::api::{Cluster, ClusterSpec};
 
-use super::{Fields, texts};
+use super::{settings, texts};
 
 /// Converts the cluster to JSON.
 pub fn cluster(cluster: &Cluster) -> Value {
@@ -26,23 +26,6 @@ fn spec(spec: &ClusterSpec) -> Value {
     });
     docker::spec(spec)
         .with("Labels", texts(&named.labels))
-        .with("Options", cluster_options(&options))
-        .done()
-}
-
-/// What goes beyond Docker's settings.
-fn cluster_options(options: &ClusterOptions) -> Value {
-    let preemption = if options.preemption { "on" } else { "off" };
-    let rebalancing = options.rebalancing.map(|request| {
-        let service = request.service.map(|id| id.to_string());
-        Fields::default()
-            .with("MovesLeft", request.moves_left)
-            .maybe("ServiceID", service.map(Value::from))
-            .done()
-    });
-    Fields::default()
-        .with("Strategy", options.strategy.to_string())
-        .with("Preemption", preemption)
-        .maybe("Rebalancing", rebalancing)
+        .with("Options", settings::to_json(options.inspect()))
         .done()
 }

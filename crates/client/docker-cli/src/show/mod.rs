@@ -5,6 +5,7 @@ pub mod node;
 pub mod options;
 pub mod rows;
 pub mod service;
+mod settings;
 pub mod task;
 
 pub use docker_json::show::{

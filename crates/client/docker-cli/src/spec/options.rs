@@ -72,7 +72,7 @@ pub struct OptionArgs {
     pub canary: Option<u32>,
     /// Roll back an update whose tasks fail this many percent more requests than the old ones (0
     /// for never)
-    #[arg(long, value_name = "PERCENT", value_parser = types::options::percent)]
+    #[arg(long, value_name = "PERCENT", value_parser = types::settings::percent)]
     #[arg(help_heading = "Update and rollback")]
     pub rollback_on_errors: Option<u8>,
     /// Let the replicas follow the load, such as min=0,max=8,requests=20 or max=4,cpu=0.5 ("none"

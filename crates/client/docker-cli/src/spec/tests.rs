@@ -521,3 +521,13 @@ fn bad_options_are_refused_with_their_flag() {
         assert!(words.iter().all(|w| text.contains(w)), "{flags}: {text}");
     }
 }
+
+/// A key that is escaped as another tool's label would be stored and silently ignored.
+#[test]
+fn service_setting_keys_are_never_escaped() {
+    for setting in types::settings::Carrier::ServiceLabel.settings() {
+        let mut labels = [(setting.key.to_owned(), String::new())].into();
+        wire::labels::escape(&mut labels);
+        assert!(labels.contains_key(setting.key), "{}", setting.key);
+    }
+}

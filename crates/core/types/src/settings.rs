@@ -1,0 +1,22 @@
+//! The settings that extend SwarmKit's specs.
+//!
+//! [`SETTINGS`] declares each setting once. Label encoding, feature level checks, role checks and
+//! the output of `inspect` derive from it, and a test compares the label reference with it.
+//! `design/checklists.md` lists the steps for adding a setting.
+
+mod checks;
+mod inspect;
+mod labels;
+mod parse;
+mod row;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use checks::{
+    admin_only, client_level, deployers_may_set, is_boolean, required_levels, storage_level,
+};
+pub use inspect::is_duration_field;
+pub use parse::percent;
+pub use row::{Access, Carrier, InspectFields, InspectValue, Level, Setting};
+pub use table::{RUN_OPTIONS_PREFIX, SETTINGS};

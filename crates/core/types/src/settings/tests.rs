@@ -1,0 +1,250 @@
+//! Tests of the settings table and of everything that derives from it.
+
+use std::time::Duration;
+
+use super::row::Codec;
+use super::*;
+use crate::options::{Concurrency, MissedRuns, Rebalance, Rebalancing};
+use crate::service::{EndpointSpec, PortConfig};
+use crate::{ClusterOptions, Labels, ServiceId, ServiceOptions, ServiceSpec, Strategy, Timestamp};
+
+fn labels(pairs: &[(&str, &str)]) -> Labels {
+    let owned = pairs
+        .iter()
+        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+    owned.collect()
+}
+
+#[test]
+fn options_survive_the_labels_and_leave_those_of_the_user() {
+    let options = ServiceOptions {
+        routes: [("web".to_owned(), "a.test:80".parse().unwrap())].into(),
+        strategy: Some(Strategy::Binpack),
+        priority: 70,
+        affinities: vec!["service==web".into(), "image!=~/db.*/".into()],
+        depends_on: vec!["db".parse().unwrap(), "migrate:completed".parse().unwrap()],
+        schedule: Some(Schedule {
+            time_zone: "Europe/Berlin".into(),
+            concurrency: Concurrency::Allow,
+            missed: MissedRuns::Skip,
+            history: 0,
+            ..Schedule::of("*/5 * * * *")
+        }),
+        rebalance: Rebalance::Auto,
+        progress_deadline: Some(Duration::from_secs(90)),
+        job_deadline: Some(Duration::from_secs(600)),
+        canary: 2,
+        error_margin: 5,
+        autoscale: Some("min=0,max=8,cpu=0.25".parse().unwrap()),
+    };
+    let mut carried = labels(&[("tier", "front"), ("swarmed", "yes")]);
+    options.put(&mut carried);
+    assert_eq!(ServiceOptions::take(&mut carried), Ok(options));
+    assert_eq!(carried, labels(&[("tier", "front"), ("swarmed", "yes")]));
+}
+
+#[test]
+fn the_default_leaves_no_label() {
+    let mut carried = Labels::new();
+    ServiceOptions::default().put(&mut carried);
+    ClusterOptions::default().put(&mut carried);
+    assert_eq!(carried, Labels::new());
+}
+
+#[test]
+fn a_bad_label_is_refused_by_key_and_with_what_it_may_be() {
+    let cases = [
+        ("swarm.strategy", "fair", "spread, binpack, random"),
+        ("swarm.priority", "101", "0 to 100"),
+        ("swarm.depends-on", "db:up", "healthy, started, completed"),
+        ("swarm.schedule.history", "3", "no such option"),
+        ("swarm.update.progress-deadline", "soon", "milliseconds"),
+        ("swarm.stratgy", "spread", "no such option"),
+    ];
+    for (key, value, words) in cases {
+        let error = ServiceOptions::take(&mut labels(&[(key, value)])).unwrap_err();
+        assert_eq!(error.key, key);
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+#[test]
+fn cluster_options_survive_the_labels() {
+    let options = ClusterOptions {
+        strategy: Strategy::Random,
+        preemption: true,
+        rebalancing: Some(Rebalancing {
+            service: ServiceId::from_u128(1 << 127),
+            moves_left: 3,
+            asked_at: Timestamp::from_secs(5),
+        }),
+    };
+    let mut carried = Labels::new();
+    options.put(&mut carried);
+    assert_eq!(ClusterOptions::take(&mut carried), Ok(options));
+    assert!(ClusterOptions::take(&mut labels(&[("swarm.preemption", "yes")])).is_err());
+    assert!(ClusterOptions::take(&mut labels(&[("swarm.rebalancing", "now")])).is_err());
+}
+
+fn service(key: &str, value: &str) -> ServiceSpec {
+    ServiceSpec {
+        options: ServiceOptions::take(&mut labels(&[(key, value)])).unwrap(),
+        ..ServiceSpec::default()
+    }
+}
+
+#[test]
+fn released_service_labels_keep_their_format_level_and_role() {
+    for (key, value, admitted, stored, is_admin_only) in [
+        ("swarm.strategy", "spread", None, None, false),
+        ("swarm.priority", "1", None, None, true),
+        ("swarm.affinity", "a==b\nc==d", None, None, false),
+        ("swarm.depends-on", "a:started,b:healthy", None, None, false),
+        ("swarm.rebalance", "auto", None, None, false),
+        ("swarm.update.progress-deadline", "0ms", None, None, false),
+        ("swarm.route.a", "host=a.test,port=80", Some(3), None, false),
+        ("swarm.schedule.deadline", "5ms", Some(3), Some(3), false),
+        ("swarm.update.canary", "1", Some(3), Some(3), false),
+        (
+            "swarm.update.rollback-on-errors",
+            "5%",
+            Some(3),
+            Some(3),
+            false,
+        ),
+        (
+            "swarm.strategy.autoscale",
+            "min=0,max=1",
+            Some(3),
+            Some(3),
+            false,
+        ),
+    ] {
+        let (spec, mut written) = (service(key, value), Labels::new());
+        spec.options.put(&mut written);
+        assert_eq!(written, labels(&[(key, value)]));
+        assert_eq!(
+            required_levels(&spec).map(|(level, _)| level).max(),
+            admitted,
+            "{key}"
+        );
+        assert_eq!(storage_level(&spec), stored, "{key}");
+        assert_eq!(admin_only(&spec).is_some(), is_admin_only, "{key}");
+        assert_eq!(
+            client_level(Carrier::ServiceLabel, key).is_some(),
+            admitted != stored,
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn zero_turns_a_setting_off() {
+    for (key, value) in [("swarm.priority", "0"), ("swarm.schedule.deadline", "0ms")] {
+        assert_eq!(service(key, value), ServiceSpec::default());
+    }
+}
+
+#[test]
+fn run_options_and_port_scopes_require_their_levels() {
+    let port = |name: &str| PortConfig {
+        name: name.to_owned(),
+        ..PortConfig::default()
+    };
+    let mut spec = ServiceSpec::default();
+    let mut levels = |key: &str, name: &str| {
+        spec.task.container_mut().unwrap().labels = labels(&[(key, "1")]);
+        spec.endpoint = Some(EndpointSpec {
+            ports: vec![port(name)],
+            ..EndpointSpec::default()
+        });
+        assert_eq!(storage_level(&spec), None);
+        required_levels(&spec)
+            .map(|(level, _)| level)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(levels("swarmd.runner", "swarm.localhost2"), []);
+    assert_eq!(levels("swarmd.run.gpus", "swarm.localhost"), [3, 2]);
+    assert_eq!(levels("tier", "swarm.only:eth1"), [3]);
+}
+
+#[test]
+fn deployers_may_not_set_internal_or_unknown_volume_labels() {
+    for (key, is_allowed) in [
+        ("swarm.volume.pin", true),
+        ("swarm.volume.backup.service", true),
+        ("swarm.volume.must-exist", false),
+        ("swarm.volume.pinned", false),
+        ("swarm.strategy", false),
+    ] {
+        assert_eq!(
+            deployers_may_set(Carrier::VolumeLabel, key),
+            is_allowed,
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn rows_are_unique_and_consistent() {
+    for setting in SETTINGS {
+        let Setting { key, carrier, .. } = *setting;
+        assert_eq!(
+            carrier
+                .settings()
+                .filter(|other| other.matches(key))
+                .count(),
+            1,
+            "{key}"
+        );
+        assert!(setting.level.number() <= crate::level::NEWEST, "{key}");
+        let is_consistent = match setting.codec {
+            Codec::Service(_) | Codec::Schedule(_) | Codec::Routes => {
+                carrier == Carrier::ServiceLabel
+            }
+            Codec::Cluster(_) => carrier == Carrier::ClusterLabel,
+            Codec::Boolean => carrier == Carrier::VolumeLabel,
+            Codec::Verbatim => carrier != Carrier::ServiceLabel,
+        };
+        assert!(is_consistent, "{key}: the codec does not fit the carrier");
+        let is_checked = carrier != Carrier::ClusterLabel || setting.level.requirement().is_none();
+        assert!(
+            is_checked,
+            "{key}: only the levels of service specs are checked automatically"
+        );
+    }
+}
+
+#[test]
+fn label_reference_matches_the_table() {
+    let page = include_str!("../../../../../docs/reference/labels.md");
+    for (carrier, heading) in [
+        (Carrier::ServiceLabel, "Service labels"),
+        (Carrier::ContainerLabel, "Run options"),
+        (Carrier::VolumeLabel, "Volume labels"),
+        (Carrier::ClusterLabel, "Cluster labels"),
+    ] {
+        let section = page.split("\n## ").find(|text| text.starts_with(heading));
+        let rows = section.unwrap().lines();
+        let rows: Vec<_> = rows
+            .filter_map(|row| row.strip_prefix("| `")?.split_once('`'))
+            .collect();
+        for setting in carrier.settings() {
+            let role = match setting.role {
+                Access::Deployer => "deployer",
+                Access::ByValue => "depends on the value",
+                Access::Admin(_) => "admin",
+            };
+            let end = format!("| {} | {role} |", setting.level.number());
+            let is_listed = rows
+                .iter()
+                .any(|(key, rest)| setting.matches(key) && rest.ends_with(&end));
+            assert!(
+                is_listed,
+                "{heading}: {} needs a row that ends with {end}",
+                setting.key
+            );
+        }
+        assert_eq!(rows.len(), carrier.settings().count(), "{heading}");
+    }
+}
