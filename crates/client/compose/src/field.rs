@@ -36,9 +36,9 @@ impl<'a> Field<'a> {
     }
 
     /// Reads a boolean field of a mapping.
-    pub(crate) fn truth_of(&self, key: &str, default: bool) -> Result<bool> {
+    pub(crate) fn boolean_of(&self, key: &str, default: bool) -> Result<bool> {
         let field = self.get(key)?.filter(|field| !field.is_null());
-        field.map_or(Ok(default), |field| field.truth())
+        field.map_or(Ok(default), |field| field.boolean())
     }
 
     /// The items of a list in a mapping.
@@ -114,7 +114,7 @@ impl<'a> Field<'a> {
         match self.value {
             Value::String(text) => Ok(text.clone()),
             Value::Number(number) => Ok(number.to_string()),
-            Value::Bool(truth) => Ok(truth.to_string()),
+            Value::Bool(boolean) => Ok(boolean.to_string()),
             _ => self.fail("expected a single value"),
         }
     }
@@ -125,7 +125,7 @@ impl<'a> Field<'a> {
     }
 
     /// Reads a boolean.
-    pub(crate) fn truth(&self) -> Result<bool> {
+    pub(crate) fn boolean(&self) -> Result<bool> {
         match self.text()?.to_lowercase().as_str() {
             "true" | "yes" | "on" | "1" | "t" | "y" => Ok(true),
             "false" | "no" | "off" | "0" | "f" | "n" => Ok(false),

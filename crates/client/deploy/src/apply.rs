@@ -12,7 +12,7 @@ use types::options::DependencyCondition;
 use wire::api::{self, NetworkSpec};
 
 use crate::order::{self, Node};
-use crate::plan::{Action, Plan, exactly};
+use crate::plan::{Action, Plan, exact_match};
 
 impl Plan {
     /// Creates and updates the objects that differ, then waits as `wait` specifies. A job that an
@@ -32,7 +32,7 @@ impl Plan {
             ..WaitArgs::default()
         };
         let pruned = service::remove_all(client, &orphans, &detached).await;
-        Box::pin(self.make_resources(client)).await?;
+        Box::pin(self.create_resources(client)).await?;
         // The timeout is for all waits together.
         let mut waited = Duration::ZERO;
         let remaining = |detach, waited| WaitArgs {
@@ -85,10 +85,10 @@ impl Plan {
         }
     }
 
-    async fn make_resources(&mut self, client: &Client) -> Result<()> {
+    async fn create_resources(&mut self, client: &Client) -> Result<()> {
         for compose::Network { name, spec, .. } in &self.stack.networks {
             if !self.networks.contains_key(name) {
-                let id = make_network(client, spec.clone()).await?;
+                let id = create_network(client, spec.clone()).await?;
                 self.networks.insert(
                     name.clone(),
                     api::Network {
@@ -100,7 +100,7 @@ impl Plan {
             }
         }
         for file in &self.files {
-            let id = file.make(client).await?;
+            let id = file.ensure_exists(client).await?;
             self.file_ids.insert((file.kind, file.declared.clone()), id);
         }
         Ok(())
@@ -134,7 +134,7 @@ impl Plan {
 
     async fn send(&self, client: &Client, at: usize) -> Result<Target> {
         let name = &self.stack.services[at].name;
-        let before = exactly(resolve::service(client, name).await, name)?;
+        let before = exact_match(resolve::service(client, name).await, name)?;
         let (action, spec) = self.decide(Some(client), at, before.as_ref()).await?;
         let (done, service) = match before {
             None => ("created", service::create(client, spec).await?),
@@ -160,7 +160,7 @@ impl Plan {
 
 /// Creates a network, but not as attachable if the leader is too old for that: many stack files ask
 /// for it and never use it.
-async fn make_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
+async fn create_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
     match network::make(client, spec.clone()).await {
         Err(refusal)
             if refusal

@@ -22,7 +22,7 @@ pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()>
     require_seeding(client, plan).await?;
     match check(client, plan.changes()?).await {
         Err(error) if error.is_unimplemented() => {}
-        answer => return verdict(&answer?),
+        answer => return report_result(&answer?),
     }
     name_log_drivers(plan);
     let listed = Listed {
@@ -82,7 +82,7 @@ fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
         });
         taken.map_err(|error| CliError::Failed(error.to_string()))?;
     }
-    verdict(&checker.finish())
+    report_result(&checker.finish())
 }
 
 /// Returns placeholders for the external secrets, configs and networks.
@@ -131,7 +131,7 @@ fn name_log_drivers(plan: &mut Plan) {
     }
 }
 
-fn verdict(answer: &CheckChangesResponse) -> Result<()> {
+fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     for warning in &answer.warnings {
         out::note(&format!("warning: {warning}"));
     }

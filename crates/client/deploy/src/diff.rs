@@ -10,7 +10,7 @@ use manager_client::error::Result;
 use serde_json::{Value, json};
 use wire::api::ServiceSpec;
 
-use crate::keep::meaning;
+use crate::keep::normalized;
 use crate::plan::{Action, PLACEHOLDER_ID, Plan};
 
 /// The lines of a spec, as the values at each path.
@@ -74,7 +74,7 @@ impl Plan {
             PLACEHOLDER_ID.clone_into(id);
         }
         // Both specs get the defaults that the cluster fills in.
-        let mut spec = meaning(&spec).map_or(spec, |stored| ServiceSpec::from(&stored));
+        let mut spec = normalized(&spec).map_or(spec, |stored| ServiceSpec::from(&stored));
         for attachment in &mut spec.task.get_or_insert_default().networks {
             let mut known = self.networks.iter();
             if let Some((name, _)) = known.find(|(_, network)| network.id == attachment.target) {

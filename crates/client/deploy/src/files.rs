@@ -78,7 +78,7 @@ impl File {
     }
 
     /// Creates the object unless it exists, and returns its ID.
-    pub(crate) async fn make(&self, client: &Client) -> Result<String> {
+    pub(crate) async fn ensure_exists(&self, client: &Client) -> Result<String> {
         if let Some(found) = &self.found {
             self.kind.relabel(client, found, &self.new).await?;
             return Ok(found.id.clone());

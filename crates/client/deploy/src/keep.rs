@@ -57,7 +57,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     let declared = new.mounts.clone();
     keep_lists(old, new);
     // Labels that were not worth a restart are added when the tasks are replaced anyway.
-    if meaning(spec).map(|spec| spec.task) != meaning(before).map(|spec| spec.task) {
+    if normalized(spec).map(|spec| spec.task) != normalized(before).map(|spec| spec.task) {
         container_mut(spec.task.get_or_insert_default())?.mounts = declared;
     }
     Ok(())
@@ -65,8 +65,8 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
 
 /// The autoscaler decides how many replicas there are.
 fn keep_replicas(before: &ServiceSpec, spec: &mut ServiceSpec) {
-    if let Some(mut new) = meaning(spec).filter(|new| new.options.autoscale.is_some()) {
-        control::scaling::keep_replicas(meaning(before).as_ref(), &mut new);
+    if let Some(mut new) = normalized(spec).filter(|new| new.options.autoscale.is_some()) {
+        control::scaling::keep_replicas(normalized(before).as_ref(), &mut new);
         spec.mode = Some(new.mode.into());
     }
 }
@@ -107,20 +107,21 @@ pub(crate) fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool
 }
 
 /// Normalizes a spec to its stored form. Returns `None` if the cluster would reject it.
-pub(crate) fn meaning(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
+pub(crate) fn normalized(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
     control::service::spec(Some(spec.clone())).ok()
 }
 
 /// Returns whether a service is up to date. An unsuccessful update does not count, so it is
 /// retried.
-pub(crate) fn has_spec(service: &Service, spec: &ServiceSpec) -> bool {
+pub(crate) fn is_up_to_date(service: &Service, spec: &ServiceSpec) -> bool {
     let update = service.update_status.as_ref();
     update.is_none_or(|update| update.state() == UpdateState::Completed)
-        && meaning(spec).is_some_and(|new| Some(new) == service.spec.as_ref().and_then(meaning))
+        && normalized(spec)
+            .is_some_and(|new| Some(new) == service.spec.as_ref().and_then(normalized))
 }
 
-fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, meaning: impl Fn(&T) -> K) {
-    let set = |items: &[T]| items.iter().map(&meaning).collect::<HashSet<_>>();
+fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: impl Fn(&T) -> K) {
+    let set = |items: &[T]| items.iter().map(&normalized).collect::<HashSet<_>>();
     if set(old) == set(new) {
         old.clone_into(new);
     }

@@ -23,7 +23,7 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
-use crate::keep::{Kept, has_spec, keep, names_same_image};
+use crate::keep::{Kept, is_up_to_date, keep, names_same_image};
 use crate::{check, conflicts, remove};
 
 /// A valid id for an object that does not exist.
@@ -180,7 +180,7 @@ impl Plan {
             self.networks.insert(name, network);
         }
         for compose::Network { name, .. } in &self.stack.networks {
-            let found = exactly(resolve::network(client, name).await, name)?;
+            let found = exact_match(resolve::network(client, name).await, name)?;
             self.networks
                 .extend(found.map(|found| (name.clone(), found)));
         }
@@ -195,7 +195,7 @@ impl Plan {
         }
         for compose::Service { name, .. } in &self.stack.services {
             if !self.services.contains_key(name) {
-                let found = exactly(resolve::service(client, name).await, name)?;
+                let found = exact_match(resolve::service(client, name).await, name)?;
                 self.services
                     .extend(found.map(|found| (name.clone(), found)));
             }
@@ -352,7 +352,7 @@ impl Plan {
         let (action, is_forced) = if self.options.force {
             // Forcing a scheduled job would run it out of turn.
             (Action::Update, !is_scheduled)
-        } else if !has_spec(before, &spec) || (is_scheduled && !is_compose) {
+        } else if !is_up_to_date(before, &spec) || (is_scheduled && !is_compose) {
             (Action::Update, false)
         } else if mode::is_job(spec.mode.as_ref()) && !is_scheduled {
             // An update runs a job again, and would cut off a run that is under way.
@@ -388,10 +388,10 @@ async fn progress(client: &Client, service: &Service) -> Option<ServiceProgress>
         until_settled: true,
     };
     let mut cluster = client.cluster();
-    let mut news = call("look at the service", cluster.watch_service(request))
+    let mut stream = call("look at the service", cluster.watch_service(request))
         .await
         .ok()?;
-    news.message().await.ok()?
+    stream.message().await.ok()?
 }
 
 pub(crate) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
@@ -402,7 +402,7 @@ pub(crate) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
 }
 
 /// Keeps a lookup result only if it matched by name, and not by ID prefix.
-pub(crate) fn exactly<T: Named>(found: Result<T>, name: &str) -> Result<Option<T>> {
+pub(crate) fn exact_match<T: Named>(found: Result<T>, name: &str) -> Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found).filter(|found| found.name() == name)),
         Err(CliError::NoSuch { .. }) => Ok(None),

@@ -150,6 +150,7 @@ fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> 
 
 /// The requirements that a task's run options place on its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+// RENAME: RunRequirements
 pub struct Needs {
     /// The requested GPUs.
     pub gpus: Option<Gpus>,

@@ -80,7 +80,7 @@ fn each_option_that_reaches_into_the_node_needs_its_permission() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused_by_its_label() {
+fn rejects_invalid_options_by_label() {
     for (flag, text) in [
         ("priviliged", "true"),
         ("privileged", "yes"),
@@ -127,7 +127,7 @@ fn a_gpu_that_cdi_lists_under_several_names_is_offered_once_and_only_with_consen
 }
 
 #[test]
-fn a_request_means_the_gpus_of_its_driver_and_names() {
+fn gpu_requests_match_by_driver_and_name() {
     let gpus = ["amd.com/gpu=0", "nvidia.com/gpu=1", "nvidia.com/gpu=2"];
     let has = node(&Permission::ALL, &gpus, None).resources.generic;
     for (text, wanted, candidates) in [

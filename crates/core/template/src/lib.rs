@@ -84,7 +84,7 @@ pub enum Literal {
     /// A quoted string.
     Text(String),
     /// A string that contains an unsupported escape sequence, with the backslash removed.
-    OddText(String),
+    TextWithUnknownEscape(String),
 }
 
 impl Template {
@@ -100,7 +100,7 @@ impl Template {
     ///
     /// # Errors
     /// If the dialect fails, or a variable is undefined.
-    pub fn fill<D: Dialect>(&self, dialect: &D, value: &D::Value) -> Result<String, D::Error> {
-        walk::fill(&self.nodes, dialect, value)
+    pub fn execute<D: Dialect>(&self, dialect: &D, value: &D::Value) -> Result<String, D::Error> {
+        walk::execute(&self.nodes, dialect, value)
     }
 }

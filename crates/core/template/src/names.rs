@@ -17,70 +17,70 @@ pub(crate) enum Name<'a> {
 /// Calls `visit` for each name, and stops at the first error.
 pub(crate) fn each<'a, E>(
     nodes: &'a [Node],
-    tell: impl FnMut(Name<'a>) -> Result<(), E>,
+    visit: impl FnMut(Name<'a>) -> Result<(), E>,
 ) -> Result<(), E> {
     let variables = vec![""];
-    Names { variables, tell }.nodes(nodes, true)
+    Names { variables, visit }.nodes(nodes, true)
 }
 
 struct Names<'a, F> {
     variables: Vec<&'a str>,
-    tell: F,
+    visit: F,
 }
 
 /// In these methods, `is_root` is true while dot is the root value.
 impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
-    fn nodes(&mut self, nodes: &'a [Node], is_outermost: bool) -> Result<(), E> {
+    fn nodes(&mut self, nodes: &'a [Node], is_root: bool) -> Result<(), E> {
         let outer = self.variables.len();
         for node in nodes {
             match node {
                 Node::Text(_) => {}
-                Node::Show(calls) => self.pipeline(calls, is_outermost)?,
+                Node::Show(calls) => self.pipeline(calls, is_root)?,
                 Node::Declare(name, calls) => {
-                    self.pipeline(calls, is_outermost)?;
-                    (self.tell)(Name::Declared)?;
+                    self.pipeline(calls, is_root)?;
+                    (self.visit)(Name::Declared)?;
                     self.variables.push(name);
                 }
                 Node::Assign(name, calls) => {
-                    self.pipeline(calls, is_outermost)?;
+                    self.pipeline(calls, is_root)?;
                     self.variable(name)?;
                 }
-                Node::Block(block) => self.block(block, is_outermost)?,
+                Node::Block(block) => self.block(block, is_root)?,
             }
         }
         self.variables.truncate(outer);
         Ok(())
     }
 
-    fn block(&mut self, block: &'a Block, is_outermost: bool) -> Result<(), E> {
+    fn block(&mut self, block: &'a Block, is_root: bool) -> Result<(), E> {
         let outer = self.variables.len();
-        self.pipeline(&block.over, is_outermost)?;
+        self.pipeline(&block.over, is_root)?;
         self.variables
             .extend(block.names.iter().map(String::as_str));
-        self.nodes(&block.body, is_outermost && block.kind == BlockKind::If)?;
-        self.nodes(&block.otherwise, is_outermost)?;
+        self.nodes(&block.body, is_root && block.kind == BlockKind::If)?;
+        self.nodes(&block.otherwise, is_root)?;
         self.variables.truncate(outer);
         Ok(())
     }
 
-    fn pipeline(&mut self, calls: &'a Pipeline, is_outermost: bool) -> Result<(), E> {
+    fn pipeline(&mut self, calls: &'a Pipeline, is_root: bool) -> Result<(), E> {
         for (at, call) in calls.iter().enumerate() {
             let reads_piped = at > 0 && matches!(call.first(), Some(Term::Path { .. }));
             for term in call {
-                self.term(term, is_outermost && !reads_piped)?;
+                self.term(term, is_root && !reads_piped)?;
             }
         }
         Ok(())
     }
 
-    fn term(&mut self, term: &'a Term, is_outermost: bool) -> Result<(), E> {
+    fn term(&mut self, term: &'a Term, is_root: bool) -> Result<(), E> {
         match term {
             Term::Literal(_) => Ok(()),
-            Term::Function(name) => (self.tell)(Name::Function(name)),
-            Term::Nested(calls) => self.pipeline(calls, is_outermost),
+            Term::Function(name) => (self.visit)(Name::Function(name)),
+            Term::Nested(calls) => self.pipeline(calls, is_root),
             Term::Path { variable, fields } => match variable.as_deref() {
-                None if !is_outermost => Ok(()),
-                None | Some("") => (self.tell)(Name::Path(fields)),
+                None if !is_root => Ok(()),
+                None | Some("") => (self.visit)(Name::Path(fields)),
                 Some(name) => self.variable(name),
             },
         }
@@ -89,7 +89,7 @@ impl<'a, E, F: FnMut(Name<'a>) -> Result<(), E>> Names<'a, F> {
     fn variable(&mut self, name: &'a str) -> Result<(), E> {
         match self.variables.contains(&name) {
             true => Ok(()),
-            false => (self.tell)(Name::Undeclared(name)),
+            false => (self.visit)(Name::Undeclared(name)),
         }
     }
 }

@@ -18,7 +18,7 @@ pub enum ParseError {
     Other(String),
 }
 
-fn wrong<T>(why: impl Into<String>) -> Result<T> {
+fn syntax_error<T>(why: impl Into<String>) -> Result<T> {
     Err(ParseError::Other(why.into()))
 }
 
@@ -35,8 +35,8 @@ pub(crate) fn template(text: &str) -> Result<Vec<Node>> {
     let (nodes, end) = nodes(&mut pieces, 0)?;
     match end {
         End::Text => Ok(nodes),
-        End::Else(_) => wrong("{{else}} without a beginning"),
-        End::Block => wrong("{{end}} without a beginning"),
+        End::Else(_) => syntax_error("{{else}} without a beginning"),
+        End::Block => syntax_error("{{end}} without a beginning"),
     }
 }
 
@@ -117,7 +117,7 @@ type Pieces = std::iter::Peekable<std::vec::IntoIter<Piece>>;
 
 fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     if depth > DEPTH_MAX {
-        return wrong("blocks are nested too deep");
+        return syntax_error("blocks are nested too deep");
     }
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
@@ -172,7 +172,7 @@ fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
         .collect();
     match names {
         Some(names) if names.len() > names_max => {
-            wrong(format!("too many variables in \"{action}\""))
+            syntax_error(format!("too many variables in \"{action}\""))
         }
         Some(names) => Ok((names, value)),
         // The `:=` is inside a string.
@@ -196,7 +196,7 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     let (body, end) = nodes(pieces, depth + 1)?;
     let otherwise = match end {
         End::Block => Vec::new(),
-        End::Text => return wrong("{{end}} is missing"),
+        End::Text => return syntax_error("{{end}} is missing"),
         End::Else(rest) => otherwise(&rest, pieces, depth + 1)?,
     };
     Ok(Node::Block(Block {
@@ -215,9 +215,9 @@ fn otherwise(words: &str, pieces: &mut Pieces, depth: usize) -> Result<Vec<Node>
         Some(("with", over)) => Ok(vec![block(BlockKind::With, over, pieces, depth)?]),
         None if words.is_empty() => match nodes(pieces, depth)? {
             (otherwise, End::Block) => Ok(otherwise),
-            _ => wrong("{{end}} is missing"),
+            _ => syntax_error("{{end}} is missing"),
         },
-        _ => wrong(format!("unexpected \"{words}\" after else")),
+        _ => syntax_error(format!("unexpected \"{words}\" after else")),
     }
 }
 
@@ -227,13 +227,13 @@ fn pipeline(text: &str) -> Result<Pipeline> {
     let parsed = calls(&mut rest, 0)?;
     match rest {
         [] => Ok(parsed),
-        _ => wrong(format!("unexpected \")\" in \"{text}\"")),
+        _ => syntax_error(format!("unexpected \")\" in \"{text}\"")),
     }
 }
 
 fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     if depth > DEPTH_MAX {
-        return wrong("parentheses are nested too deep");
+        return syntax_error("parentheses are nested too deep");
     }
     let mut calls = vec![Vec::new()];
     while let Some((token, after)) = rest.split_first() {
@@ -276,7 +276,7 @@ fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
             }
             Ok(nested)
         }
-        _ => wrong("\")\" is missing"),
+        _ => syntax_error("\")\" is missing"),
     }
 }
 
@@ -314,7 +314,7 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
     // The rest is then the name of a label, which may have dots anywhere.
     let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
     match !is_label && fields.iter().any(String::is_empty) {
-        true => wrong(format!("a field has no name in \".{}\"", fields.join("."))),
+        true => syntax_error(format!("a field has no name in \".{}\"", fields.join("."))),
         false => Ok(Term::Path { variable, fields }),
     }
 }
@@ -368,7 +368,7 @@ fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
                 Some((_, 'r')) => value.push('\r'),
                 Some((_, same @ ('"' | '\\'))) => value.push(same),
                 Some((_, other)) => {
-                    literal = Literal::OddText;
+                    literal = Literal::TextWithUnknownEscape;
                     value.push(other);
                 }
                 None => break,
@@ -376,5 +376,5 @@ fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
             other => value.push(other),
         }
     }
-    wrong(format!("a quoted text is not closed in {text}"))
+    syntax_error(format!("a quoted text is not closed in {text}"))
 }

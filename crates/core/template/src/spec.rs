@@ -32,8 +32,8 @@ const STEP_BYTES: usize = 32;
 /// The maximum number of variable declarations in a template.
 const VARIABLES_MAX: usize = 1_024;
 
-/// Go's keywords and built-in functions that are not in [`functions::KNOWN`].
-const ELSEWHERE: &str = "block break call continue define else html if js range template \
+/// Go's keywords and built-in functions that are not in [`functions::BUILT_IN`].
+const UNSUPPORTED: &str = "block break call continue define else html if js range template \
     urlquery with";
 
 /// Why a template cannot be expanded.
@@ -148,8 +148,8 @@ pub trait Lookup {
 /// # Errors
 ///
 /// See [`TemplateError`].
-pub fn expand_text(text: &str, facts: &TemplateContext) -> Result<String> {
-    expand(text, facts, None, FIELD_BYTES_MAX)
+pub fn expand_text(text: &str, context: &TemplateContext) -> Result<String> {
+    expand(text, context, None, FIELD_BYTES_MAX)
 }
 
 /// Expands the template of a secret's or config's content.
@@ -157,13 +157,17 @@ pub fn expand_text(text: &str, facts: &TemplateContext) -> Result<String> {
 /// # Errors
 ///
 /// See [`TemplateError`].
-pub fn expand_payload(text: &str, facts: &TemplateContext, payload: &dyn Lookup) -> Result<String> {
-    expand(text, facts, Some(payload), PAYLOAD_BYTES_MAX)
+pub fn expand_payload(
+    text: &str,
+    context: &TemplateContext,
+    payload: &dyn Lookup,
+) -> Result<String> {
+    expand(text, context, Some(payload), PAYLOAD_BYTES_MAX)
 }
 
 fn expand(
     text: &str,
-    facts: &TemplateContext,
+    context: &TemplateContext,
     payload: Option<&dyn Lookup>,
     bytes_max: usize,
 ) -> Result<String> {
@@ -172,16 +176,16 @@ fn expand(
     }
     let template = Template::parse(text)?;
     let scope = Scope {
-        facts,
+        context,
         payload,
         bytes_left: Cell::new(bytes_max.saturating_add(text.len().saturating_mul(STEP_BYTES))),
     };
     scope.check_names(&template)?;
-    template.fill(&scope, &Value::Part(Part::All))
+    template.execute(&scope, &Value::Part(Part::All))
 }
 
 struct Scope<'a> {
-    facts: &'a TemplateContext,
+    context: &'a TemplateContext,
     payload: Option<&'a dyn Lookup>,
     bytes_left: Cell<usize>,
 }
@@ -193,7 +197,7 @@ impl Scope<'_> {
         names::each(&template.nodes, |name| match name {
             Name::Function(name) => self.check_function(name),
             Name::Undeclared(name) => Err(TemplateError::Undefined(format!("${name}"))),
-            Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.facts) {
+            Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.context) {
                 // The branch may be conditional on the label's existence.
                 Ok(_) | Err(TemplateError::Missing { .. }) => Ok(()),
                 Err(error) => Err(error),
@@ -210,21 +214,22 @@ impl Scope<'_> {
 
     fn check_function(&self, name: &str) -> Result<()> {
         let among = |all: &str| all.split(' ').any(|known| known == name);
-        if among(functions::KNOWN) || (among(functions::OF_PAYLOADS) && self.payload.is_some()) {
+        if among(functions::BUILT_IN) || (among(functions::PAYLOAD_ONLY) && self.payload.is_some())
+        {
             return Ok(());
         }
-        if among(functions::OF_PAYLOADS) {
+        if among(functions::PAYLOAD_ONLY) {
             return Err(format!("{name} is for secrets and configs only").into());
         }
         // A token that is not an identifier may be a Go character or number literal.
-        match among(ELSEWHERE) || !name.starts_with(char::is_alphabetic) {
+        match among(UNSUPPORTED) || !name.starts_with(char::is_alphabetic) {
             true => Err(format!("it uses {name}").into()),
             false => Err(TemplateError::Undefined(name.to_owned())),
         }
     }
 
-    fn paid(&self, value: Value) -> Result<Value> {
-        self.spend(value.bytes())?;
+    fn charged(&self, value: Value) -> Result<Value> {
+        self.charge(value.bytes())?;
         Ok(value)
     }
 }
@@ -234,31 +239,31 @@ impl Dialect for Scope<'_> {
     type Error = TemplateError;
 
     fn literal(&self, literal: &Literal) -> Result<Value> {
-        self.paid(match literal {
-            Literal::Bool(truth) => Value::Bool(*truth),
+        self.charged(match literal {
+            Literal::Bool(is_true) => Value::Bool(*is_true),
             Literal::Number(number) => Value::Number(*number),
             Literal::Text(text) => Value::Text(text.clone()),
             Literal::Nil => return Err("it uses nil".to_owned().into()),
-            Literal::OddText(_) => {
+            Literal::TextWithUnknownEscape(_) => {
                 return Err(r#"its escapes are not among \n \r \t \" \\"#.to_owned().into());
             }
         })
     }
 
     fn field(&self, from: &Value, fields: &[String], _: bool) -> Result<Value> {
-        self.paid(from.follow(fields, self.facts)?)
+        self.charged(from.follow(fields, self.context)?)
     }
 
     fn call(&self, name: &str, args: &[Value]) -> Result<Value> {
-        self.paid(functions::call(self, name, args)?)
+        self.charged(functions::call(self, name, args)?)
     }
 
-    fn truth(&self, value: &Value) -> bool {
+    fn is_true(&self, value: &Value) -> bool {
         match value {
-            Value::Bool(truth) => *truth,
+            Value::Bool(is_true) => *is_true,
             Value::Number(number) => *number != 0,
             Value::Text(text) => !text.is_empty(),
-            Value::Labels => !self.facts.service_labels.is_empty(),
+            Value::Labels => !self.context.service_labels.is_empty(),
             Value::Part(_) => true,
         }
     }
@@ -267,19 +272,19 @@ impl Dialect for Scope<'_> {
         if *value != Value::Labels {
             return Err("range goes through .Service.Labels only".to_owned().into());
         }
-        let text = |text: &String| self.paid(Value::Text(text.clone()));
-        let labels = self.facts.service_labels.iter();
+        let text = |text: &String| self.charged(Value::Text(text.clone()));
+        let labels = self.context.service_labels.iter();
         labels.map(|(k, v)| Ok((text(k)?, text(v)?))).collect()
     }
 
     fn show(&self, action: &Action<'_, Self>) -> Result<String> {
         match action.value()? {
-            Value::Text(paid) => Ok(paid),
+            Value::Text(charged) => Ok(charged),
             other => functions::printed(self, &other),
         }
     }
 
-    fn spend(&self, bytes: usize) -> Result<()> {
+    fn charge(&self, bytes: usize) -> Result<()> {
         let left = self
             .bytes_left
             .get()

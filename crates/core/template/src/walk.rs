@@ -2,7 +2,7 @@
 
 use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
 
-const CALLED: &str = "a value cannot be called with arguments";
+const NOT_CALLABLE: &str = "a value cannot be called with arguments";
 
 /// Items with their keys.
 pub type Pairs<V> = Vec<(V, V)>;
@@ -43,7 +43,7 @@ pub trait Dialect: Sized {
     }
 
     /// Whether a value counts as true.
-    fn truth(&self, value: &Self::Value) -> bool;
+    fn is_true(&self, value: &Self::Value) -> bool;
 
     /// Returns the entries that `range` iterates over.
     ///
@@ -61,7 +61,7 @@ pub trait Dialect: Sized {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    fn spend(&self, _bytes: usize) -> Result<(), Self::Error> {
+    fn charge(&self, _bytes: usize) -> Result<(), Self::Error> {
         Ok(())
     }
 }
@@ -72,7 +72,7 @@ pub struct Action<'a, D: Dialect> {
     /// The action's pipeline.
     pub calls: &'a Pipeline,
     walk: &'a Walk<'a, D>,
-    present: &'a D::Value,
+    dot: &'a D::Value,
 }
 
 impl<D: Dialect> Action<'_, D> {
@@ -81,7 +81,7 @@ impl<D: Dialect> Action<'_, D> {
     /// # Errors
     /// If the dialect fails.
     pub fn value(&self) -> Result<D::Value, D::Error> {
-        self.walk.pipeline(self.calls, self.present, false)
+        self.walk.pipeline(self.calls, self.dot, false)
     }
 
     /// Evaluates the action after applying `change` to dot and all variables.
@@ -97,11 +97,11 @@ impl<D: Dialect> Action<'_, D> {
             dialect: self.walk.dialect,
             variables: variables.map(|(n, v)| (n.clone(), change(v))).collect(),
         };
-        walk.pipeline(self.calls, &change(self.present), false)
+        walk.pipeline(self.calls, &change(self.dot), false)
     }
 }
 
-pub(crate) fn fill<D: Dialect>(
+pub(crate) fn execute<D: Dialect>(
     nodes: &[Node],
     dialect: &D,
     value: &D::Value,
@@ -122,50 +122,36 @@ struct Walk<'a, D: Dialect> {
 }
 
 impl<D: Dialect> Walk<'_, D> {
-    fn nodes(
-        &mut self,
-        nodes: &[Node],
-        present: &D::Value,
-        out: &mut String,
-    ) -> Result<(), D::Error> {
+    fn nodes(&mut self, nodes: &[Node], dot: &D::Value, out: &mut String) -> Result<(), D::Error> {
         let outer = self.variables.len();
         for node in nodes {
             match node {
                 Node::Text(text) => {
-                    self.dialect.spend(text.len())?;
+                    self.dialect.charge(text.len())?;
                     out.push_str(text);
                 }
                 Node::Show(calls) => {
                     let walk = &*self;
-                    out.push_str(&self.dialect.show(&Action {
-                        calls,
-                        walk,
-                        present,
-                    })?);
+                    out.push_str(&self.dialect.show(&Action { calls, walk, dot })?);
                 }
                 Node::Declare(name, calls) => {
-                    let value = self.pipeline(calls, present, false)?;
+                    let value = self.pipeline(calls, dot, false)?;
                     self.variables.push((name.clone(), value));
                 }
                 Node::Assign(name, calls) => {
                     let at = self.variable(name)?;
-                    self.variables[at].1 = self.pipeline(calls, present, false)?;
+                    self.variables[at].1 = self.pipeline(calls, dot, false)?;
                 }
-                Node::Block(block) => self.block(block, present, out)?,
+                Node::Block(block) => self.block(block, dot, out)?,
             }
         }
         self.variables.truncate(outer);
         Ok(())
     }
 
-    fn block(
-        &mut self,
-        block: &Block,
-        present: &D::Value,
-        out: &mut String,
-    ) -> Result<(), D::Error> {
-        let value = self.pipeline(&block.over, present, true)?;
-        let holds = self.dialect.truth(&value);
+    fn block(&mut self, block: &Block, dot: &D::Value, out: &mut String) -> Result<(), D::Error> {
+        let value = self.pipeline(&block.over, dot, true)?;
+        let holds = self.dialect.is_true(&value);
         let rounds = match block.kind {
             BlockKind::Range if holds => self.dialect.entries(&value)?,
             _ => vec![(value.clone(), value)],
@@ -176,8 +162,8 @@ impl<D: Dialect> Walk<'_, D> {
             let names = block.names.iter().rev().cloned();
             self.variables.extend(names.zip([item.clone(), key]));
             match (holds, block.kind) {
-                (false, _) => self.nodes(&block.otherwise, present, out)?,
-                (true, BlockKind::If) => self.nodes(&block.body, present, out)?,
+                (false, _) => self.nodes(&block.otherwise, dot, out)?,
+                (true, BlockKind::If) => self.nodes(&block.body, dot, out)?,
                 (true, _) => self.nodes(&block.body, &item, out)?,
             }
             self.variables.truncate(outer);
@@ -193,10 +179,10 @@ impl<D: Dialect> Walk<'_, D> {
     fn pipeline(
         &self,
         calls: &Pipeline,
-        present: &D::Value,
+        dot: &D::Value,
         is_tested: bool,
     ) -> Result<D::Value, D::Error> {
-        let term = |term: &Term| self.term(term, present, is_tested);
+        let term = |term: &Term| self.term(term, dot, is_tested);
         let mut last = None;
         for call in calls {
             last = Some(match (&call[..], last) {
@@ -210,9 +196,9 @@ impl<D: Dialect> Walk<'_, D> {
                 ([only], None) => term(only)?,
                 ([value, argument], None) => {
                     let applied = self.dialect.apply(&term(value)?, &term(argument)?);
-                    applied.ok_or_else(|| CALLED.to_owned())?
+                    applied.ok_or_else(|| NOT_CALLABLE.to_owned())?
                 }
-                _ => return Err(CALLED.to_owned().into()),
+                _ => return Err(NOT_CALLABLE.to_owned().into()),
             });
         }
         last.map_or_else(|| self.dialect.literal(&Literal::Nil), Ok)
@@ -224,7 +210,7 @@ impl<D: Dialect> Walk<'_, D> {
         name: &str,
         args: impl Iterator<Item = Result<D::Value, D::Error>>,
     ) -> Result<D::Value, D::Error> {
-        self.dialect.spend(0)?;
+        self.dialect.charge(0)?;
         let decisive = match name {
             "and" => false,
             "or" => true,
@@ -236,22 +222,22 @@ impl<D: Dialect> Walk<'_, D> {
         };
         let mut last = None;
         for arg in args {
-            if self.dialect.truth(last.insert(arg?)) == decisive {
+            if self.dialect.is_true(last.insert(arg?)) == decisive {
                 break;
             }
         }
         last.ok_or_else(|| format!("wrong number of arguments for \"{name}\": 0").into())
     }
 
-    fn term(&self, term: &Term, present: &D::Value, is_tested: bool) -> Result<D::Value, D::Error> {
+    fn term(&self, term: &Term, dot: &D::Value, is_tested: bool) -> Result<D::Value, D::Error> {
         match term {
             Term::Literal(literal) => self.dialect.literal(literal),
-            Term::Nested(calls) => self.pipeline(calls, present, is_tested),
+            Term::Nested(calls) => self.pipeline(calls, dot, is_tested),
             Term::Function(name) => self.call(name, std::iter::empty()),
             Term::Path { variable, fields } => {
                 let from = match variable {
                     Some(name) => &self.variables[self.variable(name)?].1,
-                    None => present,
+                    None => dot,
                 };
                 self.dialect.field(from, fields, is_tested)
             }

@@ -138,7 +138,7 @@ mod tests {
     use crate::entropy::SeededEntropy;
 
     #[test]
-    fn a_refusal_names_the_cause() {
+    fn errors_name_the_cause() {
         for (text, cause) in [
             ("min=1", "max is required"),
             ("min=3,max=2,cpu=1", "min is above max"),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_accepted_reads_back_the_same() {
+    fn accepted_values_round_trip() {
         let pieces = ",min=0|,min=2|,cpu=0.07|,cpu=1|,requests=3|,idle=1m|,cooldown=9s|0|5|.|,|=|é";
         let pieces: Vec<_> = pieces.split('|').collect();
         let (mut entropy, mut accepted) = (SeededEntropy::new(1), 0);

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_texts_are_refused_with_the_reason() {
+    fn rejects_invalid_ids() {
         assert_eq!("abc".parse::<NodeId>(), Err(ParseIdError::Length(3)));
         let upper = "A".repeat(25);
         assert_eq!(upper.parse::<NodeId>(), Err(ParseIdError::Character('A')));
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_written_form_reads_back_and_keeps_the_order(a in 1u128.., b in 1u128..) {
+        fn ids_round_trip_and_keep_their_order(a in 1u128.., b in 1u128..) {
             let (x, y) = (TaskId::from_u128(a).unwrap(), TaskId::from_u128(b).unwrap());
             prop_assert_eq!(x.to_string().parse::<TaskId>().unwrap(), x);
             prop_assert_eq!(x.cmp(&y), x.to_string().cmp(&y.to_string()));

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_read_only_in_its_one_written_form() {
+    fn parses_only_canonical_digests() {
         let digest = Sha256([0xab; 32]);
         assert_eq!(digest.to_string().parse(), Ok(digest));
         let hex = digest.hex();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_of_a_name_come_to_one_reference() {
+    fn normalizes_names_to_one_reference() {
         for (name, reference) in [
             ("web", "swarmd.internal/web:latest"),
             ("docker.io/library/web:1", "swarmd.internal/web:1"),

@@ -58,6 +58,7 @@ pub struct Console {
 
 /// The operator's settings for the ingress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: IngressSettings
 pub struct Settings {
     /// The port for HTTP.
     pub http_port: u16,
@@ -111,6 +112,7 @@ pub struct HostCertificate {
 
 /// An issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: IssuedCertificate
 pub struct Issued {
     /// The chain and its private key, in PEM.
     pub pem: SecretBytes,

@@ -97,6 +97,7 @@ pub const POLICY_LABEL: &str = "swarmd.feature-level";
 
 /// When the cluster raises its feature level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+// RENAME: LevelPolicy
 pub enum Policy {
     /// When all managers have supported the next level for a grace period.
     #[default]

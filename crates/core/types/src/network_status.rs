@@ -3,6 +3,7 @@
 use crate::{Node, Subnet};
 
 /// The node's current network problem and how to fix it. Absent if there is none.
+// RENAME: PROBLEM_LABEL
 pub const TROUBLE_LABEL: &str = "swarm.network-trouble";
 
 /// The subnets that the machine has routes to, separated by spaces; at most [`ROUTES_MAX`].
@@ -19,6 +20,7 @@ fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 }
 
 /// Returns the node's current network problem.
+// RENAME: problem
 pub fn trouble(node: &Node) -> Option<&str> {
     label(node, TROUBLE_LABEL)
 }

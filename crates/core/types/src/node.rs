@@ -156,6 +156,7 @@ impl NodeDescription {
 
 impl NodeDescription {
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
+    // RENAME: runs_swarmd
     pub fn is_of_own_agent(&self) -> bool {
         self.engine.labels.contains_key(OWN_AGENT_LABEL)
     }
@@ -172,6 +173,7 @@ pub struct Platform {
 
 /// Converts the kernel's name of an architecture to the name that image platforms use. Other names
 /// are only converted to lower case.
+// RENAME: normalize_arch
 pub fn normal_arch(arch: &str) -> String {
     match arch.to_lowercase().as_str() {
         "x86_64" => "amd64".to_owned(),
@@ -203,6 +205,7 @@ pub struct PluginDescription {
 impl PluginDescription {
     /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
     /// routing mesh. A node lists it if that works there.
+    // RENAME: overlay_networks
     pub fn of_networks() -> Self {
         Self {
             kind: "Network".to_owned(),
@@ -330,6 +333,7 @@ pub const MANAGER_TIME_KEY: &str = "swarm-time";
 
 /// The engine label with the reason why a node's executor is unavailable. Such a node reports to
 /// the leader without opening a session, and is listed as down with this reason.
+// RENAME: EXECUTOR_PROBLEM_LABEL
 pub const EXECUTOR_TROUBLE_LABEL: &str = "swarm.executor-trouble";
 
 /// The text in an engine's error when the registry has the repository but not the tag.

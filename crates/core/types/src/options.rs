@@ -268,7 +268,7 @@ impl FromStr for Dependency {
 }
 
 /// Implements `Display` and `FromStr` for keyword enums. A parse error lists the keywords.
-macro_rules! words {
+macro_rules! keywords {
     ($($kind:ident { $($variant:ident = $word:literal),+ })+) => { $(
         impl $kind {
             /// Every value, as users write it.
@@ -294,7 +294,7 @@ macro_rules! words {
     )+ };
 }
 
-words! {
+keywords! {
     Strategy { Spread = "spread", Binpack = "binpack", Random = "random" }
     Rebalance { Manual = "manual", Auto = "auto" }
     DependencyCondition { Healthy = "healthy", Started = "started", Completed = "completed" }

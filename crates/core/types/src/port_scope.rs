@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_break_out_of_a_firewall_rule_is_no_interface() {
+    fn rejects_interface_names_that_could_inject_firewall_rules() {
         for bad in ["", "a b", "a\"", "eth*", "10.0.0.1", "sixteen-letters0"] {
             assert!(Bind::interface(bad).is_err(), "{bad}");
         }
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_scope_is_read_back_from_its_name_or_has_none(
+        fn valid_scopes_round_trip_through_the_port_name(
             address: IpAddr,
             interface in "[a-z0-9.]{0,17}",
             constraints in proptest::collection::vec("[a-z=;:*]{0,6}", 0..10),

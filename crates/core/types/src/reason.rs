@@ -80,14 +80,14 @@ impl TaskReason {
     }
 
     /// Infers the reason of a status that has only a state and a message.
-    fn of_old_form(status: &TaskStatus) -> Option<Self> {
-        let says = |words: &str| status.err.starts_with(words);
+    fn from_message(status: &TaskStatus) -> Option<Self> {
+        let starts_with = |prefix: &str| status.err.starts_with(prefix);
         Some(match status.state {
             TaskState::New if !status.err.is_empty() => Self::Unallocated,
             TaskState::Pending if !status.err.is_empty() => Self::Unplaceable,
             TaskState::Complete => Self::Finished,
-            TaskState::Failed if says("killed for using more memory") => Self::OutOfMemory,
-            TaskState::Failed if says("its health check failed") => Self::Unhealthy,
+            TaskState::Failed if starts_with("killed for using more memory") => Self::OutOfMemory,
+            TaskState::Failed if starts_with("its health check failed") => Self::Unhealthy,
             TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
                 Self::Unhealthy
             }
@@ -104,7 +104,7 @@ impl TaskStatus {
     /// Why the task waits for a node or has ended, at any feature level.
     pub fn reason(&self) -> Option<TaskReason> {
         let stated = self.stated_reason.filter(|r| r.state() == self.state);
-        stated.or_else(|| TaskReason::of_old_form(self))
+        stated.or_else(|| TaskReason::from_message(self))
     }
 
     /// Returns whether the task completed successfully.
@@ -132,7 +132,7 @@ pub enum UpdateOrigin {
 impl UpdateStatus {
     /// Returns the trigger of an update or rollback in progress, at any feature level.
     pub fn origin(&self) -> Option<UpdateOrigin> {
-        let old_form = || match self.message.as_str() {
+        let from_message = || match self.message.as_str() {
             "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,
             text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
             _ => UpdateOrigin::Asked,
@@ -141,7 +141,7 @@ impl UpdateStatus {
             self.state,
             UpdateState::Updating | UpdateState::RollbackStarted
         )
-        .then(|| self.stated_origin.unwrap_or_else(old_form))
+        .then(|| self.stated_origin.unwrap_or_else(from_message))
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stated_holds_whatever_the_sentence_says() {
+    fn stated_reason_overrides_the_message() {
         for reason in TaskReason::ALL {
             for err in ["", "its health check failed"] {
                 let status = status(reason.state(), err, Some(reason));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_of_level_1_judge_every_end_alike() {
+    fn level_1_managers_classify_every_exit_the_same() {
         for reason in TaskReason::ALL {
             let new = status(reason.state(), "why", Some(reason));
             let old = status(reason.state(), "why", None);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn sentences_of_stock_engines_and_released_programs_are_understood() {
+    fn infers_reasons_from_released_messages() {
         let stock = "task: non-zero exit (137): dockerexec: unhealthy container";
         let memory = "killed for using more memory than its limit (137)";
         for (state, err, reason) in [
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_another_state_is_not_believed() {
+    fn ignores_a_reason_that_contradicts_the_state() {
         let status = status(TaskState::Failed, "", Some(TaskReason::Finished));
         assert_eq!(status.reason(), Some(TaskReason::Failed));
     }

@@ -24,7 +24,7 @@ impl Subnet {
         let host_bits = u32::from(bits.checked_sub(prefix_len)?);
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
         Some(Self {
-            base: like(addr, number(addr) & mask),
+            base: in_family_of(addr, number(addr) & mask),
             prefix_len,
         })
     }
@@ -92,7 +92,7 @@ impl Subnet {
 
     /// The address with this number, of the family of this subnet.
     pub fn address(self, number: u128) -> IpAddr {
-        like(self.base, number)
+        in_family_of(self.base, number)
     }
 
     /// Splits the subnet into subnets of this prefix length. A shorter prefix yields none.
@@ -104,7 +104,7 @@ impl Subnet {
         let size = u32::from(bits.saturating_sub(prefix_len));
         (0..count).filter_map(move |at| {
             let base = number(self.base) + at.checked_shl(size)?;
-            Self::of(like(self.base, base), prefix_len)
+            Self::of(in_family_of(self.base, base), prefix_len)
         })
     }
 }
@@ -134,7 +134,7 @@ pub fn number(addr: IpAddr) -> u128 {
     }
 }
 
-fn like(family: IpAddr, number: u128) -> IpAddr {
+fn in_family_of(family: IpAddr, number: u128) -> IpAddr {
     match (family, u32::try_from(number)) {
         (IpAddr::V4(_), Ok(number)) => Ipv4Addr::from_bits(number).into(),
         _ => Ipv6Addr::from_bits(number).into(),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_cut_into_parts() {
+    fn splits_a_pool_into_subnets() {
         let parts: Vec<_> = subnet("10.0.0.0/22")
             .parts(24)
             .map(|p| p.to_string())

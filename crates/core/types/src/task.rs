@@ -245,9 +245,9 @@ impl Task {
 
     /// Returns the longer of the task's own grace period and that of the service's current spec. An
     /// update that raises the period thus also protects the tasks that it stops.
-    pub fn stop_grace_period(&self, present: &ServiceSpec) -> Duration {
+    pub fn stop_grace_period(&self, current: &ServiceSpec) -> Duration {
         let own = self.spec().stop_grace_period();
-        own.max(present.task.stop_grace_period())
+        own.max(current.task.stop_grace_period())
     }
 
     /// Name and labels of its service.
@@ -309,6 +309,7 @@ pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
 
 impl TaskStatus {
     /// Returns whether the error message describes an eviction.
+    // RENAME: has_eviction_message
     pub fn tells_of_eviction(&self) -> bool {
         self.err.starts_with(DISPLACED) || &*self.err == EVICTED
     }

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_print_as_rfc3339() {
+    fn timestamps_print_as_rfc3339() {
         assert_eq!(
             Timestamp::from_secs(0).to_string(),
             "1970-01-01T00:00:00.000000000Z"

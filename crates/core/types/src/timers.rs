@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_decision_replaces_an_earlier_one() {
+    fn set_replaces_the_timer() {
         let (mut timers, slot) = (Timers::default(), (1, Some(1)));
         timers.set(slot, at(5));
         timers.set(slot, at(9));
@@ -92,19 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_a_service_leaves_the_alarms_of_others() {
+    fn clear_while_keeps_other_timers() {
         let mut timers = Timers::default();
         let others = [(1, Some(7)), (3, None)];
         for place in [(2, None), (2, Some(1)), others[0], others[1]] {
             timers.set(place, at(5));
         }
         timers.clear_while((2, None), |(service, _)| *service == 2);
-        let rung: Vec<_> = std::iter::from_fn(|| timers.pop(at(5))).collect();
-        assert_eq!(rung, others);
+        let expired: Vec<_> = std::iter::from_fn(|| timers.pop(at(5))).collect();
+        assert_eq!(expired, others);
     }
 
     #[test]
-    fn an_alarm_that_is_set_once_stays_until_it_rings() {
+    fn set_once_keeps_an_existing_timer() {
         let mut timers = Timers::default();
         timers.set_once(1, at(5));
         timers.set_once(1, at(9));

@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_gets_only_its_own() {
+    fn returns_only_the_labels_of_the_host() {
         let keys = [("w1", "a/b"), ("w1", ""), ("w10", "c"), ("w", "d")];
         let cluster = keys.map(|(host, name)| (key(host, name), host.to_owned()));
         let expected = Labels::from([("a/b".to_owned(), "w1".to_owned())]);

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_above_the_limit_may_stay_and_shrink_but_not_grow() {
+    fn oversized_stored_spec_may_shrink_but_not_grow() {
         assert_eq!(counts(&with_env(ENTRIES_MAX), None), Ok(()));
         let refused = counts(&with_env(ENTRIES_MAX + 1), None).unwrap_err();
         assert_eq!(

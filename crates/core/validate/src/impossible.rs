@@ -31,13 +31,14 @@ struct NodeCapacity {
 
 /// Returns the policies that the current nodes can never satisfy. `id` is the service's ID if it
 /// already exists.
+// RENAME: unsatisfiable_policies
 pub fn impossible(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     let policies = [("update", &spec.update), ("rollback", &spec.rollback)];
     if policies.iter().any(|(_, config)| starts_first(config)) {
-        let rooms = rooms(view, id, spec);
+        let capacities = capacities(view, id, spec);
         for (name, _) in policies.iter().filter(|(_, config)| starts_first(config)) {
-            check_start_first(&mut check, name, spec, &rooms);
+            check_start_first(&mut check, name, spec, &capacities);
         }
     }
     check.into_problems()
@@ -76,6 +77,7 @@ pub fn service_policies(
 }
 
 /// Returns warnings for a valid spec that would leave tasks pending on the current nodes.
+// RENAME: capacity_warnings
 pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     warn_deadline(&mut check, spec);
@@ -85,7 +87,7 @@ pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
     {
         return check.into_problems();
     }
-    let rooms = rooms(view, id, spec);
+    let capacities = capacities(view, id, spec);
     let wanted = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob {
@@ -94,20 +96,20 @@ pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
         } => max_concurrent.min(total_completions),
         ServiceMode::Global | ServiceMode::GlobalJob => 0,
     };
-    let room = total(&rooms);
-    if wanted > 0 && rooms.is_empty() && !view.nodes().is_empty() {
+    let capacity = total(&capacities);
+    if wanted > 0 && capacities.is_empty() && !view.nodes().is_empty() {
         check.fail(
             "task.placement",
             "no node of the cluster fits, so every task waits for one that does",
         );
-    } else if wanted > room && !rooms.is_empty() {
+    } else if wanted > capacity && !capacities.is_empty() {
         check.fail(
             "mode",
             format_args!(
-                "{wanted} tasks are asked for and the {} that fit take {room} at most ({}): the \
+                "{wanted} tasks are asked for and the {} that fit take {capacity} at most ({}): the \
                  others wait",
-                nodes(rooms.len()),
-                narrowest(&rooms),
+                nodes(capacities.len()),
+                tightest_limit(&capacities),
             ),
         );
     }
@@ -118,25 +120,30 @@ fn starts_first(config: &Option<UpdateConfig>) -> bool {
     config.is_some_and(|c| c.order == UpdateOrder::StartFirst)
 }
 
-fn check_start_first(check: &mut Check, name: &str, spec: &ServiceSpec, rooms: &[NodeCapacity]) {
+fn check_start_first(
+    check: &mut Check,
+    name: &str,
+    spec: &ServiceSpec,
+    capacities: &[NodeCapacity],
+) {
     let path = format!("{name}.order");
     match spec.mode {
         ServiceMode::Replicated { replicas } => {
-            let room = total(rooms);
+            let capacity = total(capacities);
             check.require(
-                replicas == 0 || rooms.is_empty() || room > replicas,
+                replicas == 0 || capacities.is_empty() || capacity > replicas,
                 path,
                 format_args!(
                     "start-first needs room for one task beside the {replicas} replicas, and the \
-                     {} that fit take {room} at most ({}): use stop-first, fewer replicas or \
+                     {} that fit take {capacity} at most ({}): use stop-first, fewer replicas or \
                      more nodes",
-                    nodes(rooms.len()),
-                    narrowest(rooms),
+                    nodes(capacities.len()),
+                    tightest_limit(capacities),
                 ),
             );
         }
         ServiceMode::Global => {
-            if let Some(tight) = rooms.iter().find(|r| r.tasks < 2) {
+            if let Some(tight) = capacities.iter().find(|r| r.tasks < 2) {
                 check.fail(
                     path,
                     format_args!(
@@ -158,23 +165,23 @@ fn nodes(count: usize) -> String {
     }
 }
 
-fn total(rooms: &[NodeCapacity]) -> u64 {
-    rooms
+fn total(capacities: &[NodeCapacity]) -> u64 {
+    capacities
         .iter()
         .fold(0, |sum: u64, r| sum.saturating_add(r.tasks))
 }
 
 /// Describes the limit of the node with the least capacity.
-fn narrowest(rooms: &[NodeCapacity]) -> &str {
-    let least = rooms.iter().min_by_key(|r| r.tasks);
+fn tightest_limit(capacities: &[NodeCapacity]) -> &str {
+    let least = capacities.iter().min_by_key(|r| r.tasks);
     least.map_or("", |r| &r.limit)
 }
 
-fn rooms(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
+fn capacities(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
     let ports = fixed_ports(spec);
     let nodes = usable(view, spec);
     nodes
-        .map(|node| room(view, id, spec, &ports, node))
+        .map(|node| capacity(view, id, spec, &ports, node))
         .collect()
 }
 
@@ -201,7 +208,7 @@ fn may_use(node: &Node, constraints: &[Constraint]) -> bool {
         && constraints.iter().all(|c| constraint::matches(c, node))
 }
 
-fn room(
+fn capacity(
     view: &State,
     id: Option<ServiceId>,
     spec: &ServiceSpec,

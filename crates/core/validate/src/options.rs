@@ -12,7 +12,7 @@ use crate::problem::Check;
 const AFFINITIES_MAX: usize = 32;
 
 /// Checks affinities and priority.
-pub(crate) fn check_placing(check: &mut Check, spec: &ServiceSpec) {
+pub(crate) fn check_placement_options(check: &mut Check, spec: &ServiceSpec) {
     let options = &spec.options;
     check.require(
         options.priority <= PRIORITY_MAX,

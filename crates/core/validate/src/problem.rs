@@ -26,25 +26,25 @@ pub struct Invalid {
 }
 
 /// Errors are sent in a gRPC header, and an oversized header would fail the call.
-const TOLD_BYTES_MAX: usize = 2_000;
+const MESSAGE_BYTES_MAX: usize = 2_000;
 
 fn join(problems: &[Problem]) -> String {
-    let mut told = String::new();
+    let mut message = String::new();
     for (at, problem) in problems.iter().enumerate() {
-        if told.len() > TOLD_BYTES_MAX / 2 {
-            return format!("{told}; and {} more", problems.len() - at);
+        if message.len() > MESSAGE_BYTES_MAX / 2 {
+            return format!("{message}; and {} more", problems.len() - at);
         }
         if at > 0 {
-            told.push_str("; ");
+            message.push_str("; ");
         }
-        told.push_str(&shortened(problem.to_string()));
+        message.push_str(&shortened(problem.to_string()));
     }
-    told
+    message
 }
 
 /// Cuts out the middle of a long message, which is usually the quoted value.
 fn shortened(text: String) -> String {
-    let kept = TOLD_BYTES_MAX / 4;
+    let kept = MESSAGE_BYTES_MAX / 4;
     if text.len() <= 2 * kept {
         return text;
     }

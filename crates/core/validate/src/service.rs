@@ -10,7 +10,7 @@ use types::service::{
 use types::{ServiceMode, ServiceSpec};
 
 use crate::names::check_name;
-use crate::options::check_placing;
+use crate::options::check_placement_options;
 use crate::problem::{Check, Invalid, Problem};
 use crate::task::check_task;
 use crate::templates::check_templates;
@@ -32,7 +32,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     if let Some(container) = spec.task.container() {
         check_templates(&mut check, container, spec);
     }
-    check_placing(&mut check, spec);
+    check_placement_options(&mut check, spec);
     check_timing(&mut check, spec);
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
@@ -61,7 +61,7 @@ pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
         "the runtime of a standalone container is required",
     );
     check_task(&mut check, &spec.task);
-    check_placing(&mut check, spec);
+    check_placement_options(&mut check, spec);
     if let Some(endpoint) = &spec.endpoint {
         check_endpoint(&mut check, endpoint);
     }

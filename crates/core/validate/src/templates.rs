@@ -12,22 +12,24 @@ use crate::container::PATH;
 use crate::problem::Check;
 
 /// A placeholder for values that only a node knows. It is long, so that `slice` succeeds on it.
-const SOME_TEXT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+const PLACEHOLDER: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// How many bytes expansion may add to a spec. Linux passes no larger environment to a program.
 const GROWTH_BYTES_MAX: usize = 6 << 20;
 
 /// The hint for escaping a template that is meant for another program.
-const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
+const ESCAPE_HINT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 
 /// Expands the fields that nodes expand, using the service's labels. Constructs that only stock
 /// engines support are left to [`check_supported`].
 pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &ServiceSpec) {
-    let (facts, mut grown) = (facts(service), 0);
-    each_template(spec, |path, text| match expand_text(text, &facts) {
-        Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
-        Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
-        Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
+    let (sample_context, mut grown) = (sample_context(service), 0);
+    each_template(spec, |path, text| {
+        match expand_text(text, &sample_context) {
+            Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
+            Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
+            Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
+        }
     });
     check.require(
         grown <= GROWTH_BYTES_MAX,
@@ -52,24 +54,24 @@ pub(crate) fn check_supported(
         each_template(stored, |_, text| _ = known.insert(text));
         each_file(view, stored, |_, text| _ = known.insert(text));
     }
-    let facts = facts(spec);
+    let sample_context = sample_context(spec);
     let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
     let is_rejected =
         |error: &TemplateError| matches!(error, TemplateError::Undefined(_)) || !*on_stock_engine;
     each_template(container, |path, text| {
         if !known.contains(text)
-            && let Err(error) = expand_text(text, &facts)
+            && let Err(error) = expand_text(text, &sample_context)
             && is_rejected(&error)
         {
             check.fail(
                 path,
-                format_args!("no node can expand it: {error}; {AS_TEXT}"),
+                format_args!("no node can expand it: {error}; {ESCAPE_HINT}"),
             );
         }
     });
     each_file(view, container, |(kind, name), text| {
         if !known.contains(text)
-            && let Err(error) = expand_payload(text, &facts, &Anything)
+            && let Err(error) = expand_payload(text, &sample_context, &AnyLookup)
             && is_rejected(&error)
         {
             // The error quotes the template.
@@ -106,12 +108,12 @@ fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, Str
     let Some(container) = spec.task.container() else {
         return missing;
     };
-    let facts = facts(spec);
+    let sample_context = sample_context(spec);
     each_file(view, container, |(kind, file), text| {
         // Conditions and computed names may depend on what only a node knows.
         if !has_block(text)
             && let Err(TemplateError::Missing { kind: of, name }) =
-                expand_payload(text, &facts, &Granted(container))
+                expand_payload(text, &sample_context, &ContainerLookup(container))
             && matches!(of, "secret" | "config")
             && text.contains(&format!("\"{name}\""))
         {
@@ -140,9 +142,9 @@ fn has_block(text: &str) -> bool {
 }
 
 /// Resolves the container's secrets and configs by target, and any environment variable.
-struct Granted<'a>(&'a ContainerSpec);
+struct ContainerLookup<'a>(&'a ContainerSpec);
 
-impl Lookup for Granted<'_> {
+impl Lookup for ContainerLookup<'_> {
     fn lookup(&self, function: &str, name: &str) -> Result<String, TemplateError> {
         let mut secrets = self.0.secrets.iter().filter_map(|s| s.file.as_ref());
         let mut configs = self.0.configs.iter().filter_map(|c| match &c.target {
@@ -152,7 +154,7 @@ impl Lookup for Granted<'_> {
         let kind = match function {
             "secret" if !secrets.any(|file| file.name == name) => "secret",
             "config" if !configs.any(|file| file.name == name) => "config",
-            _ => return Ok(SOME_TEXT.to_owned()),
+            _ => return Ok(PLACEHOLDER.to_owned()),
         };
         let name = name.to_owned();
         Err(TemplateError::Missing { kind, name })
@@ -160,9 +162,9 @@ impl Lookup for Granted<'_> {
 }
 
 /// Returns a sample context for the task in slot 1.
-fn facts(spec: &ServiceSpec) -> TemplateContext {
+fn sample_context(spec: &ServiceSpec) -> TemplateContext {
     let service = &spec.annotations;
-    let some = || SOME_TEXT.to_owned();
+    let some = || PLACEHOLDER.to_owned();
     TemplateContext {
         service_id: some(),
         // A service may get its name later.
@@ -185,11 +187,11 @@ fn facts(spec: &ServiceSpec) -> TemplateContext {
 }
 
 /// Resolves every name, so that only the structure of a template is checked.
-struct Anything;
+struct AnyLookup;
 
-impl Lookup for Anything {
+impl Lookup for AnyLookup {
     fn lookup(&self, _: &str, _: &str) -> Result<String, TemplateError> {
-        Ok(SOME_TEXT.to_owned())
+        Ok(PLACEHOLDER.to_owned())
     }
 }
 

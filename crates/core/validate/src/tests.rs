@@ -349,7 +349,7 @@ fn a_credential_spec_needs_its_config_among_the_configs() {
 }
 
 #[test]
-fn resources_keep_swarmkits_least_amounts() {
+fn enforces_swarmkits_minimum_resources() {
     let path = |field: &str| format!("task.resources.reservations.{field}");
     assert_eq!(
         service(&resources(1_000_000, 4 << 20, vec![discrete("gpu", 1)])),
@@ -361,7 +361,7 @@ fn resources_keep_swarmkits_least_amounts() {
 }
 
 #[test]
-fn upstream_ignores_what_is_wrong_with_generic_resources() {
+fn rejects_invalid_generic_resources_unlike_swarmkit() {
     let path = |field: &str| format!("task.resources.reservations.{field}");
     refused(
         &resources(0, 0, vec![discrete("gpu", 0)]),
@@ -406,7 +406,7 @@ fn constraints_are_refused_with_the_nearest_key() {
 }
 
 #[test]
-fn affinities_and_priority_are_named_by_path_with_what_was_meant() {
+fn affinity_and_priority_errors_have_a_path_and_suggestion() {
     let options = |priority, affinities: &[&str]| {
         with(|s| {
             s.options.priority = priority;
@@ -455,7 +455,7 @@ fn a_costly_regular_expression_and_too_many_constraints_are_refused() {
 }
 
 #[test]
-fn a_kind_of_generic_resource_has_a_name_that_can_be_handed_on() {
+fn restricts_generic_resource_names() {
     let of = |kind: &str| {
         let kind = kind.to_owned();
         resources(0, 0, vec![GenericResource::Discrete { kind, value: 1 }])
@@ -467,7 +467,7 @@ fn a_kind_of_generic_resource_has_a_name_that_can_be_handed_on() {
 }
 
 #[test]
-fn upstream_checks_update_policies_and_no_rollback_policies() {
+fn checks_rollback_policies_unlike_swarmkit() {
     for ratio in [-0.1, 1.1, f32::NAN] {
         let config = Some(UpdateConfig {
             max_failure_ratio: ratio,
@@ -517,7 +517,7 @@ fn modes_are_bounded_and_jobs_carry_no_update() {
 }
 
 #[test]
-fn ports_are_numbers_published_once_and_need_a_virtual_address_in_the_mesh() {
+fn ports_must_be_valid_and_unique_and_mesh_ports_need_a_vip() {
     use PublishMode::{Host, Ingress};
     let at = |field: &str| format!("endpoint.ports[0].{field}");
     refused(&ports(vec![port(0, 80, Ingress)]), &at("target_port"));
@@ -588,7 +588,7 @@ fn secrets_and_configs_have_bounded_content_and_their_own_names() {
 }
 
 #[test]
-fn a_cluster_keeps_its_name_its_heart_beats_calmly_and_certificates_live_an_hour() {
+fn checks_cluster_name_heartbeat_and_certificate_expiry() {
     let mut spec = ClusterSpec {
         annotations: Annotations::named("default"),
         ..ClusterSpec::default()
@@ -642,7 +642,7 @@ fn subnets_hold_their_range_and_gateway() {
 }
 
 #[test]
-fn ports_of_every_node_need_tasks_with_an_address_and_leave_managers_theirs() {
+fn mesh_ports_need_task_addresses_and_avoid_the_manager_port() {
     let published = |port: u32, network: &str| {
         let attached = NetworkAttachmentConfig {
             target: network.to_owned(),
@@ -665,7 +665,7 @@ fn ports_of_every_node_need_tasks_with_an_address_and_leave_managers_theirs() {
 }
 
 #[test]
-fn what_a_network_cannot_do_is_refused_by_name() {
+fn rejects_unsupported_network_settings() {
     let refused = |edit: fn(&mut NetworkSpec)| {
         let mut spec = NetworkSpec {
             annotations: Annotations::named("front"),
@@ -731,7 +731,7 @@ fn stored(spec: ServiceSpec) -> (ServiceId, Action) {
 }
 
 #[test]
-fn ports_of_other_services_are_taken_but_host_mode_ones_may_meet() {
+fn ports_conflict_across_services_except_in_host_mode() {
     use PublishMode::{Host, Ingress};
     for (theirs, ours, free) in [
         (Ingress, Ingress, false),
@@ -840,7 +840,7 @@ proptest! {
 }
 
 #[test]
-fn templates_that_blow_a_spec_up_are_refused() {
+fn rejects_oversized_template_expansion() {
     let mut spec = ServiceSpec {
         annotations: Annotations::named("web"),
         ..ServiceSpec::default()

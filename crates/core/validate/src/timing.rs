@@ -119,10 +119,10 @@ pub(crate) fn check_timing_refs(check: &mut Check, view: &State, spec: &ServiceS
     for (at, dependency) in spec.options.depends_on.iter().enumerate() {
         let path = format!("options.depends_on[{at}]");
         check_condition(check, &path, view, dependency);
-        if let Some(circle) = circle(view, spec, dependency) {
+        if let Some(cycle) = cycle(view, spec, dependency) {
             check.fail(
                 &path,
-                format_args!("the services would wait for one another for ever: {circle}"),
+                format_args!("the services would wait for one another for ever: {cycle}"),
             );
         }
     }
@@ -148,7 +148,7 @@ fn check_condition(check: &mut Check, path: &str, view: &State, dependency: &Dep
 }
 
 /// Returns the dependency cycle that starts with `first`, if there is one.
-fn circle(view: &State, spec: &ServiceSpec, first: &Dependency) -> Option<String> {
+fn cycle(view: &State, spec: &ServiceSpec, first: &Dependency) -> Option<String> {
     let own = spec.annotations.name.to_lowercase();
     let mut seen = BTreeSet::new();
     let mut ways = vec![vec![first.service.clone()]];

@@ -33,13 +33,13 @@ const OVERRIDE_FILES: [&str; 4] = [
 pub(super) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
 /// The files, directory and variables of a project, found before any compose file is read.
-pub(super) struct Found {
+pub(super) struct Discovered {
     pub files: Vec<PathBuf>,
     pub dir: PathBuf,
     pub variables: Variables,
 }
 
-pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Found> {
+pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Discovered> {
     let host = reader.host;
     let mut variables = host.variables.clone();
     let mut files = absolute(host, &options.files);
@@ -56,7 +56,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Found> {
             };
             files.push(first_in(&start, &STACK_FILES).ok_or_else(missing)?);
         }
-        return Ok(Found {
+        return Ok(Discovered {
             files,
             dir: start,
             variables,
@@ -100,7 +100,7 @@ pub(super) fn find(reader: &Reader<'_>, options: &Options) -> Result<Found> {
     if dir != clean(&start) {
         reader.add_variables(&default_in(&dir), &mut variables)?;
     }
-    Ok(Found {
+    Ok(Discovered {
         files,
         dir,
         variables,
@@ -136,7 +136,7 @@ fn listed(host: &Host, list: Option<&String>, separator: &str) -> Vec<PathBuf> {
 }
 
 /// The name from the flag, the environment, the key `name` or the directory, in this order.
-pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Found) -> Result<String> {
+pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -> Result<String> {
     if let Some(name) = &options.name {
         return Ok(name.clone());
     }

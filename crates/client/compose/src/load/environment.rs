@@ -25,7 +25,7 @@ impl<'a> EnvFile<'a> {
             let (path, is_required, format) = match field.value.is_object() {
                 true => (
                     field.text_of("path")?,
-                    field.truth_of("required", true)?,
+                    field.boolean_of("required", true)?,
                     field.text_of("format")?,
                 ),
                 false => (field.text()?, true, String::new()),

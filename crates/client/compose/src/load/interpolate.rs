@@ -118,9 +118,9 @@ impl Interpolator {
             (Some('-'), None) | (Some('+'), Some(_)) => operand(),
             (Some('+'), None) => Ok(String::new()),
             (Some('?'), None) => {
-                let says = Some(operand()?).filter(|says| !says.is_empty());
-                let says = says.as_deref().unwrap_or("it is not set");
-                let why = format!("variable {name}: {says}");
+                let message = Some(operand()?).filter(|message| !message.is_empty());
+                let message = message.as_deref().unwrap_or("it is not set");
+                let why = format!("variable {name}: {message}");
                 Err(ComposeError::invalid(path, why))
             }
             _ => invalid(),
@@ -140,12 +140,12 @@ fn split_name(text: &str) -> (&str, &str) {
 /// Whether a default in a stack file is taken as it is written. `docker stack` never expands one,
 /// and release 0.2.0 always did. A default that 0.2.0 could expand completely keeps that meaning.
 fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
-    let is_no_variable = |after: &str| match split_name(after) {
+    let is_not_variable = |after: &str| match split_name(after) {
         ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
         (name, _) => lookup(name).is_none(),
     };
     let mut dollars = default.split("$$").flat_map(|part| part.split('$').skip(1));
-    !default.contains("${") && dollars.any(is_no_variable)
+    !default.contains("${") && dollars.any(is_not_variable)
 }
 
 /// The position of the brace that closes an open one; defaults may have braces of their own.

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::short::volume_parts;
 
 /// Lists that are one value: a later file replaces them.
-const WHOLE: [&str; 3] = ["command", "entrypoint", "test"];
+const REPLACED_LISTS: [&str; 3] = ["command", "entrypoint", "test"];
 
 /// Mappings that may also be written as lists.
 const PAIRS: [&str; 8] = [
@@ -23,18 +23,18 @@ const PAIRS: [&str; 8] = [
 const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 
 /// Lists whose items are unique by target, port or name.
-const PLACES: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
+const KEYED_LISTS: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
 
 fn is_pairs(key: &str) -> bool {
     PAIRS.contains(&key)
 }
 
-/// Merges `over` into the value of `key`. Mappings and lists are combined, except for [`WHOLE`].
+/// Merges `over` into the value of `key`. Mappings and lists are combined, except for [`REPLACED_LISTS`].
 pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     if over.is_null() {
         return;
     }
-    match (shaped(key, under.take()), shaped(key, over)) {
+    match (normalized(key, under.take()), normalized(key, over)) {
         (Value::Object(mut fields), Value::Object(over)) => {
             if key == "logging" && differs(&fields, &over, "driver") {
                 // Options of one driver mean nothing to another.
@@ -48,11 +48,11 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
             }
             *under = Value::Object(fields);
         }
-        (Value::Array(mut items), Value::Array(over)) if !WHOLE.contains(&key) => {
+        (Value::Array(mut items), Value::Array(over)) if !REPLACED_LISTS.contains(&key) => {
             for item in over {
-                let place = place(key, &item);
+                let identity = identity(key, &item);
                 items.retain(|old| {
-                    *old != item && (place.is_none() || self::place(key, old) != place)
+                    *old != item && (identity.is_none() || self::identity(key, old) != identity)
                 });
                 items.push(item);
             }
@@ -67,7 +67,7 @@ fn differs(under: &Map<String, Value>, over: &Map<String, Value>, key: &str) -> 
 }
 
 /// Converts a value's alternative syntaxes to one that can be merged.
-fn shaped(key: &str, value: Value) -> Value {
+fn normalized(key: &str, value: Value) -> Value {
     match value {
         Value::Array(items) if is_pairs(key) => {
             let pairs = items.iter().map(|item| pair(key, item.as_str()?));
@@ -93,9 +93,9 @@ fn pair(key: &str, item: &str) -> Option<(String, Value)> {
 }
 
 /// Returns the unique key of an item: a volume's target, a published port or a secret's name.
-fn place(key: &str, item: &Value) -> Option<String> {
+fn identity(key: &str, item: &Value) -> Option<String> {
     let field = match key {
-        _ if !PLACES.contains(&key) => return None,
+        _ if !KEYED_LISTS.contains(&key) => return None,
         "volumes" => "target",
         "ports" => return published(item),
         _ => "source",

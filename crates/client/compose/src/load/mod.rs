@@ -210,7 +210,7 @@ impl Project {
                 Some(name) => name.text(),
                 None => Ok(name.to_owned()),
             },
-            Some(external) if external.truth()? => Ok(name.to_owned()),
+            Some(external) if external.boolean()? => Ok(name.to_owned()),
             _ => Ok(format!("{}_{name}", self.name)),
         }
     }

@@ -263,7 +263,7 @@ impl<'a> Reader<'a> {
             error.located(|key| Origins::of(&file, &source.document.lines).find(key))
         };
         let chain = self
-            .longer(chain, format!("{name} in {file}"), &field)
+            .extend_chain(chain, format!("{name} in {file}"), &field)
             .map_err(locate)?;
         let (base, other) = match extends.is_object() {
             true => (field.text_of("service")?, field.text_of("file")?),
@@ -303,7 +303,12 @@ impl<'a> Reader<'a> {
     }
 
     /// A chain of `extends` with one more link, unless that closes a cycle or passes a limit.
-    fn longer(&self, chain: &[String], link: String, field: &Field<'_>) -> Result<Vec<String>> {
+    fn extend_chain(
+        &self,
+        chain: &[String],
+        link: String,
+        field: &Field<'_>,
+    ) -> Result<Vec<String>> {
         let is_cycle = chain.contains(&link);
         let chain = [chain, &[link]].concat();
         if is_cycle {

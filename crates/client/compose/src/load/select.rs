@@ -79,7 +79,7 @@ fn dependencies<'a>(service: &Field<'a>) -> Result<Vec<(String, Field<'a>, bool)
     let mut found = Vec::new();
     if let Some(depends_on) = service.get("depends_on")? {
         for (name, options) in depends_on.named()? {
-            let is_required = options.truth_of("required", true)?;
+            let is_required = options.boolean_of("required", true)?;
             found.push((name, options, is_required));
         }
     }

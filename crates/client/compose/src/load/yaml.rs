@@ -48,23 +48,23 @@ pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<
     let (mut indented, mut has_tabs, mut reparsed) = (BTreeSet::new(), false, 0);
     loop {
         let mut reader = Reader::new(&text, dialect, has_tabs);
-        let fault = match reader.documents() {
+        let error = match reader.documents() {
             Ok(documents) => return Ok(documents),
-            Err(fault) => fault,
+            Err(error) => error,
         };
         reparsed += text.len();
-        if fault.why.starts_with("':' must be followed") && !has_tabs {
+        if error.why.starts_with("':' must be followed") && !has_tabs {
             (text, has_tabs) = (text.replace(":\t", COLON_TAB), true);
-        } else if fault.why.starts_with("invalid indentation")
+        } else if error.why.starts_with("invalid indentation")
             && reparsed < REPARSED_BYTES_MAX
-            && indented.insert(fault.line)
+            && indented.insert(error.line)
         {
             // Many files close a bracket further to the left than this parser accepts.
-            text = with_indented(&text, fault.line);
+            text = with_indented(&text, error.line);
         } else {
             return Err(ComposeError::Invalid(Problem {
-                location: format!("{file}:{}", fault.line),
-                why: format!("not YAML: {}{}", fault.why, invisible_cause(&text)),
+                location: format!("{file}:{}", error.line),
+                why: format!("not YAML: {}{}", error.why, invisible_cause(&text)),
                 ..Problem::default()
             }));
         }
@@ -92,16 +92,16 @@ fn with_indented(text: &str, line: usize) -> String {
     lines.map(indented).collect()
 }
 
-struct Fault {
+struct SyntaxError {
     line: usize,
     why: String,
 }
 
-type Parsed<T> = std::result::Result<T, Fault>;
+type Parsed<T> = std::result::Result<T, SyntaxError>;
 
-fn wrong<T>(mark: Marker, why: impl Into<String>) -> Parsed<T> {
+fn syntax_error<T>(mark: Marker, why: impl Into<String>) -> Parsed<T> {
     let (line, why) = (mark.line(), why.into());
-    Err(Fault { line, why })
+    Err(SyntaxError { line, why })
 }
 
 struct Reader<'a> {
@@ -148,18 +148,18 @@ impl<'a> Reader<'a> {
 
     fn next(&mut self) -> Parsed<(Event, Marker)> {
         let event = self.parser.next_token();
-        event.or_else(|error| wrong(*error.marker(), error.info()))
+        event.or_else(|error| syntax_error(*error.marker(), error.info()))
     }
 
     /// Resolves an alias.
     fn repeat(&mut self, anchor: usize, mark: Marker, depth: usize) -> Parsed<Value> {
         let Some(value) = self.anchors.get(&anchor) else {
-            return wrong(mark, "an alias refers to the value that contains it");
+            return syntax_error(mark, "an alias refers to the value that contains it");
         };
         let (count, height) = extent(value);
         self.repeated += count;
         if depth + height > DEPTH_MAX || self.repeated > REPEATED_MAX {
-            return wrong(mark, "too much is repeated by aliases");
+            return syntax_error(mark, "too much is repeated by aliases");
         }
         Ok(value.clone())
     }
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
     fn node(&mut self, at: (Event, Marker), path: Option<&str>, depth: usize) -> Parsed<Value> {
         let (event, mark) = at;
         if depth > DEPTH_MAX {
-            return wrong(mark, "too many levels");
+            return syntax_error(mark, "too many levels");
         }
         let (value, anchor, tag) = match event {
             Event::Alias(anchor) => return self.repeat(anchor, mark, depth),
@@ -182,7 +182,7 @@ impl<'a> Reader<'a> {
             }
             Event::SequenceStart(anchor, tag) => (self.sequence(depth)?, anchor, tag),
             Event::MappingStart(anchor, tag) => (self.mapping(path, depth)?, anchor, tag),
-            _ => return wrong(mark, "a value is missing"),
+            _ => return syntax_error(mark, "a value is missing"),
         };
         let value = tagged(value, tag, mark)?;
         if anchor > 0 {
@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
             let (key, mark) = match self.next()? {
                 (Event::MappingEnd, _) => break,
                 (Event::Scalar(key, ..), mark) => (self.restored(key), mark),
-                (_, mark) => return wrong(mark, "a key must be a text"),
+                (_, mark) => return syntax_error(mark, "a key must be a text"),
             };
             let path = path.map(|path| join(path, &key));
             let path = path.filter(|path| path.len() <= PATH_BYTES_MAX);
@@ -224,7 +224,7 @@ impl<'a> Reader<'a> {
             if key == "<<" {
                 inherit(&mut all, value);
             } else if own.contains_key(&key) {
-                return wrong(mark, format!("the key {key} appears twice"));
+                return syntax_error(mark, format!("the key {key} appears twice"));
             } else {
                 own.insert(key, value);
             }
@@ -240,7 +240,7 @@ fn tagged(value: Value, tag: Option<Tag>, mark: Marker) -> Parsed<Value> {
         None => Ok(value),
         Some("reset") => Ok(json!({RESET: null})),
         Some("override") => Ok(json!({OVERRIDE: value})),
-        Some(other) => wrong(mark, format!("tag !{other} is not supported")),
+        Some(other) => syntax_error(mark, format!("tag !{other} is not supported")),
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) fn inside_project<'a>(item: &Field<'a>) -> Result<Option<Bind<'a>>> {
         None if item.value["type"] == "bind" => (
             item.text_of("source")?,
             item.text_of("target")?,
-            item.truth_of("read_only", false)?,
+            item.boolean_of("read_only", false)?,
         ),
         _ => return Ok(None),
     };
@@ -135,7 +135,7 @@ pub(super) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<bool> {
 fn may_create(field: &Field<'_>) -> Result<bool> {
     field
         .get("bind")?
-        .map_or(Ok(false), |bind| bind.truth_of("create_host_path", true))
+        .map_or(Ok(false), |bind| bind.boolean_of("create_host_path", true))
 }
 
 fn is_empty(dir: &Path) -> io::Result<bool> {

@@ -101,12 +101,15 @@ impl Build {
             }
             "target" | "network" | "shm_size" | "isolation" | "provenance" | "sbom"
             | "cache_from" | "cache_to" => self.add(&flag, value.texts()?),
-            "no_cache" | "pull" => self.add(&flag, [value.truth()?.to_string()]),
+            "no_cache" | "pull" => self.add(&flag, [value.boolean()?.to_string()]),
             "labels" => self.add("label", value.pairs()?),
             "tags" => self.add("tag", value.texts()?),
             "ssh" => self.add("ssh", value.pairs()?),
             "entitlements" => self.add("allow", value.texts()?),
-            "privileged" => self.add("allow", value.truth()?.then(|| "security.insecure".into())),
+            "privileged" => self.add(
+                "allow",
+                value.boolean()?.then(|| "security.insecure".into()),
+            ),
             // Docker 20.10 takes only a colon between name and address.
             "extra_hosts" => {
                 let hosts = value.pairs()?.into_iter();

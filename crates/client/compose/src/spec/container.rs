@@ -21,10 +21,10 @@ pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         "working_dir" => b.args.container.workdir = b.value("workdir", value)?,
         "stop_signal" => b.args.container.stop_signal = b.value(flag, value)?,
         "oom_score_adj" => b.args.container.oom_score_adj = b.value(flag, value)?,
-        "init" => b.args.container.init = b.truth(flag, value)?,
-        "read_only" => b.args.container.read_only = b.truth(flag, value)?,
-        "stdin_open" => b.args.container.stdin_open = b.truth(flag, value)?,
-        "tty" => b.args.container.tty = b.truth(flag, value)?,
+        "init" => b.args.container.init = b.boolean(flag, value)?,
+        "read_only" => b.args.container.read_only = b.boolean(flag, value)?,
+        "stdin_open" => b.args.container.stdin_open = b.boolean(flag, value)?,
+        "tty" => b.args.container.tty = b.boolean(flag, value)?,
         "isolation" => {
             b.args.container.isolation =
                 b.one_of(flag, value, &["default", "process", "hyperv"])?;

@@ -114,7 +114,7 @@ impl<'a> Context<'a> {
 pub(super) fn is_external(declared: &Field<'_>) -> Result<bool> {
     match declared.get("external")? {
         Some(external) if external.value.is_object() => Ok(true),
-        Some(external) => external.truth(),
+        Some(external) => external.boolean(),
         None => Ok(false),
     }
 }

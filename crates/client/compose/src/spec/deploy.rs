@@ -30,7 +30,7 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
             "labels" => b.pairs(List::Label, value)?,
             "update_config" => {
                 b.policies.update = policy(b, "update", value)?;
-                trial(b, value)?;
+                update_extensions(b, value)?;
             }
             "rollback_config" => b.policies.rollback = policy(b, "rollback", value)?,
             "restart_policy" => restart_policy(b, value)?,
@@ -89,7 +89,7 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
 }
 
 /// Reads the canary and error rate extensions of `update_config`.
-fn trial(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+fn update_extensions(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
         match *key {
             "x-canary" => b.args.options.canary = b.value("canary", value)?,
@@ -164,9 +164,9 @@ pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
         b.flag("mode", b.mode.clone());
     }
     let restart = b.field.text_of("restart")?;
-    let is_unsaid = !has_restart_policy(b) && b.args.restart.restart_condition.is_none();
+    let is_unspecified = !has_restart_policy(b) && b.args.restart.restart_condition.is_none();
     match (b.context.is_compose(), b.mode.ends_with("-job")) {
-        _ if !is_unsaid || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
+        _ if !is_unspecified || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
         (true, true) => condition(b, "none"),
         // Compose never restarts it. A cluster must, or the service would end with its node.
         (true, false) => condition(b, "on-failure"),

@@ -139,7 +139,7 @@ pub(super) fn name_in_cluster(
     let full = context.project.full_name(name, &declared)?;
     let is_ours = context.is_compose() && !is_external(&declared)? && !has_fixed_name(&declared)?;
     Ok(if is_ours {
-        names::fitted_file(&full)
+        names::valid_file_name(&full)
     } else {
         full
     })

@@ -12,7 +12,7 @@ const COMPLETED: &str = "service_completed_successfully";
 
 pub(super) fn health(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     let test = &field.value["test"];
-    if field.truth_of("disable", false)? || test[0] == "NONE" {
+    if field.boolean_of("disable", false)? || test[0] == "NONE" {
         b.flags.push("--no-healthcheck".to_owned());
         b.args.health = HealthArgs {
             no_healthcheck: true,
@@ -74,7 +74,7 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         let other = context.declared("services", &name)?;
         let Some(other) = other.filter(|_| context.project.selection.enabled.contains(&name))
         else {
-            match (options.truth_of("required", true)?, context.is_compose()) {
+            match (options.boolean_of("required", true)?, context.is_compose()) {
                 (false, _) => {}
                 (true, true) => context.warn(
                     &options,
@@ -86,7 +86,7 @@ pub(super) fn depends_on(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             }
             continue;
         };
-        if context.is_compose() && options.truth_of("restart", false)? {
+        if context.is_compose() && options.boolean_of("restart", false)? {
             context.warn(
                 &options,
                 format_args!("{} is not restarted when {name} is updated", b.name),

@@ -168,7 +168,7 @@ const KEYS: &[Key] = &[
     both("stop_signal", container::setting, ""),
     missing("storage_opt", REMOVE_HINT),
     both("sysctls", |b, v| b.pairs(List::Sysctl, v), ""),
-    both("tmpfs", mounts::in_memory, ""),
+    both("tmpfs", mounts::tmpfs, ""),
     both("tty", container::setting, ""),
     both("ulimits", container::ulimits, ""),
     refused("use_api_socket", "bind `/var/run/docker.sock` with `volumes`"),
@@ -207,7 +207,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         Rule::LeftOut("") => context.ignore(value.path.clone()),
         Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
         // `oom_kill_disable: false` asks for nothing.
-        Rule::Refused if value.truth() == Ok(false) => {}
+        Rule::Refused if value.boolean() == Ok(false) => {}
         Rule::Refused => context.refuse(value, key.note),
     }
     Ok(())

@@ -173,7 +173,7 @@ fn long(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
         match key {
             "type" | "source" => {}
             "target" => pairs.push(("target", context.literal(&value.text()?))),
-            "read_only" => pairs.push(("readonly", value.truth()?.to_string())),
+            "read_only" => pairs.push(("readonly", value.boolean()?.to_string())),
             "consistency" => pairs.push(("consistency", value.text()?)),
             "bind" | "volume" | "tmpfs" => options(context, &value, &mut pairs)?,
             "image" => context.refuse(&value, "copy the files into a volume with a job"),
@@ -190,7 +190,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
         match (field.key(), option) {
             ("bind", "propagation") => pairs.push(("bind-propagation", value.text()?)),
             ("bind", "create_host_path") => {
-                pairs.push(("bind-create-src", value.truth()?.to_string()))
+                pairs.push(("bind-create-src", value.boolean()?.to_string()))
             }
             ("bind", "recursive") => pairs.push(("bind-recursive", value.text()?)),
             ("bind", "selinux") if context.is_compose() => {
@@ -207,7 +207,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
                         .map(|label| ("volume-label", context.literal(label))),
                 );
             }
-            ("volume", "nocopy") => pairs.push(("volume-nocopy", value.truth()?.to_string())),
+            ("volume", "nocopy") => pairs.push(("volume-nocopy", value.boolean()?.to_string())),
             ("volume", "subpath") => pairs.push(("volume-subpath", value.text()?)),
             ("tmpfs", "size") => pairs.push(("tmpfs-size", value.text()?)),
             ("tmpfs", "mode") => pairs.push(("tmpfs-mode", value.mode()?)),
@@ -255,8 +255,8 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             "driver" => pairs.push(("volume-driver", value.text()?)),
             "driver_opts" => pairs.extend(each("volume-opt")?),
             "labels" => pairs.extend(each("volume-label")?),
-            "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.truth()?))),
-            "x-exclusive" if value.truth()? => {
+            "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.boolean()?))),
+            "x-exclusive" if value.boolean()? => {
                 pairs.push(("volume-label", format!("{EXCLUSIVE_LABEL}=true")))
             }
             "x-backup" => pairs.extend(super::backup::labels(context, &value)?),
@@ -269,7 +269,7 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
 }
 
 /// `tmpfs`: a list of `TARGET[:OPTIONS]`.
-pub(super) fn in_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(super) fn tmpfs(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
     for item in value.items() {
         let text = item.text()?;

@@ -13,7 +13,7 @@ const FILE_NAME_BYTES_MAX: usize = 56;
 impl Project {
     /// The name in the cluster of a service in the files.
     pub fn service_name(&self, name: &str) -> String {
-        fitted(&format!("{}_{name}", self.name))
+        valid_name(&format!("{}_{name}", self.name))
     }
 
     /// Maps the cluster name of every service, selected or not, to its name in the files.
@@ -26,7 +26,7 @@ impl Project {
 }
 
 /// Returns a valid name for a service or network. A valid name is returned unchanged.
-pub(super) fn fitted(name: &str) -> String {
+pub(super) fn valid_name(name: &str) -> String {
     let slug = name.replace('.', "-");
     match slug.len() <= NAME_BYTES_MAX && slug.ends_with(|c: char| c.is_ascii_alphanumeric()) {
         true => slug,
@@ -35,7 +35,7 @@ pub(super) fn fitted(name: &str) -> String {
 }
 
 /// Returns a valid name for a secret or config.
-pub(super) fn fitted_file(name: &str) -> String {
+pub(super) fn valid_file_name(name: &str) -> String {
     match name.len() <= FILE_NAME_BYTES_MAX && name.ends_with(|c: char| c.is_ascii_alphanumeric()) {
         true => name.to_owned(),
         false => derived(name),

@@ -76,7 +76,7 @@ fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> R
     Ok(if is_external(declared)? {
         full
     } else {
-        names::fitted(&full)
+        names::valid_name(&full)
     })
 }
 
@@ -196,7 +196,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
         .filter(|(key, _)| *key == "enable_ipv6");
     let has_ipv6 = enabled
         .next()
-        .map_or(Ok(false), |(_, value)| value.truth())?;
+        .map_or(Ok(false), |(_, value)| value.boolean())?;
     for (key, value) in field.map()? {
         match key {
             "driver" => match value.text()?.as_str() {
@@ -212,13 +212,13 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 }
             }
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
-            "internal" | "attachable" | "enable_ipv6" if value.truth()? => {
+            "internal" | "attachable" | "enable_ipv6" if value.boolean()? => {
                 flags.push(format!("--{}", key.trim_start_matches("enable_")));
                 spec.internal |= key == "internal";
                 spec.attachable |= key == "attachable";
                 spec.ipv6_enabled |= key == "enable_ipv6";
             }
-            "enable_ipv4" if !value.truth()? => context.refuse(&value, REMOVE_HINT),
+            "enable_ipv4" if !value.boolean()? => context.refuse(&value, REMOVE_HINT),
             "ipam" => spec.ipam = ipam(context, &value, has_ipv6, &mut flags)?,
             "name" | "external" | "internal" | "attachable" | "enable_ipv4" | "enable_ipv6" => {}
             _ if key.starts_with("x-") => {}

@@ -45,7 +45,7 @@ fn text(item: &Field<'_>) -> Result<String> {
     let mut pairs = Vec::new();
     for (key, value) in item.map()? {
         let text = match key {
-            "strip" | "sticky" => value.truth()?.to_string(),
+            "strip" | "sticky" => value.boolean()?.to_string(),
             _ => value.text()?,
         };
         if text.contains(',') {

@@ -40,7 +40,7 @@ pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 }
 
 pub(super) fn privileged(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    b.args.run.privileged = b.truth("privileged", value)?;
+    b.args.run.privileged = b.boolean("privileged", value)?;
     Ok(())
 }
 
@@ -122,9 +122,9 @@ fn gpu_request(item: &Field<'_>, mut is_gpu: bool) -> Result<Option<String>> {
         has_choice |= matches!(name, "count" | "device");
         fields.extend(value.texts()?.iter().map(|text| format!("{name}={text}")));
     }
-    let says = |field: &str| fields.iter().any(|known| known == field);
-    is_gpu |= says("capabilities=gpu") || says("driver=nvidia");
-    if says("count=0") {
+    let has_field = |field: &str| fields.iter().any(|known| known == field);
+    is_gpu |= has_field("capabilities=gpu") || has_field("driver=nvidia");
+    if has_field("count=0") {
         return Ok(Some("0".to_owned()));
     }
     // Unlike `docker run`, Compose takes all GPUs by default.

@@ -102,10 +102,10 @@ impl Builder<'_> {
         self.parsed(flag, field, scalar::duration)
     }
 
-    pub(super) fn truth(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<bool>> {
-        let truth = field.truth()?;
-        self.flag(flag, truth);
-        Ok(Some(truth))
+    pub(super) fn boolean(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<bool>> {
+        let boolean = field.boolean()?;
+        self.flag(flag, boolean);
+        Ok(Some(boolean))
     }
 
     pub(super) fn one_of(
@@ -181,7 +181,7 @@ impl Builder<'_> {
             build: super::build::of(self.context, &self.field)?,
             spec,
             pull: self.pull,
-            is_attached: self.field.truth_of("attach", true).unwrap_or(true),
+            is_attached: self.field.boolean_of("attach", true).unwrap_or(true),
             flags: self.flags,
             command: self.container.args,
         })

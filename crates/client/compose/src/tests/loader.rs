@@ -70,7 +70,7 @@ fn the_name_comes_from_the_environment_the_file_or_the_directory() {
 }
 
 #[test]
-fn paths_of_included_and_extended_files_begin_where_those_are() {
+fn paths_are_relative_to_the_included_or_extended_file() {
     let dir = Dir::with(&[
         (
             "compose.yaml",
@@ -178,7 +178,7 @@ fn cycles_and_bombs_are_refused_with_file_line_and_cause() {
 }
 
 #[test]
-fn files_as_editors_save_them_mean_the_same() {
+fn encodings_and_line_endings_do_not_change_the_model() {
     let file = "services:\n  a:\n    image: a\n    env_file: a.env\n    user: \
         \"$WHO:\tx\"\n    command: |\n      one:\ttwo\n";
     let texts = [

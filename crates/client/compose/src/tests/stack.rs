@@ -162,7 +162,7 @@ fn a_usual_file_becomes_services_on_a_network_of_their_own() {
 }
 
 #[test]
-fn the_same_can_be_done_by_hand() {
+fn prints_equivalent_commands() {
     let (dir, options) = project(&[&USUAL.replace("TAG", "UNSET")]);
     let commands = dir.stack(&options).unwrap().commands(&[]);
     let path = dir.path().display().to_string();
@@ -183,7 +183,7 @@ fn the_same_can_be_done_by_hand() {
 }
 
 #[test]
-fn what_is_somebody_elses_keeps_its_name_and_is_not_made() {
+fn external_objects_keep_their_names_and_are_not_created() {
     let stack = stack(&[r"
 services:
   web:
@@ -289,7 +289,7 @@ fn each_key_of_a_service_has_its_flags() {
 }
 
 #[test]
-fn variables_say_what_happens_when_they_are_missing() {
+fn interpolates_defaults_and_required_variables() {
     let image = |text: &str| {
         let file = format!("services: {{web: {{image: \"{text}\"}}}}");
         stack(&[&file]).map(|stack| stack.services[0].image.clone())
@@ -328,7 +328,7 @@ fn later_files_add_to_earlier_ones_and_override_them() {
 }
 
 #[test]
-fn what_may_be_written_in_two_ways_is_merged_in_both() {
+fn merges_list_and_mapping_syntax() {
     let first = "services: {web: {image: a, environment: [A=1, B=2], volumes: [/x:/data, /y:/z],
                  networks: [default], dns: 1.1.1.1, logging: {driver: syslog, options: {tag: a}}}}";
     let second = "services: {web: {environment: {A: 3}, volumes: ['/v:/data:ro'],
@@ -350,7 +350,7 @@ fn what_may_be_written_in_two_ways_is_merged_in_both() {
 }
 
 #[test]
-fn a_later_file_replaces_ports_and_secrets_by_what_they_are_for() {
+fn later_file_replaces_ports_and_secrets_by_identity() {
     let first =
         "services: {web: {image: a, ports: ['80:80', '443:443', '53:53/udp'], secrets: [pw]}}
 secrets: {pw: {external: true}}";
@@ -394,7 +394,7 @@ fn files_of_other_tools_and_editors_are_read() {
 }
 
 #[test]
-fn a_variable_that_is_not_set_is_as_if_nothing_were_said_or_refused() {
+fn unset_variable_omits_the_key_or_fails() {
     let file = "services:
   web: {image: a, networks: {n: }, hostname: \"$NONE\", deploy: {replicas: \"$NONE\"}}
 networks: {n: {name: \"$NONE\"}}";
@@ -425,7 +425,7 @@ fn modes_of_files_are_octal_however_they_are_written() {
 }
 
 #[test]
-fn a_service_waits_for_others_that_there_are_and_that_end_if_it_waits_for_that() {
+fn depends_on_skips_missing_services_and_implies_jobs() {
     let needs = |what: &str, job: &str| {
         let file =
             format!("services: {{web: {{image: a, depends_on: {what}}}, job: {{image: a{job}}}}}");
@@ -443,7 +443,7 @@ fn a_service_waits_for_others_that_there_are_and_that_end_if_it_waits_for_that()
 }
 
 #[test]
-fn mistakes_are_told_with_their_path_and_what_is_of_no_use_is_listed() {
+fn errors_have_a_path_and_ignored_keys_are_listed() {
     let service = |text: &str| refused(&format!("services: {{web: {{image: a, {text}}}}}"));
     assert_eq!(
         service("imge: b"),
@@ -488,7 +488,7 @@ fn a_port_that_is_bound_to_one_address_is_not_opened_on_all() {
 }
 
 #[test]
-fn what_docker_takes_means_the_same() {
+fn accepts_dockers_syntax_with_the_same_meaning() {
     for (text, expected) in [
         ("stdin_open: yes", "--stdin-open=true"),
         ("ports: ['127.0.0.1:80:80']", "--publish=127.0.0.1:80:80"),
@@ -629,7 +629,7 @@ fn the_backup_of_a_volume_becomes_labels_of_its_mounts() {
 }
 
 #[test]
-fn keys_that_were_refused_are_taken() {
+fn accepts_keys_that_earlier_releases_rejected() {
     let file = "
 services:
   base: {image: a, profiles: [never], user: me, volumes: ['data:/data', 'data:/data']}

@@ -97,7 +97,7 @@ const fn short(letter: char, flag: Flag) -> Flag {
     }
 }
 
-const fn both_ways(flag: Flag) -> Flag {
+const fn without_rm_flag(flag: Flag) -> Flag {
     Flag {
         removed: None,
         ..flag
@@ -241,14 +241,14 @@ const FLAGS: [Flag; 26] = [
         "GROUP",
         "supplementary group",
     ),
-    both_ways(flag(
+    without_rm_flag(flag(
         List::CapAdd,
         "cap-add",
         "CAPABILITY",
         "",
         "Linux capability to add",
     )),
-    both_ways(flag(
+    without_rm_flag(flag(
         List::CapDrop,
         "cap-drop",
         "CAPABILITY",
@@ -349,7 +349,7 @@ fn repeated(name: String, value: &'static str, help: String) -> Arg {
         .action(ArgAction::Append)
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
     chars
         .next()
@@ -392,7 +392,7 @@ impl<const UPDATE: bool> FromArgMatches for Lists<UPDATE> {
 impl Args for CreateLists {
     fn augment_args(command: Command) -> Command {
         let args = FLAGS.iter().map(|flag| {
-            let arg = repeated(flag.name.to_owned(), flag.value, capital(flag.what));
+            let arg = repeated(flag.name.to_owned(), flag.value, capitalize(flag.what));
             if let Some(letter) = flag.short {
                 arg.short(letter)
             } else {
@@ -421,7 +421,7 @@ impl Args for UpdateLists {
         } in &FLAGS
         {
             let Some(removed) = removed else {
-                args.push(repeated((*name).to_owned(), value, capital(what)));
+                args.push(repeated((*name).to_owned(), value, capitalize(what)));
                 continue;
             };
             let help = format!("Add or replace: {what}");

@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_steers_and_json_means_the_same(text in "[\\x00-\\xff\u{202e}]{0,30}") {
+        fn escapes_control_characters_and_preserves_json(text in "[\\x00-\\xff\u{202e}]{0,30}") {
             let steers = |c: char| c.is_control() || c == '\u{202e}';
             prop_assert!(!line(&text).contains(steers));
             let json = lines(&Value::from(text.clone()).to_string());

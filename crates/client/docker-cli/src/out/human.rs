@@ -24,7 +24,7 @@ pub fn bytes(count: u64) -> String {
         value /= 1024.0;
         unit += 1;
     }
-    let places = match value {
+    let decimals = match value {
         v if v >= 1000.0 => 0,
         v if v >= 100.0 => 1,
         v if v >= 10.0 => 2,
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_worded_as_docker_words_them() {
+    fn formats_durations_like_docker() {
         let cases = [
             (0, "Less than a second"),
             (1, "1 second"),

@@ -52,7 +52,7 @@ impl Template {
     /// # Errors
     /// If it names a field that the value does not have, or calls a function wrongly.
     pub fn render(&self, value: &Value) -> Result<String> {
-        self.fill(value, false)
+        self.execute(value, false)
     }
 
     /// Executes the template on column headers. Functions that transform or split values return
@@ -61,17 +61,17 @@ impl Template {
     /// # Errors
     /// If it names a column that does not exist, or calls a function wrongly.
     pub fn render_headers(&self, headers: &Value) -> Result<String> {
-        self.fill(headers, true)
+        self.execute(headers, true)
     }
 
-    fn fill(&self, value: &Value, headers: bool) -> Result<String> {
+    fn execute(&self, value: &Value, headers: bool) -> Result<String> {
         let escape = if self.keeps_lines {
             escape::lines
         } else {
             escape::line
         };
         let dialect = eval::Format { headers, escape };
-        self.parsed.fill(&dialect, value).map_err(FormatError)
+        self.parsed.execute(&dialect, value).map_err(FormatError)
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_rendered_is_named() {
+    fn render_errors_name_the_cause() {
         let cases = [
             (
                 "{{.Nope}}",

@@ -13,10 +13,10 @@ pub fn apply(add: &[String], drop: &[String], container: &mut ContainerSpec) {
     let to_add = named(add, added);
     let to_drop = named(drop, dropped);
     for name in to_drop.difference(&to_add) {
-        turn(name, dropped, added);
+        add_or_cancel(name, dropped, added);
     }
     for name in &to_add {
-        turn(name, added, dropped);
+        add_or_cancel(name, added, dropped);
     }
 }
 
@@ -39,7 +39,7 @@ fn capability(text: &str) -> String {
 }
 
 /// Adding a dropped capability only cancels the drop, and vice versa.
-fn turn(name: &str, list: &mut Vec<String>, opposite: &mut Vec<String>) {
+fn add_or_cancel(name: &str, list: &mut Vec<String>, opposite: &mut Vec<String>) {
     if opposite.iter().any(|other| other == name) {
         opposite.retain(|other| other != name);
     } else if !list.iter().any(|item| item == name) {

@@ -79,7 +79,7 @@ pub fn labels(texts: &[String]) -> Result<BTreeMap<String, String>> {
 ///
 /// # Errors
 /// If the value is not a boolean.
-pub fn truth(key: &str, value: &str) -> Result<bool> {
+pub fn boolean(key: &str, value: &str) -> Result<bool> {
     match value.to_lowercase().as_str() {
         "" | "true" | "1" | "t" => Ok(true),
         "false" | "0" | "f" => Ok(false),

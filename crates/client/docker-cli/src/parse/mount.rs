@@ -4,7 +4,7 @@ use wire::api::Mount;
 use wire::api::mount::bind_options::Propagation;
 use wire::api::mount::{BindOptions, Consistency, TmpfsOptions, Type, VolumeOptions};
 
-use super::keyed::{label, pairs, truth};
+use super::keyed::{boolean, label, pairs};
 use super::scalar::size;
 
 type Result<T> = std::result::Result<T, String>;
@@ -45,7 +45,7 @@ pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<M
             "type" => mount.r#type = kind(&value.to_lowercase())?.into(),
             "source" | "src" => mount.source = value,
             "target" | "dst" | "destination" => mount.target = value,
-            "readonly" | "ro" => mount.readonly = truth(&key, &value)?,
+            "readonly" | "ro" => mount.readonly = boolean(&key, &value)?,
             "consistency" => mount.consistency = consistency(&value)?.into(),
             _ => option(&mut options, &key, &value)?,
         }
@@ -100,9 +100,9 @@ fn unknown(key: &str) -> String {
 fn bind(options: &mut BindOptions, key: &str, value: &str) -> Result<()> {
     match (key, value) {
         ("propagation", _) => options.propagation = propagation(value)?.into(),
-        ("nonrecursive", _) => options.nonrecursive = truth("bind-nonrecursive", value)?,
+        ("nonrecursive", _) => options.nonrecursive = boolean("bind-nonrecursive", value)?,
         ("create-src" | "create-mountpoint", _) => {
-            options.createmountpoint = truth("bind-create-src", value)?;
+            options.createmountpoint = boolean("bind-create-src", value)?;
         }
         ("recursive", "enabled") => {}
         ("recursive", "disabled") => options.nonrecursive = true,
@@ -132,7 +132,7 @@ fn propagation(value: &str) -> Result<Propagation> {
 
 fn volume(options: &mut VolumeOptions, key: &str, value: &str) -> Result<()> {
     match key {
-        "nocopy" => options.nocopy = truth("volume-nocopy", value)?,
+        "nocopy" => options.nocopy = boolean("volume-nocopy", value)?,
         "subpath" => options.subpath = value.to_owned(),
         "label" => options.labels.extend([label(value)?]),
         "driver" => options.driver_config.get_or_insert_default().name = value.to_owned(),

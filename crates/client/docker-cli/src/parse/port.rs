@@ -276,7 +276,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[0-9:/=,a-z-]{0,24}") {
+        fn parsing_never_panics(text in "[0-9:/=,a-z-]{0,24}") {
             let _either = publish(&text);
         }
 

@@ -162,7 +162,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[0-9a-zA-Zµ. -]{0,12}") {
+        fn parsing_never_panics(text in "[0-9a-zA-Zµ. -]{0,12}") {
             let _either = (duration(&text), size(&text), cpus(&text), ratio(&text));
         }
 

@@ -34,9 +34,10 @@ const COLUMNS: [(&str, &str); 8] = [
 ];
 
 /// The prefix of a slot's older tasks, which are listed below its newest one.
-const PAST: &str = " \\_ ";
+const HISTORY_PREFIX: &str = " \\_ ";
 
 /// The context for formatting task rows.
+// RENAME: TaskFormatter
 pub struct View {
     /// Services by id.
     pub services: BTreeMap<String, Served>,
@@ -50,6 +51,7 @@ pub struct View {
 
 /// The details of a service that its task rows need.
 #[derive(Debug, Clone, Default)]
+// RENAME: ListedService
 pub struct Served {
     /// Its name.
     pub name: String,
@@ -76,10 +78,10 @@ impl Served {
 
 /// Shortens an ID.
 pub fn short(id: &str) -> String {
-    beginning(id).to_owned()
+    id_prefix(id).to_owned()
 }
 
-fn beginning(id: &str) -> &str {
+fn id_prefix(id: &str) -> &str {
     id.char_indices()
         .nth(ID_CHARS)
         .map_or(id, |(end, _)| &id[..end])
@@ -87,6 +89,7 @@ fn beginning(id: &str) -> &str {
 
 /// The fields of a task that a list shows.
 #[derive(Debug)]
+// RENAME: ListedTask
 pub struct Listed {
     /// Id.
     pub id: String,
@@ -109,6 +112,7 @@ pub struct Listed {
 impl Listed {
     /// Returns whether two tasks must be printed in the same batch. A slot's tasks are sorted
     /// together, and a job's skipped runs are computed from the first task of its run.
+    // RENAME: is_in_batch_with
     pub fn goes_with(&self, other: &Self) -> bool {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
@@ -167,12 +171,15 @@ impl View {
     /// # Errors
     /// If the template fails for a task.
     pub fn show(&self, tasks: &[Listed], printer: &mut Printer) -> Result<(), FormatError> {
-        let mut sorted: Vec<_> = tasks.iter().map(|task| (self.place(task), task)).collect();
-        sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
+        let mut sorted: Vec<_> = tasks
+            .iter()
+            .map(|task| (self.sort_key(task), task))
+            .collect();
+        sorted.sort_by_key(|(sort_key, task)| (*sort_key, Reverse(task.created)));
         let mut above = None;
-        sorted.into_iter().try_for_each(|(place, task)| {
-            let is_past = above.replace(place) == Some(place);
-            let cells = || self.cells(task, if is_past { PAST } else { "" });
+        sorted.into_iter().try_for_each(|(sort_key, task)| {
+            let is_past = above.replace(sort_key) == Some(sort_key);
+            let cells = || self.cells(task, if is_past { HISTORY_PREFIX } else { "" });
             printer.row_from(self.id(task), cells, || self.row(task, is_past))
         })
     }
@@ -180,11 +187,11 @@ impl View {
     fn service<'a>(&'a self, task: &'a Listed) -> &'a str {
         let id = &task.service_id;
         let known = self.services.get(id);
-        known.map_or_else(|| beginning(id), |service| &service.name)
+        known.map_or_else(|| id_prefix(id), |service| &service.name)
     }
 
     /// Returns the sort key, which is equal for tasks of the same name.
-    fn place<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
+    fn sort_key<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
         let rest = match task.service_id.as_str() {
             "" => &task.own_name,
             _ if self.by_node(task) => &task.node_id,
@@ -211,7 +218,7 @@ impl View {
     fn id<'a>(&self, task: &'a Listed) -> &'a str {
         match self.no_trunc {
             true => &task.id,
-            false => beginning(&task.id),
+            false => id_prefix(&task.id),
         }
     }
 
@@ -224,7 +231,7 @@ impl View {
             self.id(task).into(),
             name.into(),
             self.image(task).into(),
-            node.unwrap_or_else(|| beginning(&task.node_id)).into(),
+            node.unwrap_or_else(|| id_prefix(&task.node_id)).into(),
             state(task.desired).into(),
             self.current(task).into(),
             self.error(task).into(),
@@ -345,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_runs_into_its_next_due_time_says_what_was_left_out() {
+    fn overrunning_task_shows_skipped_runs() {
         let label = |key: &str, value: &str| (format!("swarm.{key}"), value.to_owned());
         let service = Service {
             id: "s1".into(),
@@ -388,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_of_a_slot_follows_its_newest_task() {
+    fn slot_history_follows_its_newest_task() {
         let view = View {
             services: [served("s1", "web", false)].into(),
             nodes: [("n1".to_owned(), "host-a".to_owned())].into(),

@@ -12,7 +12,7 @@ use crate::flags::lists::{Edits, List};
 use crate::parse::reference::Ids;
 use crate::parse::{keyed, port, reference, resource};
 
-/// Applies all lists. `ids` has an id for every name that [`wanted`] gives.
+/// Applies all lists. `ids` has an id for every name that [`referenced_names`] gives.
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
@@ -32,6 +32,7 @@ pub fn apply(spec: &mut ServiceSpec, edits: &Edits, ids: &Ids) -> Result<()> {
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
+// RENAME: referenced_names
 pub fn wanted(edits: &Edits, list: List) -> Result<Vec<String>> {
     let refuse = |text: &str, why: String| SpecError::flag(&edits.flag(list), text, why);
     let name = |text: &String| match list {

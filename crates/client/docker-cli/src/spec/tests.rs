@@ -131,10 +131,10 @@ fn run_options_are_added_replaced_and_removed() {
 }
 
 /// Flags of `service create`, and a predicate on the resulting spec.
-type Claim = (&'static str, fn(&ServiceSpec) -> bool);
+type Case = (&'static str, fn(&ServiceSpec) -> bool);
 
-fn check(claims: &[Claim]) {
-    for (flags, holds) in claims {
+fn check(cases: &[Case]) {
+    for (flags, holds) in cases {
         let spec = create(flags);
         assert!(holds(&spec), "{flags} gave {spec:#?}");
     }
@@ -286,7 +286,7 @@ fn each_policy_flag_sets_its_field() {
 }
 
 #[test]
-fn modes_take_the_counts_they_have() {
+fn modes_accept_only_their_own_counts() {
     let mode = |mode, flags| create_mode(mode, flags).map(|s| s.mode.unwrap());
     assert!(
         matches!(mode("replicated", "--replicas 3"), Ok(Mode::Replicated(r)) if r.replicas == 3)
@@ -310,7 +310,7 @@ fn modes_take_the_counts_they_have() {
 }
 
 #[test]
-fn an_update_adds_replaces_and_takes_away() {
+fn update_adds_replaces_and_removes() {
     let old = create(
         "-e A=1 -e B=2 -l x=1 -p 8080:80 -p 53:53/udp --mount type=tmpfs,target=/t --secret key \
          -p 8443:443 -p 25:25 --constraint a==b --ulimit nofile=1:2 --replicas 4",
@@ -338,7 +338,7 @@ fn an_update_adds_replaces_and_takes_away() {
 }
 
 #[test]
-fn capabilities_are_taken_back_before_they_are_turned_round() {
+fn opposite_capability_flags_cancel_out() {
     let mut spec = create("--cap-add A --cap-drop A --cap-drop ALL");
     for (flags, added, dropped) in [
         ("", &["CAP_A"][..], &["ALL"][..]),
@@ -373,7 +373,7 @@ fn log_options_without_a_driver_are_added_to_those_of_the_known_one() {
 }
 
 #[test]
-fn a_variable_without_a_value_is_taken_away_from_the_image() {
+fn bare_variable_unsets_the_images_value() {
     let spec = update(&create("-e SWARM_NO_SUCH=1"), "--env-add SWARM_NO_SUCH").unwrap();
     assert_eq!(container(&spec).env, ["SWARM_NO_SUCH"]);
 }
@@ -399,7 +399,7 @@ fn a_bad_item_names_its_flag() {
 }
 
 #[test]
-fn what_takes_the_place_of_another_one_of_the_same_command_is_refused() {
+fn rejects_duplicate_targets_in_one_command() {
     for (flag, one, other) in [
         ("mount", "source=a,target=/x", "source=b,target=/x"),
         ("secret", "source=key,target=k", "source=key,target=k"),
@@ -452,7 +452,7 @@ fn options_travel_as_labels_and_updates_change_one_at_a_time() {
 }
 
 #[test]
-fn a_schedule_is_set_changed_and_taken_away() {
+fn sets_changes_and_removes_a_schedule() {
     let flags = "--schedule '*/5 * * * *' --schedule-timezone Europe/Berlin --schedule-history 1";
     let spec = create_mode("replicated-job", flags).unwrap();
     let value = |spec: &ServiceSpec, key: &str| {

@@ -8,18 +8,18 @@ use super::{Result, Scope};
 use crate::Dialect;
 
 /// The functions that every template may call.
-pub(super) const KNOWN: &str = "and eq ge gt index join le len lt ne not or print printf println \
+pub(super) const BUILT_IN: &str = "and eq ge gt index join le len lt ne not or print printf println \
     slice";
 
 /// The functions that only secrets and configs may call.
-pub(super) const OF_PAYLOADS: &str = "config env secret";
+pub(super) const PAYLOAD_ONLY: &str = "config env secret";
 
 pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Value> {
     use Value::{Bool, Labels, Text};
-    let labels = &scope.facts.service_labels;
+    let labels = &scope.context.service_labels;
     let count = |count: usize| Value::Number(i64::try_from(count).unwrap_or(i64::MAX));
     Ok(match (name, args) {
-        ("not", [value]) => Bool(!scope.truth(value)),
+        ("not", [value]) => Bool(!scope.is_true(value)),
         ("eq", [first, rest @ ..]) if !rest.is_empty() => {
             let orders = rest.iter().map(|other| compare(first, other));
             Bool(
@@ -50,8 +50,8 @@ pub(super) fn call(scope: &Scope<'_>, name: &str, args: &[Value]) -> Result<Valu
 
 /// Formats a value and charges the result to the budget.
 pub(super) fn printed(scope: &Scope<'_>, value: &Value) -> Result<String> {
-    let text = value.text(scope.facts);
-    scope.spend(text.len() - value.bytes())?;
+    let text = value.text(scope.context);
+    scope.charge(text.len() - value.bytes())?;
     Ok(text)
 }
 
@@ -83,7 +83,7 @@ fn slice(text: &str, bounds: &[Value]) -> Result<String> {
 }
 
 fn join(scope: &Scope<'_>, separator: &str, parts: &[Value]) -> Result<String> {
-    scope.spend(separator.len().saturating_mul(parts.len()))?;
+    scope.charge(separator.len().saturating_mul(parts.len()))?;
     let parts = parts.iter().map(|part| printed(scope, part));
     Ok(parts.collect::<Result<Vec<_>>>()?.join(separator))
 }
@@ -99,7 +99,11 @@ fn printf(scope: &Scope<'_>, format: &str, values: &[Value]) -> Result<String> {
     let mut values = values.iter();
     let filled = crate::printf(format, |verb, width| {
         let value = values.next()?;
-        Some(scope.spend(width).and_then(|()| place(scope, verb, value)))
+        Some(
+            scope
+                .charge(width)
+                .and_then(|()| format_argument(scope, verb, value)),
+        )
     })?;
     match values.next() {
         None => Ok(filled),
@@ -109,7 +113,7 @@ fn printf(scope: &Scope<'_>, format: &str, values: &[Value]) -> Result<String> {
     }
 }
 
-fn place(scope: &Scope<'_>, verb: char, value: &Value) -> Result<String> {
+fn format_argument(scope: &Scope<'_>, verb: char, value: &Value) -> Result<String> {
     // Rust and Go quote these characters identically.
     let is_plain = |c: char| matches!(c, ' '..='~' | '\n' | '\r' | '\t');
     match (verb, value) {

@@ -7,7 +7,7 @@ use super::*;
 
 fn expand(text: &str) -> Result<String> {
     let labels = [("tier", "front"), ("a.b", "c")];
-    let facts = TemplateContext {
+    let context = TemplateContext {
         service_name: "web".into(),
         service_labels: labels.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
         node_hostname: "n1".into(),
@@ -16,16 +16,16 @@ fn expand(text: &str) -> Result<String> {
         task_slot: "3".into(),
         ..TemplateContext::default()
     };
-    expand_text(text, &facts)
+    expand_text(text, &context)
 }
 
 #[test]
 fn the_name_of_a_label_may_have_dots_anywhere() {
-    let facts = TemplateContext {
+    let context = TemplateContext {
         service_labels: [(".a..b.".to_owned(), "c".to_owned())].into(),
         ..TemplateContext::default()
     };
-    let expanded = expand_text("{{.Service.Labels..a..b.}}", &facts);
+    let expanded = expand_text("{{.Service.Labels..a..b.}}", &context);
     assert_eq!(expanded.unwrap(), "c");
     assert!(expand("{{.Service..Name}}").is_err());
 }
@@ -98,7 +98,7 @@ fn conditions_loops_variables_and_functions_expand() {
 }
 
 #[test]
-fn what_cannot_be_expanded_is_an_error_also_in_a_branch_that_is_not_taken() {
+fn reports_errors_even_in_untaken_branches() {
     let error = |template: &str| expand(template).unwrap_err();
     let hidden = |action: &str| error(&format!("{{{{if false}}}}{action}{{{{end}}}}"));
     assert_eq!(error("{{.Service.Name"), Unclosed);
@@ -127,7 +127,7 @@ fn what_cannot_be_expanded_is_an_error_also_in_a_branch_that_is_not_taken() {
 }
 
 #[test]
-fn loops_and_variables_that_multiply_are_cut_short() {
+fn exponential_templates_exhaust_the_budget() {
     let loops = "{{range $.Service.Labels}}".repeat(30) + &"{{end}}".repeat(30);
     let doubling = r#"{{$a := "a"}}"#.to_owned() + &"{{$a = print $a $a}}".repeat(60);
     let chain = format!("{{{{$x := 1{}}}}}", "|or".repeat(2_000));

@@ -34,22 +34,22 @@ impl Part {
         }
     }
 
-    fn field(self, name: &str, facts: &TemplateContext) -> Option<Value> {
+    fn field(self, name: &str, context: &TemplateContext) -> Option<Value> {
         let text = match (self, name) {
             (Self::All, "Service") => return Some(Value::Part(Self::Service)),
             (Self::All, "Node") => return Some(Value::Part(Self::Node)),
             (Self::All, "Task") => return Some(Value::Part(Self::Task)),
             (Self::Node, "Platform") => return Some(Value::Part(Self::Platform)),
             (Self::Service, "Labels") => return Some(Value::Labels),
-            (Self::Service, "ID") => &facts.service_id,
-            (Self::Service, "Name") => &facts.service_name,
-            (Self::Node, "ID") => &facts.node_id,
-            (Self::Node, "Hostname") => &facts.node_hostname,
-            (Self::Platform, "Architecture") => &facts.node_architecture,
-            (Self::Platform, "OS") => &facts.node_os,
-            (Self::Task, "ID") => &facts.task_id,
-            (Self::Task, "Name") => &facts.task_name,
-            (Self::Task, "Slot") => &facts.task_slot,
+            (Self::Service, "ID") => &context.service_id,
+            (Self::Service, "Name") => &context.service_name,
+            (Self::Node, "ID") => &context.node_id,
+            (Self::Node, "Hostname") => &context.node_hostname,
+            (Self::Platform, "Architecture") => &context.node_architecture,
+            (Self::Platform, "OS") => &context.node_os,
+            (Self::Task, "ID") => &context.task_id,
+            (Self::Task, "Name") => &context.task_name,
+            (Self::Task, "Slot") => &context.task_slot,
             _ => return None,
         };
         Some(Value::Text(text.clone()))
@@ -57,14 +57,14 @@ impl Part {
 }
 
 impl Value {
-    pub(super) fn follow(&self, fields: &[String], facts: &TemplateContext) -> Result<Self> {
+    pub(super) fn follow(&self, fields: &[String], context: &TemplateContext) -> Result<Self> {
         let unknown = || TemplateError::UnknownField(format!(".{}", fields.join(".")));
         let mut value = self.clone();
         for (at, name) in fields.iter().enumerate() {
             value = match value {
-                Self::Part(part) => part.field(name, facts).ok_or_else(unknown)?,
+                Self::Part(part) => part.field(name, context).ok_or_else(unknown)?,
                 // A label's name may have dots.
-                Self::Labels => return label(fields[at..].join("."), facts),
+                Self::Labels => return label(fields[at..].join("."), context),
                 _ => return Err(unknown()),
             };
         }
@@ -80,27 +80,27 @@ impl Value {
     }
 
     /// Formats the value as Go does.
-    pub(super) fn text(&self, facts: &TemplateContext) -> String {
+    pub(super) fn text(&self, context: &TemplateContext) -> String {
         match self {
-            Self::Bool(truth) => truth.to_string(),
+            Self::Bool(is_true) => is_true.to_string(),
             Self::Number(number) => number.to_string(),
             Self::Text(text) => text.clone(),
             Self::Labels => {
-                let labels = facts.service_labels.iter();
+                let labels = context.service_labels.iter();
                 let labels: Vec<_> = labels.map(|(k, v)| format!("{k}:{v}")).collect();
                 format!("map[{}]", labels.join(" "))
             }
             Self::Part(part) => {
-                let fields = part.names().iter().filter_map(|n| part.field(n, facts));
-                let fields: Vec<_> = fields.map(|field| field.text(facts)).collect();
+                let fields = part.names().iter().filter_map(|n| part.field(n, context));
+                let fields: Vec<_> = fields.map(|field| field.text(context)).collect();
                 format!("{{{}}}", fields.join(" "))
             }
         }
     }
 }
 
-fn label(name: String, facts: &TemplateContext) -> Result<Value> {
-    let found = facts.service_labels.get(&name).cloned().map(Value::Text);
+fn label(name: String, context: &TemplateContext) -> Result<Value> {
+    let found = context.service_labels.get(&name).cloned().map(Value::Text);
     found.ok_or(TemplateError::Missing {
         kind: "the service label",
         name,

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_cause() {
+    fn errors_name_the_cause() {
         for (text, cause) in [
             ("a.test", "a port is required"),
             ("https://a.test:80", "without a scheme"),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_accepted_reads_back_the_same() {
+    fn accepted_values_round_trip() {
         let pieces = "a|.|*.|/|:8|=|,|,strip|,check=/|,drain=1m|,redirect=b|,certificate=| |é|-|\
                       ,sticky|,weight=0";
         let pieces: Vec<_> = pieces.split('|').collect();

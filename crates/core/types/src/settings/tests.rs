@@ -16,7 +16,7 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
 }
 
 #[test]
-fn options_survive_the_labels_and_leave_those_of_the_user() {
+fn service_options_round_trip_and_preserve_user_labels() {
     let options = ServiceOptions {
         routes: [("web".to_owned(), "a.test:80".parse().unwrap())].into(),
         strategy: Some(Strategy::Binpack),
@@ -52,7 +52,7 @@ fn the_default_leaves_no_label() {
 }
 
 #[test]
-fn a_bad_label_is_refused_by_key_and_with_what_it_may_be() {
+fn label_errors_name_the_key_and_valid_values() {
     let cases = [
         ("swarm.strategy", "fair", "spread, binpack, random"),
         ("swarm.priority", "101", "0 to 100"),
@@ -69,7 +69,7 @@ fn a_bad_label_is_refused_by_key_and_with_what_it_may_be() {
 }
 
 #[test]
-fn cluster_options_survive_the_labels() {
+fn cluster_options_round_trip() {
     let options = ClusterOptions {
         strategy: Strategy::Random,
         preemption: true,

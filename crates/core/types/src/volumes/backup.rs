@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_is_read_as_people_type_it_and_never_keeps_nothing() {
+    fn parses_retention_and_rejects_keeping_nothing() {
         let read = |text: &str| text.parse::<Retention>().map(|r| r.to_string());
         assert_eq!(read(" Weekly=4, daily=7,").unwrap(), "daily=7,weekly=4");
         for (bad, why) in [
@@ -203,7 +203,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(31), ..<_>::default() })]
 
         #[test]
-        fn whatever_is_accepted_keeps_something_and_reads_back(
+        fn accepted_retention_keeps_a_backup_and_round_trips(
             text in "((last|daily|yearly|\\PC)=?[0-9]{0,6}[, ]){0,3}"
         ) {
             if let Ok(retention) = text.parse::<Retention>() {

@@ -31,6 +31,7 @@ pub struct Operation {
 
 /// The kinds of operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: OperationKind
 pub enum Work {
     /// Opens the cluster's repository, or creates it.
     Check,
@@ -99,6 +100,7 @@ pub enum Phase {
 
 /// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: OperationOutcome
 pub struct Outcome {
     /// The cause of a failure, or a warning after a success.
     pub message: String,

@@ -76,7 +76,7 @@ fn only_jobs_have_schedules_and_jobs_have_no_progress_deadline() {
 }
 
 #[test]
-fn a_schedule_whose_year_is_over_is_refused_when_it_is_asked_for() {
+fn rejects_a_schedule_in_the_past() {
     let view = applied(vec![]);
     let spec = scheduled("0 1 0 1 1 * 1970", |_| {});
     assert_eq!(service(&spec), Ok(()), "it did fire once");
@@ -87,7 +87,7 @@ fn a_schedule_whose_year_is_over_is_refused_when_it_is_asked_for() {
 }
 
 #[test]
-fn names_to_wait_for_are_checked_by_path() {
+fn dependency_errors_have_a_path() {
     assert_eq!(
         service(&depending("web", &["db", "migrate:completed"])),
         Ok(())
@@ -136,7 +136,7 @@ fn applied(actions: Vec<Action>) -> State {
 }
 
 #[test]
-fn services_that_would_wait_for_one_another_are_refused_with_the_circle() {
+fn rejects_and_prints_dependency_cycles() {
     let view = declared(vec![
         depending("db", &["cache"]),
         depending("cache", &["x", "web"]),
@@ -157,7 +157,7 @@ fn services_that_would_wait_for_one_another_are_refused_with_the_circle() {
 }
 
 #[test]
-fn a_circle_among_others_does_not_catch_whoever_waits_for_one_of_them() {
+fn allows_depending_on_a_cycle_of_other_services() {
     let view = declared(vec![depending("a", &["b"]), depending("b", &["a"])]);
     assert_eq!(service_refs(&view, None, &depending("web", &["a"])), Ok(()));
 }
@@ -298,7 +298,7 @@ fn nodes_that_do_not_fit_do_not_count_and_nodes_that_are_down_do() {
 }
 
 #[test]
-fn a_port_that_another_service_holds_leaves_no_room_on_its_node() {
+fn port_of_another_service_excludes_its_node() {
     let mut view = cluster(&[1, 1, 1], |_, _| {});
     let other = ServiceId::random(&mut SeededEntropy::new(4));
     let mut spec = good();
@@ -340,7 +340,7 @@ fn a_port_that_another_service_holds_leaves_no_room_on_its_node() {
 }
 
 #[test]
-fn resources_and_the_limit_per_node_set_the_room_too() {
+fn resources_and_max_replicas_limit_capacity() {
     let view = cluster(&[4, 2], |_, _| {});
     let reserve = |gib: i64| {
         move |s: &mut ServiceSpec| {
@@ -378,7 +378,7 @@ fn resources_and_the_limit_per_node_set_the_room_too() {
 }
 
 #[test]
-fn more_replicas_than_there_is_room_for_are_warned_about() {
+fn warns_if_replicas_exceed_capacity() {
     let view = cluster(&[1, 1, 1], |_, _| {});
     let mut spec = good();
     spec.mode = ServiceMode::Replicated { replicas: 7 };
@@ -420,7 +420,7 @@ fn a_global_service_with_a_fixed_port_never_starts_first() {
 }
 
 #[test]
-fn what_was_impossible_before_does_not_stand_in_the_way_of_other_changes() {
+fn existing_unsatisfiable_policy_does_not_block_other_changes() {
     let view = cluster(&[1, 1], |_, _| {});
     let spec = start_first(2, host_port);
     assert_eq!(

@@ -25,9 +25,9 @@ impl Dialect for Format {
     fn literal(&self, literal: &Literal) -> Result<Value> {
         Ok(match literal {
             Literal::Nil => Value::Null,
-            Literal::Bool(truth) => (*truth).into(),
+            Literal::Bool(is_true) => (*is_true).into(),
             Literal::Number(number) => (*number).into(),
-            Literal::Text(text) | Literal::OddText(text) => text.as_str().into(),
+            Literal::Text(text) | Literal::TextWithUnknownEscape(text) => text.as_str().into(),
         })
     }
 
@@ -53,8 +53,8 @@ impl Dialect for Format {
         found.filter(|_| object::is_map(map))
     }
 
-    fn truth(&self, value: &Value) -> bool {
-        truth(value)
+    fn is_true(&self, value: &Value) -> bool {
+        is_true(value)
     }
 
     fn entries(&self, value: &Value) -> Result<Pairs<Value>> {
@@ -80,7 +80,7 @@ impl Dialect for Format {
 fn adds_controls(calls: &Pipeline) -> bool {
     calls.iter().flatten().any(|term| match term {
         Term::Function(name) => name == "println",
-        Term::Literal(Literal::Text(text) | Literal::OddText(text)) => {
+        Term::Literal(Literal::Text(text) | Literal::TextWithUnknownEscape(text)) => {
             text.contains(char::is_control)
         }
         Term::Nested(calls) => adds_controls(calls),
@@ -162,7 +162,7 @@ fn function(name: &str, args: &[Value]) -> Result<Value> {
         ("index", [from, keys @ ..]) => index(from, keys),
         ("eq", [first, rest @ ..]) if !rest.is_empty() => Ok(rest.contains(first).into()),
         ("ne", [first, second]) => Ok((first != second).into()),
-        ("not", [value]) => Ok((!truth(value)).into()),
+        ("not", [value]) => Ok((!is_true(value)).into()),
         _ if FUNCTIONS.contains(&name) => Err(format!(
             "wrong number of arguments for \"{name}\": {}",
             args.len()
@@ -233,7 +233,7 @@ fn title(text: &str) -> String {
     first.into_iter().flatten().chain(chars).collect()
 }
 
-fn truth(value: &Value) -> bool {
+fn is_true(value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(value) => *value,
