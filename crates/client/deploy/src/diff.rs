@@ -10,8 +10,8 @@ use manager_client::error::Result;
 use serde_json::{Value, json};
 use wire::api::ServiceSpec;
 
-use crate::keep::normalized;
 use crate::plan::{Action, PLACEHOLDER_ID, Plan};
+use crate::preserve::normalized;
 
 /// The lines of a spec, as the values at each path.
 type Lines = BTreeMap<String, Vec<String>>;

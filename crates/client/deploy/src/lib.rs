@@ -8,9 +8,9 @@ mod check;
 mod conflicts;
 mod diff;
 mod files;
-mod keep;
 mod order;
 mod plan;
+mod preserve;
 mod remove;
 
 pub use plan::{Options, Plan};

@@ -23,7 +23,7 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
-use crate::keep::{Kept, is_up_to_date, keep, names_same_image};
+use crate::preserve::{Kept, is_up_to_date, keep, names_same_image};
 use crate::{check, conflicts, remove};
 
 /// A valid id for an object that does not exist.

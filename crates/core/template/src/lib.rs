@@ -7,15 +7,15 @@
 //! A [`Dialect`] defines the values and functions. [`spec`] has the dialect for specs, secrets and
 //! configs; the CLI has its own for `--format`.
 
+mod exec;
 mod names;
 mod parse;
 mod printf;
 pub mod spec;
-mod walk;
 
+pub use exec::{Action, Dialect, Pairs};
 pub use parse::ParseError;
 pub use printf::printf;
-pub use walk::{Action, Dialect, Pairs};
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,6 +101,6 @@ impl Template {
     /// # Errors
     /// If the dialect fails, or a variable is undefined.
     pub fn execute<D: Dialect>(&self, dialect: &D, value: &D::Value) -> Result<String, D::Error> {
-        walk::execute(&self.nodes, dialect, value)
+        exec::execute(&self.nodes, dialect, value)
     }
 }

@@ -4,15 +4,15 @@
 //! capacity, such as whether a secret exists or a port is free. A function reports all the problems
 //! that it finds, and never modifies the spec.
 
+mod capacity;
 mod cluster;
 mod container;
 mod counts;
 mod image;
-mod impossible;
 mod lenient;
 mod names;
 mod network;
-mod options;
+mod placement;
 mod problem;
 mod refs;
 mod service;
@@ -23,10 +23,10 @@ mod timing;
 #[cfg(test)]
 mod tests;
 
+pub use capacity::{doubtful, impossible, service_policies};
 pub use cluster::{cluster, cluster_limits, config, node, secret};
 pub use counts::{Counted, Counts, counts};
 pub use image::{ImageError, parse_image};
-pub use impossible::{doubtful, impossible, service_policies};
 pub use lenient::lenient_part;
 pub use network::{network, volume};
 pub use problem::{Invalid, Problem};

@@ -10,7 +10,7 @@ use types::service::{
 use types::{ServiceMode, ServiceSpec};
 
 use crate::names::check_name;
-use crate::options::check_placement_options;
+use crate::placement::check_placement_options;
 use crate::problem::{Check, Invalid, Problem};
 use crate::task::check_task;
 use crate::templates::check_templates;

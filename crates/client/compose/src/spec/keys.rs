@@ -5,7 +5,7 @@ use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;
 
 use super::service::Builder;
-use super::{container, deploy, files, health, mounts, networks, ports, run, security};
+use super::{container, credential_spec, deploy, files, health, mounts, networks, ports, run};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -96,7 +96,7 @@ const KEYS: &[Key] = &[
     key("cpus", Rule::Convert(|b, v| deploy::amount(b, ("limit", "cpus"), v)),
         Rule::LeftOut("deploy.resources.limits.cpus"), ""),
     compose("cpuset", run::setting, ""),
-    both("credential_spec", security::credentials, "Windows nodes only"),
+    both("credential_spec", credential_spec::credentials, "Windows nodes only"),
     both("depends_on", health::depends_on,
         "a service that others wait for to complete becomes a job"),
     both("deploy", deploy::deploy, "`resources.reservations.devices` works like `gpus`"),

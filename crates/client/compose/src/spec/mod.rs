@@ -1,25 +1,21 @@
 //! Converts the model to specs.
 
-mod backup;
-mod binds;
 mod build;
 mod commands;
 mod container;
 mod context;
+mod credential_spec;
 mod deploy;
 mod files;
 mod health;
 mod keys;
-mod mounts;
 mod names;
 mod networks;
-mod owned;
 mod ports;
 mod routes;
 mod run;
-mod security;
-mod seed;
 mod service;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -30,7 +26,8 @@ pub use self::build::Build;
 use self::context::Context;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
-pub use self::owned::VolumeName;
+pub use self::volumes::VolumeName;
+use self::volumes::{binds, mounts};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::Host;

@@ -3,26 +3,27 @@
 use docker_cli::parse::mount;
 use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 
-use super::context::{Context, is_external};
-use super::keys::REMOVE_HINT;
-use super::service::Builder;
-use super::{EXTERNAL_LABEL, STACK_LABEL, binds, names};
+use super::binds;
 use crate::error::Result;
 use crate::field::{Field, keyed};
 use crate::host::clean;
 use crate::load::Project;
 use crate::load::short::{checked_volume_parts, is_path, is_propagation, volume_parts};
+use crate::spec::context::{Context, is_external};
+use crate::spec::keys::REMOVE_HINT;
+use crate::spec::service::Builder;
+use crate::spec::{EXTERNAL_LABEL, STACK_LABEL, names};
 
 /// The longest chain of `volumes_from`.
 const INHERITED_MAX: usize = 8;
 
-pub(super) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+pub(in crate::spec) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
 /// A mount as the keys and values of `--mount`.
-pub(super) type Pairs = Vec<(&'static str, String)>;
+pub(in crate::spec) type Pairs = Vec<(&'static str, String)>;
 
 /// Adds a mount, unless the service already has an identical one.
-pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
+pub(in crate::spec) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
     let owned = pairs
         .iter()
         .map(|(key, value)| ((*key).to_owned(), value.clone()));
@@ -34,7 +35,7 @@ pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Resu
     Ok(())
 }
 
-pub(super) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let owner = b.name;
     value
         .items()
@@ -86,7 +87,7 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
 }
 
 /// The name of the volume that stands for an anonymous one, with a template for the slot.
-pub(super) fn anonymous_name(project: &Project, service: &str, target: &str) -> String {
+pub(in crate::spec) fn anonymous_name(project: &Project, service: &str, target: &str) -> String {
     let name = names::derived(&format!("{}_{service}{target}", project.name));
     format!("{name}-{SLOT_TEMPLATE}")
 }
@@ -101,7 +102,7 @@ fn target_of(item: &Field<'_>) -> String {
 }
 
 /// Adds the mounts of `volumes_from`, except where the service has one of its own.
-pub(super) fn inherit(b: &mut Builder<'_>) -> Result<()> {
+pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
     let own = b.field.items_of("volumes")?;
     let mut targets: std::collections::BTreeSet<_> = own.iter().map(target_of).collect();
     let mut open = vec![(b.field.clone(), false)];
@@ -225,7 +226,7 @@ fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs>
     Ok(vec![("type", "bind".to_owned()), ("source", source)])
 }
 
-pub(super) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
+pub(in crate::spec) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
     (
         "volume-label",
         format!("{STACK_LABEL}={}", context.project.name),
@@ -269,7 +270,7 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
 }
 
 /// `tmpfs`: a list of `TARGET[:OPTIONS]`.
-pub(super) fn tmpfs(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(in crate::spec) fn tmpfs(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
     for item in value.items() {
         let text = item.text()?;

@@ -2,10 +2,10 @@
 
 use docker_cli::parse::scalar;
 
-use super::context::Context;
 use super::mounts::Pairs;
 use crate::error::Result;
 use crate::field::Field;
+use crate::spec::context::Context;
 
 /// Reads the name of a target, or a mapping of settings. The manager checks the values.
 pub(super) fn labels(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {

@@ -9,19 +9,20 @@ use std::path::{Path, PathBuf};
 use types::seed::PARTS_LABEL;
 use wire::api::FileTarget;
 
-use super::files::{self, CONFIG_BYTES_MAX, File, FileKind, Source};
-use super::service::Builder;
-use super::{DIRECTORY_LABEL, mounts, names, seed};
+use super::{mounts, seed};
 use crate::error::Result;
 use crate::field::Field;
 use crate::host::clean;
 use crate::load::short::volume_parts;
+use crate::spec::files::{self, CONFIG_BYTES_MAX, File, FileKind, Source};
+use crate::spec::service::Builder;
+use crate::spec::{DIRECTORY_LABEL, names};
 
 /// The maximum number of entries in a bound directory. Each file becomes a separate mount.
 const ENTRIES_MAX: usize = 256;
 
 /// The maximum size of all files of a project. Managers and nodes keep them in memory.
-pub(super) const TOTAL_BYTES_MAX: usize = 16 << 20;
+pub(in crate::spec) const TOTAL_BYTES_MAX: usize = 16 << 20;
 
 const SECRET_BYTES_MAX: u64 = 500 << 10;
 
@@ -34,7 +35,7 @@ const SEED_HINT: &str = "move the content away to start with an empty volume, or
                          directory to a node and bind its absolute path";
 
 /// A bind mount whose source is inside the project.
-pub(super) struct Bind<'a> {
+pub(in crate::spec) struct Bind<'a> {
     pub field: Field<'a>,
     /// Relative to the project directory, and empty for that directory itself.
     pub source: PathBuf,
@@ -43,7 +44,7 @@ pub(super) struct Bind<'a> {
 }
 
 /// An entry of `volumes`, if it binds a path inside the project.
-pub(super) fn inside_project<'a>(item: &Field<'a>) -> Result<Option<Bind<'a>>> {
+pub(in crate::spec) fn inside_project<'a>(item: &Field<'a>) -> Result<Option<Bind<'a>>> {
     let (source, target, is_read_only) = match item.value.as_str().and_then(volume_parts) {
         Some((source, target, options)) if source.starts_with('.') => (
             source.to_owned(),
@@ -69,7 +70,7 @@ pub(super) fn inside_project<'a>(item: &Field<'a>) -> Result<Option<Bind<'a>>> {
 }
 
 /// The paths inside the project that a service may write to.
-pub(super) fn writable(service: &Field<'_>) -> Result<Vec<PathBuf>> {
+pub(in crate::spec) fn writable(service: &Field<'_>) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for item in service.items_of("volumes")? {
         let bind = inside_project(&item)?.filter(|bind| !bind.is_read_only);
@@ -79,7 +80,7 @@ pub(super) fn writable(service: &Field<'_>) -> Result<Vec<PathBuf>> {
 }
 
 /// Converts a bind. Returns `false` in a stack, where it stays a path of the node.
-pub(super) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<bool> {
+pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<bool> {
     let context = b.context;
     let path = context.project.dir.join(&bind.source);
     let shown = format!("./{}", bind.source.display());

@@ -9,9 +9,9 @@ use tar::{EntryType, Header};
 use wire::api::FileTarget;
 
 use super::binds::TOTAL_BYTES_MAX;
-use super::files::{self, File, FileKind, Source};
-use super::service::Builder;
-use super::{STACK_LABEL, names};
+use crate::spec::files::{self, File, FileKind, Source};
+use crate::spec::service::Builder;
+use crate::spec::{STACK_LABEL, names};
 
 /// The size of one part, below the limit for a secret.
 const PART_BYTES: usize = 480 << 10;

@@ -4,10 +4,11 @@ use wire::api::ServiceSpec;
 use wire::api::mount::Type;
 use wire::api::task_spec::Runtime;
 
-use super::context::is_external;
-use super::{DIRECTORY_LABEL, STACK_LABEL, mounts};
+use super::mounts;
 use crate::error::Result;
 use crate::load::Project;
+use crate::spec::context::is_external;
+use crate::spec::{DIRECTORY_LABEL, STACK_LABEL};
 
 /// The name of a volume, or of one volume for each replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
