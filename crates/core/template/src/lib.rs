@@ -15,7 +15,7 @@ pub mod spec;
 
 pub use exec::{Action, Dialect, Pairs};
 pub use parse::ParseError;
-pub use printf::printf;
+pub use printf::{format_map, printf};
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! The parts of Go's `fmt` that both dialects share: `printf` and the format of maps.
 
+use std::fmt::Display;
+
 /// Expands the verbs `%s`, `%v`, `%d` and `%q`, each with an optional width. `next` receives the
 /// verb and the width, and returns the formatted argument.
 ///
@@ -41,4 +43,12 @@ pub fn printf<E: From<String>>(
     }
     out.push_str(rest);
     Ok(out)
+}
+
+/// Formats the entries of a map as Go's `%v` does: `map[a:1 b:2]`.
+pub fn format_map(entries: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
+    let entries = entries
+        .into_iter()
+        .map(|(key, value)| format!("{key}:{value}"));
+    format!("map[{}]", entries.collect::<Vec<_>>().join(" "))
 }

@@ -85,11 +85,7 @@ impl Value {
             Self::Bool(is_true) => is_true.to_string(),
             Self::Number(number) => number.to_string(),
             Self::Text(text) => text.clone(),
-            Self::Labels => {
-                let labels = context.service_labels.iter();
-                let labels: Vec<_> = labels.map(|(k, v)| format!("{k}:{v}")).collect();
-                format!("map[{}]", labels.join(" "))
-            }
+            Self::Labels => crate::format_map(&context.service_labels),
             Self::Part(part) => {
                 let fields = part.names().iter().filter_map(|n| part.field(n, context));
                 let fields: Vec<_> = fields.map(|field| field.text(context)).collect();

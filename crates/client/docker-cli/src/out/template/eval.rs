@@ -251,10 +251,7 @@ fn text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Array(items) => format!("[{}]", words(items)),
         Value::Object(fields) => {
-            let fields: Vec<_> = object::shown(fields)
-                .map(|(k, v)| format!("{k}:{}", text(v)))
-                .collect();
-            format!("map[{}]", fields.join(" "))
+            template::format_map(object::shown(fields).map(|(key, value)| (key, text(value))))
         }
         other => other.to_string(),
     }
