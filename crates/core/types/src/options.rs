@@ -169,12 +169,6 @@ pub struct OptionError {
 }
 
 impl ServiceOptions {
-    /// Returns whether the service has a canary, a rollback on errors or autoscaling.
-    // RENAME: has_canary_or_scaling
-    pub fn needs_scaling_level(&self) -> bool {
-        self.canary > 0 || self.error_margin > 0 || self.autoscale.is_some()
-    }
-
     /// How long a stopping task may finish the requests of its routes; `None` without routes.
     pub fn drain(&self) -> Option<Duration> {
         let routes = self
