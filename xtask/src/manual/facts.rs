@@ -66,7 +66,7 @@ pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     findings
 }
 
-/// Compares the one-word first cells of the tables under a heading with what the source defines.
+/// Compares the one-word first cells of each table under a heading with what the source defines.
 fn compare(name: &str, page: &str, heading: &str, defined: &BTreeSet<String>) -> Vec<String> {
     let rows = markdown::rows(page, heading);
     let keys = rows.iter().map(|row| row[0].trim_matches('`'));

@@ -106,8 +106,8 @@ pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
         check.fail(
             "mode",
             format_args!(
-                "{wanted} tasks are asked for and the {} that fit take {capacity} at most ({}): the \
-                 others wait",
+                "{wanted} tasks are asked for and the {} that fit take {capacity} at most ({}): \
+                 the others wait",
                 nodes(capacities.len()),
                 tightest_limit(&capacities),
             ),

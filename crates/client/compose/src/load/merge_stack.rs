@@ -29,7 +29,8 @@ fn is_pairs(key: &str) -> bool {
     PAIRS.contains(&key)
 }
 
-/// Merges `over` into the value of `key`. Mappings and lists are combined, except for [`REPLACED_LISTS`].
+/// Merges `over` into the value of `key`. Mappings and lists are combined, except for
+/// [`REPLACED_LISTS`].
 pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     if over.is_null() {
         return;

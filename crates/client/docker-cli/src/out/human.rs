@@ -30,7 +30,7 @@ pub fn bytes(count: u64) -> String {
         v if v >= 10.0 => 2,
         _ => 3,
     };
-    let mut text = format!("{value:.places$}");
+    let mut text = format!("{value:.decimals$}");
     if text.contains('.') {
         text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
     }

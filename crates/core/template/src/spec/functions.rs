@@ -8,8 +8,8 @@ use super::{Result, Scope};
 use crate::Dialect;
 
 /// The functions that every template may call.
-pub(super) const BUILT_IN: &str = "and eq ge gt index join le len lt ne not or print printf println \
-    slice";
+pub(super) const BUILT_IN: &str = "and eq ge gt index join le len lt ne not or print printf \
+       println slice";
 
 /// The functions that only secrets and configs may call.
 pub(super) const PAYLOAD_ONLY: &str = "config env secret";

@@ -32,7 +32,7 @@ impl Setting {
 /// The part of a SwarmKit spec that stores a setting. Older clients preserve all of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carrier {
-    /// A label of the service. Changing it does not by itself replace tasks.
+    /// A label of the service.
     ServiceLabel,
     /// A label of the container. It reaches the node, and changing it replaces the tasks.
     ContainerLabel,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::row::Codec;
 use super::*;
-use crate::options::{Concurrency, MissedRuns, Rebalance, Rebalancing};
+use crate::options::{Concurrency, MissedRuns, Rebalance, Rebalancing, Schedule};
 use crate::service::{EndpointSpec, PortConfig};
 use crate::{ClusterOptions, Labels, ServiceId, ServiceOptions, ServiceSpec, Strategy, Timestamp};
 
