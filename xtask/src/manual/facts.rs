@@ -41,10 +41,10 @@ Affinities of a service | validate/ | AFFINITIES_MAX
 Dependencies of a service | validate/ | DEPENDENCIES_MAX
 Restart attempts, if limited | validate/ | RESTART_ATTEMPTS_MAX
 Runs in the history of a scheduled job | validate/ | SCHEDULE_HISTORY_MAX
-Objects in a stack | control/src/rules/check | CHANGES_MAX
-Total size of a stack | control/src/rules/check | BYTES_MAX
-Standalone containers' network attachments on a node | control/src/rules/attachment | PER_NODE_MAX
-Aliases of such an attachment | control/src/rules/attachment | ALIASES_MAX
+Objects in a stack | control/src/service/check | CHANGES_MAX
+Total size of a stack | control/src/service/check | BYTES_MAX
+Standalone containers' network attachments on a node | control/src/network/attachment | PER_NODE_MAX
+Aliases of such an attachment | control/src/network/attachment | ALIASES_MAX
 Engine API request line, with its URL | docker-server/src/rewrite | LINE_BYTES_MAX";
 
 /// Returns the differences between the reference and the source.
