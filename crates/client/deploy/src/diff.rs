@@ -10,15 +10,15 @@ use manager_client::error::Result;
 use serde_json::{Value, json};
 use wire::api::ServiceSpec;
 
-use crate::keep::meaning;
 use crate::plan::{Action, PLACEHOLDER_ID, Plan};
+use crate::preserve::normalized;
 
 /// The lines of a spec, as the values at each path.
 type Lines = BTreeMap<String, Vec<String>>;
 
 impl Plan {
-    /// What applying would change, line by line. The values of variables, secrets and credentials
-    /// are never shown, because such output ends up in logs.
+    /// Lists the changes of the plan. The values of variables, secrets and credentials are never
+    /// shown, because this output often ends up in logs.
     ///
     /// # Errors
     /// If registry credentials cannot be read.
@@ -74,7 +74,7 @@ impl Plan {
             PLACEHOLDER_ID.clone_into(id);
         }
         // Both specs get the defaults that the cluster fills in.
-        let mut spec = meaning(&spec).map_or(spec, |stored| ServiceSpec::from(&stored));
+        let mut spec = normalized(&spec).map_or(spec, |stored| ServiceSpec::from(&stored));
         for attachment in &mut spec.task.get_or_insert_default().networks {
             let mut known = self.networks.iter();
             if let Some((name, _)) = known.find(|(_, network)| network.id == attachment.target) {

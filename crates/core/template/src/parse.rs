@@ -1,28 +1,28 @@
-//! From text to a template.
+//! The template parser.
 
 use crate::{Block, BlockKind, Literal, Node, Pipeline, Term};
 
 type Result<T> = std::result::Result<T, ParseError>;
 
-/// Why a text is no template.
+/// A syntax error in a template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     /// `{{` without `}}`, with the text from there on.
     #[error("an action is not closed: \"}}}}\" is missing after \"{0}\"")]
     Unclosed(String),
-    /// Nothing stands where a value must.
+    /// An action or command is empty.
     #[error("an action is empty")]
     Empty,
-    /// Anything else, in words.
+    /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
 }
 
-fn wrong<T>(why: impl Into<String>) -> Result<T> {
+fn syntax_error<T>(why: impl Into<String>) -> Result<T> {
     Err(ParseError::Other(why.into()))
 }
 
-/// Deepest nesting of parentheses and blocks; people write two or three.
+/// The maximum nesting depth of parentheses and blocks. Real templates use two or three levels.
 const DEPTH_MAX: usize = 32;
 
 enum Piece {
@@ -35,8 +35,8 @@ pub(crate) fn template(text: &str) -> Result<Vec<Node>> {
     let (nodes, end) = nodes(&mut pieces, 0)?;
     match end {
         End::Text => Ok(nodes),
-        End::Else(_) => wrong("{{else}} without a beginning"),
-        End::Block => wrong("{{end}} without a beginning"),
+        End::Else(_) => syntax_error("{{else}} without a beginning"),
+        End::Block => syntax_error("{{end}} without a beginning"),
     }
 }
 
@@ -65,7 +65,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
-/// Where the action's `}}` is, leaving out those inside quotes and comments.
+/// Finds the `}}` that ends an action, skipping quotes and comments.
 fn action_end(action: &str) -> Option<usize> {
     if action.trim_start_matches(['-', ' ']).starts_with("/*") {
         let end = action.find("*/")?;
@@ -109,7 +109,7 @@ fn trim_markers(action: &str) -> (&str, bool, bool) {
 enum End {
     Text,
     Block,
-    /// With what follows the word.
+    /// Holds the text after `else`.
     Else(String),
 }
 
@@ -117,7 +117,7 @@ type Pieces = std::iter::Peekable<std::vec::IntoIter<Piece>>;
 
 fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     if depth > DEPTH_MAX {
-        return wrong("blocks are nested too deep");
+        return syntax_error("blocks are nested too deep");
     }
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
@@ -146,7 +146,7 @@ fn nodes(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, End)> {
     Ok((nodes, End::Text))
 }
 
-/// An action that is no block.
+/// Parses an action that does not open a block.
 fn plain(action: &str) -> Result<Node> {
     if let Some((name, value)) = action.split_once('=')
         && let Some(name) = variable(name.trim())
@@ -161,7 +161,7 @@ fn plain(action: &str) -> Result<Node> {
     })
 }
 
-/// The variables that an action gives a value, as in `$key, $value := .Labels`, and that value.
+/// Splits an action such as `$key, $value := .Labels` into its variables and its pipeline.
 fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
     let Some((before, value)) = action.split_once(":=") else {
         return Ok((Vec::new(), action));
@@ -172,16 +172,16 @@ fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
         .collect();
     match names {
         Some(names) if names.len() > names_max => {
-            wrong(format!("too many variables in \"{action}\""))
+            syntax_error(format!("too many variables in \"{action}\""))
         }
         Some(names) => Ok((names, value)),
-        // The mark stands in a quoted text.
+        // The `:=` is inside a string.
         None => Ok((Vec::new(), action)),
     }
 }
 
 fn variable(word: &str) -> Option<String> {
-    /// Names are copied and compared in loops, at no charge.
+    /// Loops copy and compare names without charging the budget, so their length is limited.
     const NAME_BYTES_MAX: usize = 256;
     let name = word.strip_prefix('$')?;
     let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
@@ -196,7 +196,7 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     let (body, end) = nodes(pieces, depth + 1)?;
     let otherwise = match end {
         End::Block => Vec::new(),
-        End::Text => return wrong("{{end}} is missing"),
+        End::Text => return syntax_error("{{end}} is missing"),
         End::Else(rest) => otherwise(&rest, pieces, depth + 1)?,
     };
     Ok(Node::Block(Block {
@@ -208,16 +208,16 @@ fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Resu
     }))
 }
 
-/// What follows an `else` that has these words behind it.
+/// Parses an `else` branch. `words` is the text after the keyword.
 fn otherwise(words: &str, pieces: &mut Pieces, depth: usize) -> Result<Vec<Node>> {
     match words.split_once(char::is_whitespace) {
         Some(("if", over)) => Ok(vec![block(BlockKind::If, over, pieces, depth)?]),
         Some(("with", over)) => Ok(vec![block(BlockKind::With, over, pieces, depth)?]),
         None if words.is_empty() => match nodes(pieces, depth)? {
             (otherwise, End::Block) => Ok(otherwise),
-            _ => wrong("{{end}} is missing"),
+            _ => syntax_error("{{end}} is missing"),
         },
-        _ => wrong(format!("unexpected \"{words}\" after else")),
+        _ => syntax_error(format!("unexpected \"{words}\" after else")),
     }
 }
 
@@ -227,13 +227,13 @@ fn pipeline(text: &str) -> Result<Pipeline> {
     let parsed = calls(&mut rest, 0)?;
     match rest {
         [] => Ok(parsed),
-        _ => wrong(format!("unexpected \")\" in \"{text}\"")),
+        _ => syntax_error(format!("unexpected \")\" in \"{text}\"")),
     }
 }
 
 fn calls(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     if depth > DEPTH_MAX {
-        return wrong("parentheses are nested too deep");
+        return syntax_error("parentheses are nested too deep");
     }
     let mut calls = vec![Vec::new()];
     while let Some((token, after)) = rest.split_first() {
@@ -267,7 +267,7 @@ fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
     match rest.split_first() {
         Some((Token::Close, after)) => {
             *rest = after;
-            // `(index .A 0).B` reads a field of what the parentheses give.
+            // `(index .A 0).B` reads a field of the parenthesized result.
             if let Some((Token::Word(word), after)) = rest.split_first()
                 && let Some(fields) = word.strip_prefix("\u{0}.")
             {
@@ -276,7 +276,7 @@ fn calls_closed(rest: &mut &[Token], depth: usize) -> Result<Pipeline> {
             }
             Ok(nested)
         }
-        _ => wrong("\")\" is missing"),
+        _ => syntax_error("\")\" is missing"),
     }
 }
 
@@ -314,7 +314,7 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
     // The rest is then the name of a label, which may have dots anywhere.
     let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
     match !is_label && fields.iter().any(String::is_empty) {
-        true => wrong(format!("a field has no name in \".{}\"", fields.join("."))),
+        true => syntax_error(format!("a field has no name in \".{}\"", fields.join("."))),
         false => Ok(Term::Path { variable, fields }),
     }
 }
@@ -368,7 +368,7 @@ fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
                 Some((_, 'r')) => value.push('\r'),
                 Some((_, same @ ('"' | '\\'))) => value.push(same),
                 Some((_, other)) => {
-                    literal = Literal::OddText;
+                    literal = Literal::TextWithUnknownEscape;
                     value.push(other);
                 }
                 None => break,
@@ -376,5 +376,5 @@ fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
             other => value.push(other),
         }
     }
-    wrong(format!("a quoted text is not closed in {text}"))
+    syntax_error(format!("a quoted text is not closed in {text}"))
 }

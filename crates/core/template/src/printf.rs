@@ -1,9 +1,12 @@
-//! The places of `printf`: `%s`, `%v`, `%d` and `%q`, with a width.
+//! The parts of Go's `fmt` that both dialects share: `printf` and the format of maps.
 
-/// Fills the places of a text. `next` gives the text for a verb, and is told the width.
+use std::fmt::Display;
+
+/// Expands the verbs `%s`, `%v`, `%d` and `%q`, each with an optional width. `next` receives the
+/// verb and the width, and returns the formatted argument.
 ///
 /// # Errors
-/// Those of `next`, and for another verb or width.
+/// If `next` fails or has no argument left, or a verb or width is unsupported.
 pub fn printf<E: From<String>>(
     format: &str,
     mut next: impl FnMut(char, usize) -> Option<Result<String, E>>,
@@ -40,4 +43,12 @@ pub fn printf<E: From<String>>(
     }
     out.push_str(rest);
     Ok(out)
+}
+
+/// Formats the entries of a map as Go's `%v` does: `map[a:1 b:2]`.
+pub fn format_map(entries: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
+    let entries = entries
+        .into_iter()
+        .map(|(key, value)| format!("{key}:{value}"));
+    format!("map[{}]", entries.collect::<Vec<_>>().join(" "))
 }

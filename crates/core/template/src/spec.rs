@@ -1,8 +1,8 @@
-//! Templates in specs, secrets and configs: the task's surroundings, Go's own functions, `join`,
-//! and in payloads `secret`, `config` and `env`.
+//! The dialect for specs, secrets and configs. It provides the task's context, Go's built-in
+//! functions and `join`. Payloads may also call `secret`, `config` and `env`.
 //!
-//! What is expanded gives what a Docker Engine gives. All else is an error that says so; nothing is
-//! ever passed through unexpanded.
+//! A template either expands to the same result as on a Docker Engine, or fails. It is never passed
+//! through unexpanded.
 
 mod functions;
 #[cfg(test)]
@@ -19,21 +19,21 @@ use self::value::{Part, Value};
 use crate::names::{self, Name};
 use crate::{Action, Dialect, Literal, Pairs, ParseError, Template};
 
-/// Bytes that the values of a spec's template may have in all: twice the longest variable that
-/// Linux passes to a program. Leaders expand templates too, and loops multiply.
+/// The byte budget for expanding a spec field: twice the longest environment variable that Linux
+/// allows. It protects the leader, which expands templates too, from nested loops.
 const FIELD_BYTES_MAX: usize = 256 << 10;
 
-/// The same for a payload, which may quote several others.
+/// The byte budget for a payload, which may include several other payloads.
 const PAYLOAD_BYTES_MAX: usize = 32 << 20;
 
-/// What a step counts as, and what each byte of the template adds to the limit.
+/// The cost of one step. Each byte of the template also adds this much to the budget.
 const STEP_BYTES: usize = 32;
 
-/// Most variables that one template makes.
+/// The maximum number of variable declarations in a template.
 const VARIABLES_MAX: usize = 1_024;
 
-/// What Go has beyond [`functions::KNOWN`].
-const ELSEWHERE: &str = "block break call continue define else html if js range template \
+/// Go's keywords and built-in functions that are not in [`functions::BUILT_IN`].
+const UNSUPPORTED: &str = "block break call continue define else html if js range template \
     urlquery with";
 
 /// Why a template cannot be expanded.
@@ -48,7 +48,7 @@ pub enum TemplateError {
     /// A function or variable that Go does not know either.
     #[error("the template uses {0:?}, which is not defined")]
     Undefined(String),
-    /// A form that is wrong, or that only Go knows.
+    /// A construct that is invalid, or that only Go supports.
     #[error("the template is not supported: {0}")]
     Unsupported(String),
     /// A field that does not exist.
@@ -57,7 +57,7 @@ pub enum TemplateError {
     /// A label, secret, config or variable that does not exist.
     #[error("the template asks for {kind} {name:?}, which does not exist")]
     Missing {
-        /// Kind of thing.
+        /// The kind of the missing item.
         kind: &'static str,
         /// Its name.
         name: String,
@@ -85,7 +85,7 @@ impl From<ParseError> for TemplateError {
 
 type Result<T, E = TemplateError> = std::result::Result<T, E>;
 
-/// What templates may name.
+/// The values that templates can refer to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TemplateContext {
     /// `.Service.ID`.
@@ -111,7 +111,7 @@ pub struct TemplateContext {
 }
 
 impl TemplateContext {
-    /// The facts of a task on a node.
+    /// Creates the context for a task on a node.
     pub fn of(task: &Task, node: Option<NodeId>, hostname: &str, platform: &Platform) -> Self {
         let node_id = node.map(|id| id.to_string()).unwrap_or_default();
         Self {
@@ -133,9 +133,9 @@ impl TemplateContext {
     }
 }
 
-/// What payload templates may name besides the facts.
+/// Resolves the secrets, configs and environment variables that payload templates refer to.
 pub trait Lookup {
-    /// What a function (`secret`, `config` or `env`) gives for a name.
+    /// Returns the result of `secret`, `config` or `env` for a name.
     ///
     /// # Errors
     ///
@@ -148,8 +148,8 @@ pub trait Lookup {
 /// # Errors
 ///
 /// See [`TemplateError`].
-pub fn expand_text(text: &str, facts: &TemplateContext) -> Result<String> {
-    expand(text, facts, None, FIELD_BYTES_MAX)
+pub fn expand_text(text: &str, context: &TemplateContext) -> Result<String> {
+    expand(text, context, None, FIELD_BYTES_MAX)
 }
 
 /// Expands the template of a secret's or config's content.
@@ -157,13 +157,17 @@ pub fn expand_text(text: &str, facts: &TemplateContext) -> Result<String> {
 /// # Errors
 ///
 /// See [`TemplateError`].
-pub fn expand_payload(text: &str, facts: &TemplateContext, payload: &dyn Lookup) -> Result<String> {
-    expand(text, facts, Some(payload), PAYLOAD_BYTES_MAX)
+pub fn expand_payload(
+    text: &str,
+    context: &TemplateContext,
+    payload: &dyn Lookup,
+) -> Result<String> {
+    expand(text, context, Some(payload), PAYLOAD_BYTES_MAX)
 }
 
 fn expand(
     text: &str,
-    facts: &TemplateContext,
+    context: &TemplateContext,
     payload: Option<&dyn Lookup>,
     bytes_max: usize,
 ) -> Result<String> {
@@ -172,29 +176,29 @@ fn expand(
     }
     let template = Template::parse(text)?;
     let scope = Scope {
-        facts,
+        context,
         payload,
         bytes_left: Cell::new(bytes_max.saturating_add(text.len().saturating_mul(STEP_BYTES))),
     };
     scope.check_names(&template)?;
-    template.fill(&scope, &Value::Part(Part::All))
+    template.execute(&scope, &Value::Part(Part::All))
 }
 
 struct Scope<'a> {
-    facts: &'a TemplateContext,
+    context: &'a TemplateContext,
     payload: Option<&'a dyn Lookup>,
     bytes_left: Cell<usize>,
 }
 
 impl Scope<'_> {
-    /// What is wrong for one task is refused for all, so that a leader sees it.
+    /// Checks all branches, so that the leader finds errors that only some tasks would hit.
     fn check_names(&self, template: &Template) -> Result<()> {
         let mut variables = 0;
         names::each(&template.nodes, |name| match name {
             Name::Function(name) => self.check_function(name),
             Name::Undeclared(name) => Err(TemplateError::Undefined(format!("${name}"))),
-            Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.facts) {
-                // A branch may be there for the case that the label is.
+            Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.context) {
+                // The branch may be conditional on the label's existence.
                 Ok(_) | Err(TemplateError::Missing { .. }) => Ok(()),
                 Err(error) => Err(error),
             },
@@ -210,21 +214,22 @@ impl Scope<'_> {
 
     fn check_function(&self, name: &str) -> Result<()> {
         let among = |all: &str| all.split(' ').any(|known| known == name);
-        if among(functions::KNOWN) || (among(functions::OF_PAYLOADS) && self.payload.is_some()) {
+        if among(functions::BUILT_IN) || (among(functions::PAYLOAD_ONLY) && self.payload.is_some())
+        {
             return Ok(());
         }
-        if among(functions::OF_PAYLOADS) {
+        if among(functions::PAYLOAD_ONLY) {
             return Err(format!("{name} is for secrets and configs only").into());
         }
-        // What is no name may be a character or a number as Go writes them.
-        match among(ELSEWHERE) || !name.starts_with(char::is_alphabetic) {
+        // A token that is not an identifier may be a Go character or number literal.
+        match among(UNSUPPORTED) || !name.starts_with(char::is_alphabetic) {
             true => Err(format!("it uses {name}").into()),
             false => Err(TemplateError::Undefined(name.to_owned())),
         }
     }
 
-    fn paid(&self, value: Value) -> Result<Value> {
-        self.spend(value.bytes())?;
+    fn charged(&self, value: Value) -> Result<Value> {
+        self.charge(value.bytes())?;
         Ok(value)
     }
 }
@@ -234,31 +239,31 @@ impl Dialect for Scope<'_> {
     type Error = TemplateError;
 
     fn literal(&self, literal: &Literal) -> Result<Value> {
-        self.paid(match literal {
-            Literal::Bool(truth) => Value::Bool(*truth),
+        self.charged(match literal {
+            Literal::Bool(is_true) => Value::Bool(*is_true),
             Literal::Number(number) => Value::Number(*number),
             Literal::Text(text) => Value::Text(text.clone()),
             Literal::Nil => return Err("it uses nil".to_owned().into()),
-            Literal::OddText(_) => {
+            Literal::TextWithUnknownEscape(_) => {
                 return Err(r#"its escapes are not among \n \r \t \" \\"#.to_owned().into());
             }
         })
     }
 
     fn field(&self, from: &Value, fields: &[String], _: bool) -> Result<Value> {
-        self.paid(from.follow(fields, self.facts)?)
+        self.charged(from.follow(fields, self.context)?)
     }
 
     fn call(&self, name: &str, args: &[Value]) -> Result<Value> {
-        self.paid(functions::call(self, name, args)?)
+        self.charged(functions::call(self, name, args)?)
     }
 
-    fn truth(&self, value: &Value) -> bool {
+    fn is_true(&self, value: &Value) -> bool {
         match value {
-            Value::Bool(truth) => *truth,
+            Value::Bool(is_true) => *is_true,
             Value::Number(number) => *number != 0,
             Value::Text(text) => !text.is_empty(),
-            Value::Labels => !self.facts.service_labels.is_empty(),
+            Value::Labels => !self.context.service_labels.is_empty(),
             Value::Part(_) => true,
         }
     }
@@ -267,19 +272,19 @@ impl Dialect for Scope<'_> {
         if *value != Value::Labels {
             return Err("range goes through .Service.Labels only".to_owned().into());
         }
-        let text = |text: &String| self.paid(Value::Text(text.clone()));
-        let labels = self.facts.service_labels.iter();
+        let text = |text: &String| self.charged(Value::Text(text.clone()));
+        let labels = self.context.service_labels.iter();
         labels.map(|(k, v)| Ok((text(k)?, text(v)?))).collect()
     }
 
     fn show(&self, action: &Action<'_, Self>) -> Result<String> {
         match action.value()? {
-            Value::Text(paid) => Ok(paid),
+            Value::Text(charged) => Ok(charged),
             other => functions::printed(self, &other),
         }
     }
 
-    fn spend(&self, bytes: usize) -> Result<()> {
+    fn charge(&self, bytes: usize) -> Result<()> {
         let left = self
             .bytes_left
             .get()

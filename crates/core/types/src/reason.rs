@@ -1,13 +1,12 @@
-//! Why a task waits or has ended, and why an update runs: what decisions read. The sentences beside
-//! them are for people.
+//! Machine-readable task reasons and update origins. Decisions use these, not the messages.
 //!
-//! Tables of level 1, stock engines and agents of 0.1.0 have only those sentences. They are read
-//! here and nowhere else, and are quoted as they were released: a better wording elsewhere changes
-//! nothing.
+//! Feature level 1, stock engines and 0.1.0 agents provide only messages. This module is the one
+//! place that derives a reason from them. It quotes them as released, so rewording a message
+//! elsewhere does not affect it.
 
 use crate::service::{UpdateState, UpdateStatus};
-use crate::state::TaskState;
 use crate::task::TaskStatus;
+use crate::task_state::TaskState;
 
 /// Why a task waits for a node, or why it has ended. Each belongs to one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,30 +15,30 @@ pub enum TaskReason {
     Unallocated,
     /// No node fits it.
     Unplaceable,
-    /// It ended by itself with success.
+    /// It exited successfully.
     Finished,
-    /// It ended by itself with an error, or could not be started.
+    /// It exited with an error, or could not be started.
     Failed,
     /// The kernel killed it at its memory limit.
     OutOfMemory,
     /// Its health check failed and it was stopped.
     Unhealthy,
-    /// Somebody on its node stopped it, so its exit code does not say that its work is done.
+    /// It was stopped directly on its node, so its exit code does not show that it finished.
     Stopped,
-    /// It vanished while its agent watched.
+    /// It disappeared while its agent was running.
     Lost,
     /// Its node cannot run it.
     Rejected,
-    /// A manager no longer wanted it.
+    /// A manager ordered it to shut down.
     Ordered,
-    /// Its engine or machine went down under it.
+    /// Its engine or machine went down.
     Interrupted,
-    /// Its node was given up.
+    /// Its node was removed, or was down for too long.
     Orphaned,
 }
 
 impl TaskReason {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 12] = [
         Self::Unallocated,
         Self::Unplaceable,
@@ -70,8 +69,7 @@ impl TaskReason {
         }
     }
 
-    /// Whether the end counts against the task: as an attempt of its restart policy, in an update,
-    /// and when its node is ranked.
+    /// Returns whether this counts as a failure for restart policies, updates and node ranking.
     pub fn is_failure(self) -> bool {
         match self {
             Self::Failed | Self::OutOfMemory | Self::Unhealthy | Self::Stopped | Self::Lost => true,
@@ -81,15 +79,15 @@ impl TaskReason {
         }
     }
 
-    /// What a status says that has a state and a sentence only.
-    fn of_old_form(status: &TaskStatus) -> Option<Self> {
-        let says = |words: &str| status.err.starts_with(words);
+    /// Infers the reason of a status that has only a state and a message.
+    fn from_message(status: &TaskStatus) -> Option<Self> {
+        let starts_with = |prefix: &str| status.err.starts_with(prefix);
         Some(match status.state {
             TaskState::New if !status.err.is_empty() => Self::Unallocated,
             TaskState::Pending if !status.err.is_empty() => Self::Unplaceable,
             TaskState::Complete => Self::Finished,
-            TaskState::Failed if says("killed for using more memory") => Self::OutOfMemory,
-            TaskState::Failed if says("its health check failed") => Self::Unhealthy,
+            TaskState::Failed if starts_with("killed for using more memory") => Self::OutOfMemory,
+            TaskState::Failed if starts_with("its health check failed") => Self::Unhealthy,
             TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
                 Self::Unhealthy
             }
@@ -106,35 +104,35 @@ impl TaskStatus {
     /// Why the task waits for a node or has ended, at any feature level.
     pub fn reason(&self) -> Option<TaskReason> {
         let stated = self.stated_reason.filter(|r| r.state() == self.state);
-        stated.or_else(|| TaskReason::of_old_form(self))
+        stated.or_else(|| TaskReason::from_message(self))
     }
 
-    /// Whether the task has done its work.
+    /// Returns whether the task completed successfully.
     pub fn has_finished(&self) -> bool {
         self.reason() == Some(TaskReason::Finished)
     }
 
-    /// Whether the task has ended in a way that counts against it.
+    /// Returns whether the task ended with a failure.
     pub fn has_failed(&self) -> bool {
         self.reason().is_some_and(TaskReason::is_failure)
     }
 }
 
-/// What began the present update or rollback.
+/// The trigger of the current update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateOrigin {
-    /// Somebody asked for it.
+    /// A user requested it.
     Asked,
-    /// It was paused, and somebody asked for the same tasks again.
+    /// It was paused, and a user submitted the same task spec again.
     Resumed,
     /// An update failed, and its failure action is to roll back.
     Failure,
 }
 
 impl UpdateStatus {
-    /// What began it, while it is under way; at any feature level.
+    /// Returns the trigger of an update or rollback in progress, at any feature level.
     pub fn origin(&self) -> Option<UpdateOrigin> {
-        let old_form = || match self.message.as_str() {
+        let from_message = || match self.message.as_str() {
             "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,
             text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
             _ => UpdateOrigin::Asked,
@@ -143,7 +141,7 @@ impl UpdateStatus {
             self.state,
             UpdateState::Updating | UpdateState::RollbackStarted
         )
-        .then(|| self.stated_origin.unwrap_or_else(old_form))
+        .then(|| self.stated_origin.unwrap_or_else(from_message))
     }
 }
 
@@ -161,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stated_holds_whatever_the_sentence_says() {
+    fn stated_reason_overrides_the_message() {
         for reason in TaskReason::ALL {
             for err in ["", "its health check failed"] {
                 let status = status(reason.state(), err, Some(reason));
@@ -171,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_of_level_1_judge_every_end_alike() {
+    fn level_1_managers_classify_every_exit_the_same() {
         for reason in TaskReason::ALL {
             let new = status(reason.state(), "why", Some(reason));
             let old = status(reason.state(), "why", None);
@@ -181,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn sentences_of_stock_engines_and_released_programs_are_understood() {
+    fn infers_reasons_from_released_messages() {
         let stock = "task: non-zero exit (137): dockerexec: unhealthy container";
         let memory = "killed for using more memory than its limit (137)";
         for (state, err, reason) in [
@@ -197,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_another_state_is_not_believed() {
+    fn ignores_a_reason_that_contradicts_the_state() {
         let status = status(TaskState::Failed, "", Some(TaskReason::Finished));
         assert_eq!(status.reason(), Some(TaskReason::Failed));
     }

@@ -1,18 +1,18 @@
-//! Ranges of addresses, as users write them: `10.0.0.0/24`.
+//! IP subnets in CIDR notation, such as `10.0.0.0/24`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// The addresses that share their first bits.
+/// An IPv4 or IPv6 subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subnet {
     base: IpAddr,
     prefix_len: u8,
 }
 
-/// A text that is no subnet.
+/// An error from parsing a subnet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a subnet such as 10.0.0.0/24")]
 pub struct ParseSubnetError;
@@ -24,12 +24,12 @@ impl Subnet {
         let host_bits = u32::from(bits.checked_sub(prefix_len)?);
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
         Some(Self {
-            base: like(addr, number(addr) & mask),
+            base: in_family_of(addr, number(addr) & mask),
             prefix_len,
         })
     }
 
-    /// One address and no other.
+    /// Returns the subnet that contains only this address.
     pub fn single(addr: IpAddr) -> Self {
         Self {
             base: addr,
@@ -42,7 +42,7 @@ impl Subnet {
         self.base
     }
 
-    /// How many bits its addresses share.
+    /// Returns the prefix length in bits.
     pub fn prefix_len(self) -> u8 {
         self.prefix_len
     }
@@ -57,7 +57,7 @@ impl Subnet {
         Self::of(addr, self.prefix_len) == Some(self)
     }
 
-    /// Whether an address in it is one that a host may have.
+    /// Returns whether the address is a usable host address of the subnet.
     pub fn has_host(self, addr: IpAddr) -> bool {
         let hosts = self.hosts();
         self.contains(addr) && hosts.is_some_and(|hosts| hosts.contains(&number(addr)))
@@ -73,8 +73,8 @@ impl Subnet {
         self.includes(other) || other.includes(self)
     }
 
-    /// The addresses that hosts may have, as numbers: all but the first and the last. `None` if
-    /// there is no room for two.
+    /// Returns the host addresses as numbers: all but the first and the last. Returns `None` if
+    /// there are fewer than two.
     pub fn hosts(self) -> Option<RangeInclusive<u128>> {
         let host_bits = width(self.base) - self.prefix_len;
         if !(2..128).contains(&host_bits) {
@@ -92,10 +92,10 @@ impl Subnet {
 
     /// The address with this number, of the family of this subnet.
     pub fn address(self, number: u128) -> IpAddr {
-        like(self.base, number)
+        in_family_of(self.base, number)
     }
 
-    /// The parts of this length, in order; none if it is shorter than the subnet's own.
+    /// Splits the subnet into subnets of this prefix length. A shorter prefix yields none.
     pub fn parts(self, prefix_len: u8) -> impl Iterator<Item = Self> {
         let bits = width(self.base);
         let is_part = (self.prefix_len..=bits).contains(&prefix_len);
@@ -104,7 +104,7 @@ impl Subnet {
         let size = u32::from(bits.saturating_sub(prefix_len));
         (0..count).filter_map(move |at| {
             let base = number(self.base) + at.checked_shl(size)?;
-            Self::of(like(self.base, base), prefix_len)
+            Self::of(in_family_of(self.base, base), prefix_len)
         })
     }
 }
@@ -126,7 +126,7 @@ impl fmt::Display for Subnet {
     }
 }
 
-/// An address as a number, so that addresses of both families are counted alike.
+/// Converts an address of either family to a number.
 pub fn number(addr: IpAddr) -> u128 {
     match addr {
         IpAddr::V4(addr) => addr.to_bits().into(),
@@ -134,7 +134,7 @@ pub fn number(addr: IpAddr) -> u128 {
     }
 }
 
-fn like(family: IpAddr, number: u128) -> IpAddr {
+fn in_family_of(family: IpAddr, number: u128) -> IpAddr {
     match (family, u32::try_from(number)) {
         (IpAddr::V4(_), Ok(number)) => Ipv4Addr::from_bits(number).into(),
         _ => Ipv6Addr::from_bits(number).into(),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_cut_into_parts() {
+    fn splits_a_pool_into_subnets() {
         let parts: Vec<_> = subnet("10.0.0.0/22")
             .parts(24)
             .map(|p| p.to_string())

@@ -1,11 +1,10 @@
-//! One alarm for each of many things, found in order without looking at the others. Reads no clock:
-//! who asks says what time it is.
+//! A keyed timer queue, ordered by deadline. The caller supplies the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Timestamp;
 
-/// At most one alarm for each key.
+/// A queue with at most one timer per key.
 #[derive(Debug, Clone)]
 pub struct Timers<K> {
     due: BTreeSet<(Timestamp, K)>,
@@ -22,7 +21,7 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Ord + Copy> Timers<K> {
-    /// Sets the alarm of a key in place of an earlier one, or clears it if there is no moment.
+    /// Sets or replaces the timer of a key. `None` clears it.
     pub fn set(&mut self, key: K, at: impl Into<Option<Timestamp>>) {
         let at = at.into();
         let old = match at {
@@ -37,31 +36,31 @@ impl<K: Ord + Copy> Timers<K> {
         }
     }
 
-    /// Sets the alarm of a key unless it has one.
+    /// Sets the timer of a key unless it is already set.
     pub fn set_once(&mut self, key: K, at: Timestamp) {
         if !self.of.contains_key(&key) {
             self.set(key, at);
         }
     }
 
-    /// Clears the alarm of a key.
+    /// Clears the timer of a key.
     pub fn clear(&mut self, key: K) {
         self.set(key, None::<Timestamp>);
     }
 
-    /// Clears the alarms of the keys from `first` on, as far as they belong to it.
+    /// Clears the timers of consecutive keys, starting at `first`, while `belongs` holds.
     pub fn clear_while(&mut self, first: K, belongs: impl Fn(&K) -> bool) {
         let keys = self.of.range(first..).map(|(key, _)| *key);
         let own: Vec<K> = keys.take_while(belongs).collect();
         own.into_iter().for_each(|key| self.clear(key));
     }
 
-    /// When the first alarm is due.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Takes the first alarm that is due.
+    /// Removes the earliest expired timer and returns its key.
     pub fn pop(&mut self, now: Timestamp) -> Option<K> {
         let (at, key) = *self.due.first()?;
         if at > now {
@@ -81,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_decision_replaces_an_earlier_one() {
+    fn set_replaces_the_timer() {
         let (mut timers, slot) = (Timers::default(), (1, Some(1)));
         timers.set(slot, at(5));
         timers.set(slot, at(9));
@@ -93,19 +92,19 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_a_service_leaves_the_alarms_of_others() {
+    fn clear_while_keeps_other_timers() {
         let mut timers = Timers::default();
         let others = [(1, Some(7)), (3, None)];
         for place in [(2, None), (2, Some(1)), others[0], others[1]] {
             timers.set(place, at(5));
         }
         timers.clear_while((2, None), |(service, _)| *service == 2);
-        let rung: Vec<_> = std::iter::from_fn(|| timers.pop(at(5))).collect();
-        assert_eq!(rung, others);
+        let expired: Vec<_> = std::iter::from_fn(|| timers.pop(at(5))).collect();
+        assert_eq!(expired, others);
     }
 
     #[test]
-    fn an_alarm_that_is_set_once_stays_until_it_rings() {
+    fn set_once_keeps_an_existing_timer() {
         let mut timers = Timers::default();
         timers.set_once(1, at(5));
         timers.set_once(1, at(9));

@@ -3,15 +3,15 @@
 
 use crate::meta::Labels;
 
-/// Not below `swarm.`, where programs of level 1 refuse keys that they do not know.
-const PREFIX: &str = "swarmd.node/";
+/// This avoids the prefix `swarm.`, under which managers at level 1 reject unknown keys.
+pub(crate) const PREFIX: &str = "swarmd.node/";
 
-/// The key under which a label of a node waits among those of the cluster.
+/// Returns the key of the cluster label that holds a waiting node label.
 pub fn key(hostname: &str, key: &str) -> String {
     format!("{PREFIX}{hostname}/{key}")
 }
 
-/// The labels that wait for a host name, as its node gets them.
+/// Returns the node labels that wait for a host name.
 pub fn of(cluster: &Labels, hostname: &str) -> Labels {
     let prefix = key(hostname, "");
     let from_there = cluster.range(prefix.clone()..);
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_gets_only_its_own() {
+    fn returns_only_the_labels_of_the_host() {
         let keys = [("w1", "a/b"), ("w1", ""), ("w10", "c"), ("w", "d")];
         let cluster = keys.map(|(host, name)| (key(host, name), host.to_owned()));
         let expected = Labels::from([("a/b".to_owned(), "w1".to_owned())]);

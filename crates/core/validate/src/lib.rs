@@ -1,18 +1,18 @@
-//! Checks every field of a spec and names the ones that are wrong, by path and in words.
+//! Validates specs, and reports each invalid field with its path and a message.
 //!
-//! Two kinds of functions: those that need the spec alone, and those ending in `_refs` that need
-//! the tables too (does the secret exist, is the port taken). All problems are reported, not only
-//! the first. Nothing here changes a spec or decides what is done with it.
+//! Most functions need only the spec. Those that take the cluster state also check references and
+//! capacity, such as whether a secret exists or a port is free. A function reports all the problems
+//! that it finds, and never modifies the spec.
 
+mod capacity;
 mod cluster;
 mod container;
 mod counts;
 mod image;
-mod impossible;
 mod lenient;
 mod names;
 mod network;
-mod options;
+mod placement;
 mod problem;
 mod refs;
 mod service;
@@ -23,10 +23,10 @@ mod timing;
 #[cfg(test)]
 mod tests;
 
+pub use capacity::{doubtful, impossible, service_policies};
 pub use cluster::{cluster, cluster_limits, config, node, secret};
 pub use counts::{Counted, Counts, counts};
 pub use image::{ImageError, parse_image};
-pub use impossible::{doubtful, impossible, service_policies};
 pub use lenient::lenient_part;
 pub use network::{network, volume};
 pub use problem::{Invalid, Problem};

@@ -1,4 +1,4 @@
-//! Services.
+//! Validates service specs.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use types::service::{
 use types::{ServiceMode, ServiceSpec};
 
 use crate::names::check_name;
-use crate::options::check_placing;
+use crate::placement::check_placement_options;
 use crate::problem::{Check, Invalid, Problem};
 use crate::task::check_task;
 use crate::templates::check_templates;
 use crate::timing::check_timing;
 
-/// Most tasks of one service. A million tasks is what a cluster is built for; a larger number is
-/// a slip of the keyboard that would only fill the tables.
+/// The maximum number of tasks of a service. A cluster is designed for a million tasks, so a larger
+/// number is a typo that would only fill the cluster state.
 pub const REPLICAS_MAX: u64 = 1_000_000;
 
 /// Checks a service spec.
@@ -32,7 +32,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     if let Some(container) = spec.task.container() {
         check_templates(&mut check, container, spec);
     }
-    check_placing(&mut check, spec);
+    check_placement_options(&mut check, spec);
     check_timing(&mut check, spec);
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
@@ -49,7 +49,7 @@ pub fn service(spec: &ServiceSpec) -> Result<(), Invalid> {
     check.finish()
 }
 
-/// Checks what a standalone container asks of its node.
+/// Checks the spec of a standalone container.
 ///
 /// # Errors
 /// If a field is wrong.
@@ -61,14 +61,14 @@ pub fn standalone(spec: &ServiceSpec) -> Result<(), Invalid> {
         "the runtime of a standalone container is required",
     );
     check_task(&mut check, &spec.task);
-    check_placing(&mut check, spec);
+    check_placement_options(&mut check, spec);
     if let Some(endpoint) = &spec.endpoint {
         check_endpoint(&mut check, endpoint);
     }
     check.finish()
 }
 
-/// What is allowed and yet hardly meant.
+/// Returns warnings for settings that are valid but probably unintended.
 pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
@@ -194,7 +194,7 @@ fn check_networks(check: &mut Check, path: &str, networks: &[NetworkAttachmentCo
     }
 }
 
-/// Ports that every node opens lead to tasks that have an address of their own.
+/// The routing mesh can forward only to tasks that have their own IP address.
 fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAttachmentConfig]) {
     let mut without = networks.iter().map(|network| network.target.as_str());
     let without = without.find(|name| matches!(*name, "host" | "none"));

@@ -1,5 +1,5 @@
-//! Templates that nodes would reject are refused here, before a task is stopped for one that cannot
-//! start. Our nodes know most of Go's templates, stock engines all of them.
+//! Rejects templates that nodes would reject, before an update stops a task for a replacement that
+//! cannot start. `swarmd` nodes support most of Go's template language, stock engines all of it.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,25 @@ use types::{ContainerSpec, Driver, ServiceSpec};
 use crate::container::PATH;
 use crate::problem::Check;
 
-/// Stands for a text that only a node knows. It is long, so that any part of it can be taken.
-const SOME_TEXT: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+/// A placeholder for values that only a node knows. It is long, so that `slice` succeeds on it.
+const PLACEHOLDER: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
-/// What templates may add to a spec in all. Linux passes no larger environment to a program.
+/// How many bytes expansion may add to a spec. Linux passes no larger environment to a program.
 const GROWTH_BYTES_MAX: usize = 6 << 20;
 
-/// How to keep the template of another program.
-const AS_TEXT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
+/// The hint for escaping a template that is meant for another program.
+const ESCAPE_HINT: &str = r#"write {{"{{"}} for braces that are meant as text"#;
 
-/// Expands what nodes expand, with the labels that the service has. What only stock engines know
-/// passes here; see [`check_supported`].
+/// Expands the fields that nodes expand, using the service's labels. Constructs that only stock
+/// engines support are left to [`check_supported`].
 pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: &ServiceSpec) {
-    let (facts, mut grown) = (facts(service), 0);
-    each_template(spec, |path, text| match expand_text(text, &facts) {
-        Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
-        Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
-        Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
+    let (sample_context, mut grown) = (sample_context(service), 0);
+    each_template(spec, |path, text| {
+        match expand_text(text, &sample_context) {
+            Ok(expanded) => grown += expanded.len().saturating_sub(text.len()),
+            Err(TemplateError::Unsupported(_) | TemplateError::Undefined(_)) => {}
+            Err(error) => check.fail(path, format_args!("{text:?} cannot be expanded: {error}")),
+        }
     });
     check.require(
         grown <= GROWTH_BYTES_MAX,
@@ -36,8 +38,8 @@ pub(crate) fn check_templates(check: &mut Check, spec: &ContainerSpec, service: 
     );
 }
 
-/// Refuses what none of the nodes that the service may use can expand, in its spec and in its
-/// secrets and configs. What the `stored` spec has already stands in the way of no other change.
+/// Rejects templates in a spec, its secrets or its configs that no eligible node can expand.
+/// Templates that the `stored` spec already has are exempt.
 pub(crate) fn check_supported(
     check: &mut Check,
     view: &State,
@@ -52,24 +54,24 @@ pub(crate) fn check_supported(
         each_template(stored, |_, text| _ = known.insert(text));
         each_file(view, stored, |_, text| _ = known.insert(text));
     }
-    let facts = facts(spec);
+    let sample_context = sample_context(spec);
     let on_stock_engine = std::cell::LazyCell::new(may_run_on_stock_engine);
     let is_rejected =
         |error: &TemplateError| matches!(error, TemplateError::Undefined(_)) || !*on_stock_engine;
     each_template(container, |path, text| {
         if !known.contains(text)
-            && let Err(error) = expand_text(text, &facts)
+            && let Err(error) = expand_text(text, &sample_context)
             && is_rejected(&error)
         {
             check.fail(
                 path,
-                format_args!("no node can expand it: {error}; {AS_TEXT}"),
+                format_args!("no node can expand it: {error}; {ESCAPE_HINT}"),
             );
         }
     });
     each_file(view, container, |(kind, name), text| {
         if !known.contains(text)
-            && let Err(error) = expand_payload(text, &facts, &Anything)
+            && let Err(error) = expand_payload(text, &sample_context, &AnyLookup)
             && is_rejected(&error)
         {
             // The error quotes the template.
@@ -86,8 +88,8 @@ pub(crate) fn check_supported(
     check_references(check, view, stored, spec);
 }
 
-/// Refuses a template that reads a secret or config that the service does not have. What the
-/// `stored` spec lacks already stands in the way of no other change.
+/// Rejects a template that reads a secret or config that the service does not have. References that
+/// are already missing in the `stored` spec are exempt.
 fn check_references(
     check: &mut Check,
     view: &State,
@@ -100,18 +102,18 @@ fn check_references(
     }
 }
 
-/// For each template that is certain to ask for a file that the service lacks: its kind, and why.
+/// Returns the kind of file and a message for each template that always reads a missing file.
 fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, String)> {
     let mut missing = BTreeSet::new();
     let Some(container) = spec.task.container() else {
         return missing;
     };
-    let facts = facts(spec);
+    let sample_context = sample_context(spec);
     each_file(view, container, |(kind, file), text| {
         // Conditions and computed names may depend on what only a node knows.
         if !has_block(text)
             && let Err(TemplateError::Missing { kind: of, name }) =
-                expand_payload(text, &facts, &Granted(container))
+                expand_payload(text, &sample_context, &ContainerLookup(container))
             && matches!(of, "secret" | "config")
             && text.contains(&format!("\"{name}\""))
         {
@@ -139,10 +141,10 @@ fn has_block(text: &str) -> bool {
     })
 }
 
-/// Has the secrets and configs of a container, by their targets, and every variable.
-struct Granted<'a>(&'a ContainerSpec);
+/// Resolves the container's secrets and configs by target, and any environment variable.
+struct ContainerLookup<'a>(&'a ContainerSpec);
 
-impl Lookup for Granted<'_> {
+impl Lookup for ContainerLookup<'_> {
     fn lookup(&self, function: &str, name: &str) -> Result<String, TemplateError> {
         let mut secrets = self.0.secrets.iter().filter_map(|s| s.file.as_ref());
         let mut configs = self.0.configs.iter().filter_map(|c| match &c.target {
@@ -152,17 +154,17 @@ impl Lookup for Granted<'_> {
         let kind = match function {
             "secret" if !secrets.any(|file| file.name == name) => "secret",
             "config" if !configs.any(|file| file.name == name) => "config",
-            _ => return Ok(SOME_TEXT.to_owned()),
+            _ => return Ok(PLACEHOLDER.to_owned()),
         };
         let name = name.to_owned();
         Err(TemplateError::Missing { kind, name })
     }
 }
 
-/// The facts of a first task.
-fn facts(spec: &ServiceSpec) -> TemplateContext {
+/// Returns a sample context for the task in slot 1.
+fn sample_context(spec: &ServiceSpec) -> TemplateContext {
     let service = &spec.annotations;
-    let some = || SOME_TEXT.to_owned();
+    let some = || PLACEHOLDER.to_owned();
     TemplateContext {
         service_id: some(),
         // A service may get its name later.
@@ -184,16 +186,16 @@ fn facts(spec: &ServiceSpec) -> TemplateContext {
     }
 }
 
-/// Has every secret, config and variable: only the form of a template is judged.
-struct Anything;
+/// Resolves every name, so that only the structure of a template is checked.
+struct AnyLookup;
 
-impl Lookup for Anything {
+impl Lookup for AnyLookup {
     fn lookup(&self, _: &str, _: &str) -> Result<String, TemplateError> {
-        Ok(SOME_TEXT.to_owned())
+        Ok(PLACEHOLDER.to_owned())
     }
 }
 
-/// The secrets and configs of a container that are templates, each once, with kind and name.
+/// Visits each templated secret and config of a container once, with its kind and name.
 fn each_file<'a>(
     view: &'a State,
     spec: &ContainerSpec,

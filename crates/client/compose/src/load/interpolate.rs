@@ -9,7 +9,7 @@ use super::Dialect;
 use crate::error::{ComposeError, Result};
 use crate::field::join;
 
-/// More levels of `${A:-${B}}` than any file has; stops what would use up the stack.
+/// The maximum nesting of `${A:-${B}}`, which prevents a stack overflow.
 const DEPTH_MAX: usize = 64;
 
 /// How much text variables may insert in one project. `A=$A$A` doubles with each line.
@@ -17,7 +17,7 @@ const INSERTED_BYTES_MAX: usize = 64 << 20;
 
 const DOLLAR_HINT: &str = "write $$ for a literal dollar sign";
 
-/// Gives the value of a variable.
+/// Looks up the value of a variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Replaces variables by their values, and remembers which were missing.
@@ -72,7 +72,7 @@ impl Interpolator {
                     let end = closing(inner, self.dialect).map_err(invalid)?;
                     (self.braced(&inner[..end], path, lookup)?, &inner[end + 1..])
                 }
-                // Mostly a password hash, whose other parts would be taken for names.
+                // This is usually a password hash, whose other parts would be read as variables.
                 (Some('0'..='9'), _) if self.dialect == Dialect::Stack => {
                     return Err(invalid("the value has a $ without a variable name"));
                 }
@@ -118,9 +118,9 @@ impl Interpolator {
             (Some('-'), None) | (Some('+'), Some(_)) => operand(),
             (Some('+'), None) => Ok(String::new()),
             (Some('?'), None) => {
-                let says = Some(operand()?).filter(|says| !says.is_empty());
-                let says = says.as_deref().unwrap_or("it is not set");
-                let why = format!("variable {name}: {says}");
+                let message = Some(operand()?).filter(|message| !message.is_empty());
+                let message = message.as_deref().unwrap_or("it is not set");
+                let why = format!("variable {name}: {message}");
                 Err(ComposeError::invalid(path, why))
             }
             _ => invalid(),
@@ -140,12 +140,12 @@ fn split_name(text: &str) -> (&str, &str) {
 /// Whether a default in a stack file is taken as it is written. `docker stack` never expands one,
 /// and release 0.2.0 always did. A default that 0.2.0 could expand completely keeps that meaning.
 fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
-    let is_no_variable = |after: &str| match split_name(after) {
+    let is_not_variable = |after: &str| match split_name(after) {
         ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
         (name, _) => lookup(name).is_none(),
     };
     let mut dollars = default.split("$$").flat_map(|part| part.split('$').skip(1));
-    !default.contains("${") && dollars.any(is_no_variable)
+    !default.contains("${") && dollars.any(is_not_variable)
 }
 
 /// The position of the brace that closes an open one; defaults may have braces of their own.

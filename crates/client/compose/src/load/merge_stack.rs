@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::short::volume_parts;
 
 /// Lists that are one value: a later file replaces them.
-const WHOLE: [&str; 3] = ["command", "entrypoint", "test"];
+const REPLACED_LISTS: [&str; 3] = ["command", "entrypoint", "test"];
 
 /// Mappings that may also be written as lists.
 const PAIRS: [&str; 8] = [
@@ -19,23 +19,23 @@ const PAIRS: [&str; 8] = [
     "sysctls",
 ];
 
-/// Lists of which one item may stand alone.
+/// Lists that may also be written as a single item.
 const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
 
-/// Lists with one item for each place, port or name.
-const PLACES: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
+/// Lists whose items are unique by target, port or name.
+const KEYED_LISTS: [&str; 4] = ["configs", "ports", "secrets", "volumes"];
 
 fn is_pairs(key: &str) -> bool {
     PAIRS.contains(&key)
 }
 
-/// Puts `over` on top of what `key` has: mappings grow together, lists too unless they are one
-/// value.
+/// Merges `over` into the value of `key`. Mappings and lists are combined, except for
+/// [`REPLACED_LISTS`].
 pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
     if over.is_null() {
         return;
     }
-    match (shaped(key, under.take()), shaped(key, over)) {
+    match (normalized(key, under.take()), normalized(key, over)) {
         (Value::Object(mut fields), Value::Object(over)) => {
             if key == "logging" && differs(&fields, &over, "driver") {
                 // Options of one driver mean nothing to another.
@@ -43,17 +43,17 @@ pub(super) fn merge(under: &mut Value, over: Value, key: &str) {
             }
             for (name, value) in over {
                 let below = fields.entry(name.clone()).or_insert(Value::Null);
-                // Names in there are people's own.
+                // These keys are user-defined, so no special rule applies to them.
                 let name = if is_pairs(key) { "" } else { &name };
                 merge(below, value, name);
             }
             *under = Value::Object(fields);
         }
-        (Value::Array(mut items), Value::Array(over)) if !WHOLE.contains(&key) => {
+        (Value::Array(mut items), Value::Array(over)) if !REPLACED_LISTS.contains(&key) => {
             for item in over {
-                let place = place(key, &item);
+                let identity = identity(key, &item);
                 items.retain(|old| {
-                    *old != item && (place.is_none() || self::place(key, old) != place)
+                    *old != item && (identity.is_none() || self::identity(key, old) != identity)
                 });
                 items.push(item);
             }
@@ -67,8 +67,8 @@ fn differs(under: &Map<String, Value>, over: &Map<String, Value>, key: &str) -> 
     over.get(key).is_some_and(|new| under.get(key) != Some(new))
 }
 
-/// The same in the form that all forms of it can be merged in.
-fn shaped(key: &str, value: Value) -> Value {
+/// Converts a value's alternative syntaxes to one that can be merged.
+fn normalized(key: &str, value: Value) -> Value {
     match value {
         Value::Array(items) if is_pairs(key) => {
             let pairs = items.iter().map(|item| pair(key, item.as_str()?));
@@ -93,10 +93,10 @@ fn pair(key: &str, item: &str) -> Option<(String, Value)> {
     })
 }
 
-/// What there can be only one of: the place of a volume, a published port, the name of a secret.
-fn place(key: &str, item: &Value) -> Option<String> {
+/// Returns the unique key of an item: a volume's target, a published port or a secret's name.
+fn identity(key: &str, item: &Value) -> Option<String> {
     let field = match key {
-        _ if !PLACES.contains(&key) => return None,
+        _ if !KEYED_LISTS.contains(&key) => return None,
         "volumes" => "target",
         "ports" => return published(item),
         _ => "source",

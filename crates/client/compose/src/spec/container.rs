@@ -1,4 +1,4 @@
-//! The keys that concern the containers of a service alone.
+//! The container-level keys of a service.
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::{env, resource, scalar};
@@ -21,10 +21,10 @@ pub(super) fn setting(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
         "working_dir" => b.args.container.workdir = b.value("workdir", value)?,
         "stop_signal" => b.args.container.stop_signal = b.value(flag, value)?,
         "oom_score_adj" => b.args.container.oom_score_adj = b.value(flag, value)?,
-        "init" => b.args.container.init = b.truth(flag, value)?,
-        "read_only" => b.args.container.read_only = b.truth(flag, value)?,
-        "stdin_open" => b.args.container.stdin_open = b.truth(flag, value)?,
-        "tty" => b.args.container.tty = b.truth(flag, value)?,
+        "init" => b.args.container.init = b.boolean(flag, value)?,
+        "read_only" => b.args.container.read_only = b.boolean(flag, value)?,
+        "stdin_open" => b.args.container.stdin_open = b.boolean(flag, value)?,
+        "tty" => b.args.container.tty = b.boolean(flag, value)?,
         "isolation" => {
             b.args.container.isolation =
                 b.one_of(flag, value, &["default", "process", "hyperv"])?;
@@ -56,7 +56,7 @@ pub(super) fn pull_policy(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> 
 pub(super) fn entrypoint(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let words = match (value.is_empty(), b.context.is_compose()) {
         (false, _) => value.words()?,
-        // The engine takes one empty word for "none", and no word for "that of the image".
+        // For the engine, `[""]` clears the entrypoint and `[]` keeps that of the image.
         (true, true) => vec![String::new()],
         (true, false) => {
             let what = "an empty value keeps the entrypoint of the image, although `compose up` \
@@ -120,7 +120,7 @@ pub(super) fn ulimits(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
 }
 
 pub(super) fn logging(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    // Options alone are for the driver that the engines have unless told otherwise.
+    // Options without a driver apply to the engine's default driver.
     let driver = value.text_of("driver")?;
     b.flag("log-driver", &driver);
     b.args.container.log_driver = Some(driver);

@@ -1,4 +1,4 @@
-//! How many tasks a service has, where they run, and when they are replaced.
+//! The `deploy` section and related keys: mode, placement, resources, updates and restarts.
 
 use docker_cli::flags::lists::List;
 use docker_cli::flags::policy::Policy;
@@ -12,7 +12,7 @@ use super::service::Builder;
 use crate::error::Result;
 use crate::field::Field;
 
-/// The fields of a mapping that say something to the cluster.
+/// Returns the non-empty fields of a mapping, without `x-` extensions.
 fn given<'a>(field: &Field<'a>) -> Result<Vec<(&'a str, Field<'a>)>> {
     let mut fields = field.map()?;
     fields.retain(|(key, value)| !value.is_empty() && !key.starts_with("x-"));
@@ -30,7 +30,7 @@ pub(super) fn deploy(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
             "labels" => b.pairs(List::Label, value)?,
             "update_config" => {
                 b.policies.update = policy(b, "update", value)?;
-                trial(b, value)?;
+                update_extensions(b, value)?;
             }
             "rollback_config" => b.policies.rollback = policy(b, "rollback", value)?,
             "restart_policy" => restart_policy(b, value)?,
@@ -88,13 +88,13 @@ fn policy(b: &mut Builder<'_>, prefix: &str, field: &Field<'_>) -> Result<Policy
     Ok(policy)
 }
 
-/// How the new tasks of an update have to prove themselves.
-fn trial(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
+/// Reads the canary and error rate extensions of `update_config`.
+fn update_extensions(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     for (key, value) in field.map()?.iter().filter(|(_, value)| !value.is_empty()) {
         match *key {
             "x-canary" => b.args.options.canary = b.value("canary", value)?,
             "x-rollback-on-errors" => {
-                let margin = b.parsed("rollback-on-errors", value, types::options::percent)?;
+                let margin = b.parsed("rollback-on-errors", value, types::settings::percent)?;
                 b.args.options.rollback_on_errors = margin;
             }
             _ => {}
@@ -156,7 +156,7 @@ pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Sets what follows from keys that are absent.
+/// Applies the default mode and restart policy.
 pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
     let is_implied_job = b.context.jobs.contains(b.name) && !b.mode.ends_with("-job");
     if is_implied_job {
@@ -164,9 +164,9 @@ pub(super) fn defaults(b: &mut Builder<'_>) -> Result<()> {
         b.flag("mode", b.mode.clone());
     }
     let restart = b.field.text_of("restart")?;
-    let is_unsaid = !has_restart_policy(b) && b.args.restart.restart_condition.is_none();
+    let is_unspecified = !has_restart_policy(b) && b.args.restart.restart_condition.is_none();
     match (b.context.is_compose(), b.mode.ends_with("-job")) {
-        _ if !is_unsaid || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
+        _ if !is_unspecified || ["always", "unless-stopped"].contains(&restart.as_str()) => {}
         (true, true) => condition(b, "none"),
         // Compose never restarts it. A cluster must, or the service would end with its node.
         (true, false) => condition(b, "on-failure"),

@@ -43,7 +43,7 @@ impl FileKind {
 /// A secret or config of a stack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    /// Which of the two it is.
+    /// Whether it is a secret or a config.
     pub kind: FileKind,
     /// The name in the cluster.
     pub name: String,
@@ -139,7 +139,7 @@ pub(super) fn name_in_cluster(
     let full = context.project.full_name(name, &declared)?;
     let is_ours = context.is_compose() && !is_external(&declared)? && !has_fixed_name(&declared)?;
     Ok(if is_ours {
-        names::fitted_file(&full)
+        names::valid_file_name(&full)
     } else {
         full
     })

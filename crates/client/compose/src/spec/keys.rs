@@ -1,11 +1,11 @@
-//! The keys of a service and what each dialect does with them. The manual's table is made from
-//! this.
+//! The keys of a service and how each dialect handles them. The manual's table is generated from
+//! this list.
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;
 
 use super::service::Builder;
-use super::{container, deploy, files, health, mounts, networks, ports, run, security};
+use super::{container, credential_spec, deploy, files, health, mounts, networks, ports, run};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -96,7 +96,7 @@ const KEYS: &[Key] = &[
     key("cpus", Rule::Convert(|b, v| deploy::amount(b, ("limit", "cpus"), v)),
         Rule::LeftOut("deploy.resources.limits.cpus"), ""),
     compose("cpuset", run::setting, ""),
-    both("credential_spec", security::credentials, "Windows nodes only"),
+    both("credential_spec", credential_spec::credentials, "Windows nodes only"),
     both("depends_on", health::depends_on,
         "a service that others wait for to complete becomes a job"),
     both("deploy", deploy::deploy, "`resources.reservations.devices` works like `gpus`"),
@@ -168,7 +168,7 @@ const KEYS: &[Key] = &[
     both("stop_signal", container::setting, ""),
     missing("storage_opt", REMOVE_HINT),
     both("sysctls", |b, v| b.pairs(List::Sysctl, v), ""),
-    both("tmpfs", mounts::in_memory, ""),
+    both("tmpfs", mounts::tmpfs, ""),
     both("tty", container::setting, ""),
     both("ulimits", container::ulimits, ""),
     refused("use_api_socket", "bind `/var/run/docker.sock` with `volumes`"),
@@ -207,7 +207,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         Rule::LeftOut("") => context.ignore(value.path.clone()),
         Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
         // `oom_kill_disable: false` asks for nothing.
-        Rule::Refused if value.truth() == Ok(false) => {}
+        Rule::Refused if value.boolean() == Ok(false) => {}
         Rule::Refused => context.refuse(value, key.note),
     }
     Ok(())

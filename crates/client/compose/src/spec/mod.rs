@@ -1,25 +1,21 @@
-//! From the model to specs.
+//! Converts the model to specs.
 
-mod backup;
-mod binds;
 mod build;
 mod commands;
 mod container;
 mod context;
+mod credential_spec;
 mod deploy;
 mod files;
 mod health;
 mod keys;
-mod mounts;
 mod names;
 mod networks;
-mod owned;
 mod ports;
 mod routes;
 mod run;
-mod security;
-mod seed;
 mod service;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -30,7 +26,8 @@ pub use self::build::Build;
 use self::context::Context;
 pub use self::files::{File, FileKind};
 pub use self::keys::key_table;
-pub use self::owned::VolumeName;
+pub use self::volumes::VolumeName;
+use self::volumes::{binds, mounts};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 use crate::host::Host;
@@ -62,7 +59,7 @@ pub struct Stack {
     pub declared: BTreeSet<String>,
     /// The keys that the stack dialect leaves out.
     pub ignored: Vec<String>,
-    /// Where the result differs from what a single machine would do.
+    /// Warnings about differences from running on a single machine.
     pub warnings: Vec<String>,
 }
 
@@ -97,14 +94,14 @@ pub struct Service {
     pub(crate) command: Vec<String>,
 }
 
-/// When the registry is asked which image a tag means.
+/// When an image tag is resolved to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pull {
     /// At each deploy.
     Always,
-    /// When the file names another image than the service has.
+    /// When the image in the file differs from the service's.
     Changed,
-    /// Never; each node finds out by itself.
+    /// Never; each node resolves the tag itself.
     Never,
 }
 

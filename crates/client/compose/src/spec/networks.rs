@@ -23,7 +23,7 @@ const IPV4_ONLY: &str = "without enable_ipv6, the network has IPv4 addresses onl
 
 const IPV6_FOLLOWS: &str = "has no effect, because IPv6 addresses follow from the IPv4 addresses";
 
-/// The services that one links to, each with the name by which it knows it.
+/// Returns the name and alias of each linked service.
 pub(super) fn links(service: &Field<'_>) -> Result<Vec<(String, String)>> {
     let link = |item: &Field<'_>| {
         let text = item.text()?;
@@ -76,11 +76,11 @@ fn name_in_cluster(context: &Context<'_>, name: &str, declared: &Field<'_>) -> R
     Ok(if is_external(declared)? {
         full
     } else {
-        names::fitted(&full)
+        names::valid_name(&full)
     })
 }
 
-/// Puts a service on a network, where the others of its stack know it by its own name.
+/// Attaches a service to a network, with its name in the file as an alias.
 fn attach(b: &mut Builder<'_>, name: &str, options: &Field<'_>) -> Result<()> {
     let context = b.context;
     let target = match context.declared("networks", name)? {
@@ -196,7 +196,7 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
         .filter(|(key, _)| *key == "enable_ipv6");
     let has_ipv6 = enabled
         .next()
-        .map_or(Ok(false), |(_, value)| value.truth())?;
+        .map_or(Ok(false), |(_, value)| value.boolean())?;
     for (key, value) in field.map()? {
         match key {
             "driver" => match value.text()?.as_str() {
@@ -212,13 +212,13 @@ fn network(context: &Context<'_>, name: String, field: &Field<'_>) -> Result<Net
                 }
             }
             "labels" => annotations.labels = pairs("label", &value, &mut flags)?,
-            "internal" | "attachable" | "enable_ipv6" if value.truth()? => {
+            "internal" | "attachable" | "enable_ipv6" if value.boolean()? => {
                 flags.push(format!("--{}", key.trim_start_matches("enable_")));
                 spec.internal |= key == "internal";
                 spec.attachable |= key == "attachable";
                 spec.ipv6_enabled |= key == "enable_ipv6";
             }
-            "enable_ipv4" if !value.truth()? => context.refuse(&value, REMOVE_HINT),
+            "enable_ipv4" if !value.boolean()? => context.refuse(&value, REMOVE_HINT),
             "ipam" => spec.ipam = ipam(context, &value, has_ipv6, &mut flags)?,
             "name" | "external" | "internal" | "attachable" | "enable_ipv4" | "enable_ipv6" => {}
             _ if key.starts_with("x-") => {}

@@ -89,7 +89,7 @@ impl Builder<'_> {
         parse(&text).map(Some).or_else(invalid)
     }
 
-    /// A text or a number.
+    /// Parses a string or a number, and records its flag.
     pub(super) fn value<T: FromStr<Err: Display>>(
         &mut self,
         flag: &str,
@@ -102,10 +102,10 @@ impl Builder<'_> {
         self.parsed(flag, field, scalar::duration)
     }
 
-    pub(super) fn truth(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<bool>> {
-        let truth = field.truth()?;
-        self.flag(flag, truth);
-        Ok(Some(truth))
+    pub(super) fn boolean(&mut self, flag: &str, field: &Field<'_>) -> Result<Option<bool>> {
+        let boolean = field.boolean()?;
+        self.flag(flag, boolean);
+        Ok(Some(boolean))
     }
 
     pub(super) fn one_of(
@@ -181,7 +181,7 @@ impl Builder<'_> {
             build: super::build::of(self.context, &self.field)?,
             spec,
             pull: self.pull,
-            is_attached: self.field.truth_of("attach", true).unwrap_or(true),
+            is_attached: self.field.boolean_of("attach", true).unwrap_or(true),
             flags: self.flags,
             command: self.container.args,
         })
@@ -217,7 +217,7 @@ impl Builder<'_> {
     }
 }
 
-/// A later value of a variable takes the place of an earlier one.
+/// Keeps the last value of each variable.
 fn last_of_each_name(variables: Vec<String>) -> Vec<String> {
     let (mut kept, mut places) = (Vec::new(), HashMap::new());
     for variable in variables {

@@ -1,13 +1,14 @@
-//! Objects laid out for reading: one field a line, nested ones indented.
+//! The layout of `inspect --pretty`: one field per line, with nested fields indented.
 
 use std::time::Duration;
 
 use serde_json::Value;
+use types::settings::is_duration_field;
 
 use super::{escape, human, object};
 
-/// Fields that hold nanoseconds.
-const DURATIONS: [&str; 13] = [
+/// Fields that hold nanoseconds, in addition to those of the settings table.
+const DURATIONS: [&str; 11] = [
     "Delay",
     "Monitor",
     "Window",
@@ -19,11 +20,9 @@ const DURATIONS: [&str; 13] = [
     "NodeCertExpiry",
     "HeartbeatPeriod",
     "Since",
-    "ProgressDeadline",
-    "JobDeadline",
 ];
 
-/// The lines of an object; what is empty is left out.
+/// Lays out an object, omitting empty fields.
 pub fn layout(value: &Value) -> String {
     let mut text = String::new();
     fields(&object::printed(value), 0, &mut text);
@@ -50,7 +49,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
             for item in items {
                 let mut inner = String::new();
                 fields(item, depth + 1, &mut inner);
-                // The first line of an item carries its mark.
+                // The first line of an item gets the bullet.
                 let start = indent.len() + 2;
                 out.push_str(&format!(
                     "{indent}- {}",
@@ -69,7 +68,7 @@ fn fields(value: &Value, depth: usize, out: &mut String) {
     }
 }
 
-/// A value that fits behind its name.
+/// Formats a value that fits on the line of its name.
 fn plain(name: &str, value: &Value) -> Option<String> {
     match value {
         Value::Number(number) => Some(quantity(name, number.as_i64(), value)),
@@ -90,14 +89,14 @@ fn quantity(name: &str, number: Option<i64>, value: &Value) -> String {
     match (name, whole) {
         ("NanoCPUs", Some(_)) => human::cpus(number.unwrap_or(0)),
         ("MemoryBytes" | "SizeBytes", Some(bytes)) => human::bytes(bytes),
-        (name, Some(nanos)) if DURATIONS.contains(&name) => {
+        (name, Some(nanos)) if DURATIONS.contains(&name) || is_duration_field(name) => {
             human::go_duration(Duration::from_nanos(nanos))
         }
         _ => value.to_string(),
     }
 }
 
-/// Fields whose being there says which of several forms was chosen.
+/// Empty objects that are shown anyway, because their presence selects a variant.
 const FORMS: [&str; 3] = ["Global", "GlobalJob", "Runtime"];
 
 fn is_empty(name: &str, value: &Value) -> bool {

@@ -21,10 +21,10 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// If it is not one, saying where.
+    /// If the syntax is invalid.
     pub fn parse(text: &str) -> Result<Self> {
         if ["yaml", "yml", "csv", "wide"].contains(&text) {
             let known = "use json, or a Go template such as '{{.ID}}'";
@@ -46,32 +46,32 @@ impl Template {
         }
     }
 
-    /// Fills the template from a value. Control characters of the value are escaped, those of the
-    /// template are not.
+    /// Executes the template. Control characters from the value are escaped; those in the template
+    /// itself are not.
     ///
     /// # Errors
     /// If it names a field that the value does not have, or calls a function wrongly.
     pub fn render(&self, value: &Value) -> Result<String> {
-        self.fill(value, false)
+        self.execute(value, false)
     }
 
-    /// Fills the template from the headers of columns instead of their values: functions that
-    /// change values or take them apart leave headers whole.
+    /// Executes the template on column headers. Functions that transform or split values return
+    /// headers unchanged.
     ///
     /// # Errors
     /// If it names a column that does not exist, or calls a function wrongly.
     pub fn render_headers(&self, headers: &Value) -> Result<String> {
-        self.fill(headers, true)
+        self.execute(headers, true)
     }
 
-    fn fill(&self, value: &Value, headers: bool) -> Result<String> {
+    fn execute(&self, value: &Value, headers: bool) -> Result<String> {
         let escape = if self.keeps_lines {
             escape::lines
         } else {
             escape::line
         };
         let dialect = eval::Format { headers, escape };
-        self.parsed.fill(&dialect, value).map_err(FormatError)
+        self.parsed.execute(&dialect, value).map_err(FormatError)
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_rendered_is_named() {
+    fn render_errors_name_the_cause() {
         let cases = [
             (
                 "{{.Nope}}",

@@ -5,9 +5,9 @@ use serde_json::Value;
 use types::options::ClusterOptions;
 use wire::api::{Cluster, ClusterSpec};
 
-use super::{Fields, texts};
+use super::{settings, texts};
 
-/// The whole object.
+/// Converts the cluster to JSON.
 pub fn cluster(cluster: &Cluster) -> Value {
     let mut shown = docker::cluster(cluster);
     if let Some(given) = &cluster.spec {
@@ -20,29 +20,12 @@ fn spec(spec: &ClusterSpec) -> Value {
     let mut named = spec.annotations.clone().unwrap_or_default();
     let whole = named.labels.clone();
     let options = ClusterOptions::take(&mut named.labels).unwrap_or_else(|_| {
-        // Written by a newer manager: shown as the labels that they are.
+        // A newer manager wrote these options, so show them as plain labels.
         named.labels = whole;
         ClusterOptions::default()
     });
     docker::spec(spec)
         .with("Labels", texts(&named.labels))
-        .with("Options", cluster_options(&options))
-        .done()
-}
-
-/// What goes beyond Docker's settings.
-fn cluster_options(options: &ClusterOptions) -> Value {
-    let preemption = if options.preemption { "on" } else { "off" };
-    let rebalancing = options.rebalancing.map(|request| {
-        let service = request.service.map(|id| id.to_string());
-        Fields::default()
-            .with("MovesLeft", request.moves_left)
-            .maybe("ServiceID", service.map(Value::from))
-            .done()
-    });
-    Fields::default()
-        .with("Strategy", options.strategy.to_string())
-        .with("Preemption", preemption)
-        .maybe("Rebalancing", rebalancing)
+        .with("Options", settings::to_json(options.inspect()))
         .done()
 }

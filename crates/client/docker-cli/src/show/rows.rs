@@ -1,4 +1,4 @@
-//! Tasks as rows of a table, with Docker's columns. Pure.
+//! Formats tasks as table rows with Docker's columns.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -33,10 +33,11 @@ const COLUMNS: [(&str, &str); 8] = [
     ("Ports", "PORTS"),
 ];
 
-/// Sets in what a slot had before, below its newest task.
-const PAST: &str = " \\_ ";
+/// The prefix of a slot's older tasks, which are listed below its newest one.
+const HISTORY_PREFIX: &str = " \\_ ";
 
-/// How rows are shown.
+/// The context for formatting task rows.
+// RENAME: TaskFormatter
 pub struct View {
     /// Services by id.
     pub services: BTreeMap<String, Served>,
@@ -44,23 +45,24 @@ pub struct View {
     pub nodes: BTreeMap<String, String>,
     /// Ids and texts are not shortened.
     pub no_trunc: bool,
-    /// The present moment.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What the tasks of a service are named by.
+/// The details of a service that its task rows need.
 #[derive(Debug, Clone, Default)]
+// RENAME: ListedService
 pub struct Served {
     /// Its name.
     pub name: String,
     /// Its tasks have nodes instead of slots.
     pub by_node: bool,
-    /// The present run of its job, with the due times that were left out since it began.
+    /// The job's current run, and the scheduled runs that were skipped since it began.
     pub left_out: Option<(u64, LeftOut)>,
 }
 
 impl Served {
-    /// As a service says, of which these tasks are among others known.
+    /// Summarizes a service. `tasks` may include tasks of other services.
     pub fn of(service: &Service, tasks: &[Task]) -> Self {
         let left_out = options::left_out(service, tasks);
         let spec = service.spec.as_ref();
@@ -74,19 +76,20 @@ impl Served {
     }
 }
 
-/// The beginning of an id.
+/// Shortens an ID.
 pub fn short(id: &str) -> String {
-    beginning(id).to_owned()
+    id_prefix(id).to_owned()
 }
 
-fn beginning(id: &str) -> &str {
+fn id_prefix(id: &str) -> &str {
     id.char_indices()
         .nth(ID_CHARS)
         .map_or(id, |(end, _)| &id[..end])
 }
 
-/// What a list shows of a task.
+/// The fields of a task that a list shows.
 #[derive(Debug)]
+// RENAME: ListedTask
 pub struct Listed {
     /// Id.
     pub id: String,
@@ -107,13 +110,14 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Whether it has to be shown at one time with another. The tasks of a slot are sorted among
-    /// themselves; of a job, the first task of a run tells what was left out since.
+    /// Returns whether two tasks must be printed in the same batch. A slot's tasks are sorted
+    /// together, and a job's skipped runs are computed from the first task of its run.
+    // RENAME: is_in_batch_with
     pub fn goes_with(&self, other: &Self) -> bool {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
 
-    /// Says that its state is only the last one known, unless it has ended or has an error.
+    /// Notes that the task's node is down, unless the task has ended or already has an error.
     pub fn note_node_down(&mut self) {
         if self.state <= TaskState::Running && self.err.is_empty() {
             "its node is down".clone_into(&mut self.err);
@@ -147,10 +151,10 @@ impl From<Task> for Listed {
     }
 }
 
-/// What turns tasks into the text that a user asked for.
+/// Returns a printer for tasks in the requested format.
 ///
 /// # Errors
-/// If the format makes no sense.
+/// If the format is invalid.
 pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
     let listing = Listing {
         columns: &COLUMNS,
@@ -162,18 +166,20 @@ pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
 }
 
 impl View {
-    /// Hands on tasks by service and slot, the newest of each slot first and the others marked as
-    /// its past.
+    /// Prints tasks by service and slot. A slot's newest task comes first, followed by its history.
     ///
     /// # Errors
-    /// If the format does not fit them.
+    /// If the template fails for a task.
     pub fn show(&self, tasks: &[Listed], printer: &mut Printer) -> Result<(), FormatError> {
-        let mut sorted: Vec<_> = tasks.iter().map(|task| (self.place(task), task)).collect();
-        sorted.sort_by_key(|(place, task)| (*place, Reverse(task.created)));
+        let mut sorted: Vec<_> = tasks
+            .iter()
+            .map(|task| (self.sort_key(task), task))
+            .collect();
+        sorted.sort_by_key(|(sort_key, task)| (*sort_key, Reverse(task.created)));
         let mut above = None;
-        sorted.into_iter().try_for_each(|(place, task)| {
-            let is_past = above.replace(place) == Some(place);
-            let cells = || self.cells(task, if is_past { PAST } else { "" });
+        sorted.into_iter().try_for_each(|(sort_key, task)| {
+            let is_past = above.replace(sort_key) == Some(sort_key);
+            let cells = || self.cells(task, if is_past { HISTORY_PREFIX } else { "" });
             printer.row_from(self.id(task), cells, || self.row(task, is_past))
         })
     }
@@ -181,11 +187,11 @@ impl View {
     fn service<'a>(&'a self, task: &'a Listed) -> &'a str {
         let id = &task.service_id;
         let known = self.services.get(id);
-        known.map_or_else(|| beginning(id), |service| &service.name)
+        known.map_or_else(|| id_prefix(id), |service| &service.name)
     }
 
-    /// What tasks of one name have in common, in the order of the list.
-    fn place<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
+    /// Returns the sort key, which is equal for tasks of the same name.
+    fn sort_key<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
         let rest = match task.service_id.as_str() {
             "" => &task.own_name,
             _ if self.by_node(task) => &task.node_id,
@@ -194,13 +200,13 @@ impl View {
         (self.service(task), task.slot, rest)
     }
 
-    /// Slots of jobs are counted from 0; without its service a task does not say what its 0 is.
+    /// Slot 0 is ambiguous without the service, because both jobs and global services use it.
     fn by_node(&self, task: &Listed) -> bool {
         let known = self.services.get(&task.service_id);
         known.map_or(task.slot == 0, |service| service.by_node)
     }
 
-    /// Tasks of one slot share the name, tasks of a global service that of their node.
+    /// Returns `service.slot`, or `service.node` for a global service.
     pub fn name(&self, task: &Listed) -> String {
         match task.service_id.as_str() {
             "" => task.own_name.clone(),
@@ -212,11 +218,11 @@ impl View {
     fn id<'a>(&self, task: &'a Listed) -> &'a str {
         match self.no_trunc {
             true => &task.id,
-            false => beginning(&task.id),
+            false => id_prefix(&task.id),
         }
     }
 
-    /// What the [`COLUMNS`] have.
+    /// Returns one cell for each of the [`COLUMNS`].
     fn cells<'a>(&'a self, task: &'a Listed, indent: &str) -> [Cow<'a, str>; COLUMNS.len()] {
         let node = self.nodes.get(&task.node_id).map(String::as_str);
         let mut name = self.name(task);
@@ -225,7 +231,7 @@ impl View {
             self.id(task).into(),
             name.into(),
             self.image(task).into(),
-            node.unwrap_or_else(|| beginning(&task.node_id)).into(),
+            node.unwrap_or_else(|| id_prefix(&task.node_id)).into(),
             state(task.desired).into(),
             self.current(task).into(),
             self.error(task).into(),
@@ -255,8 +261,8 @@ impl View {
         }
     }
 
-    /// What is wrong; for a task that waits, what it waits for; for one that runs beyond the next
-    /// due time of its schedule, what was left out because of it.
+    /// Returns the task's error or pending reason. For a job that overruns its schedule, returns
+    /// the runs that were skipped.
     fn error(&self, task: &Listed) -> String {
         let text = match task.err.as_str() {
             "" => self.left_out(task),
@@ -346,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_runs_into_its_next_due_time_says_what_was_left_out() {
+    fn overrunning_task_shows_skipped_runs() {
         let label = |key: &str, value: &str| (format!("swarm.{key}"), value.to_owned());
         let service = Service {
             id: "s1".into(),
@@ -389,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_past_of_a_slot_follows_its_newest_task() {
+    fn slot_history_follows_its_newest_task() {
         let view = View {
             services: [served("s1", "web", false)].into(),
             nodes: [("n1".to_owned(), "host-a".to_owned())].into(),

@@ -1,27 +1,29 @@
 //! Volumes and other mounts of a service.
 
 use docker_cli::parse::mount;
+use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 
-use super::context::{Context, is_external};
-use super::keys::REMOVE_HINT;
-use super::service::Builder;
-use super::{EXTERNAL_LABEL, STACK_LABEL, binds, names};
+use super::binds;
 use crate::error::Result;
 use crate::field::{Field, keyed};
 use crate::host::clean;
 use crate::load::Project;
 use crate::load::short::{checked_volume_parts, is_path, is_propagation, volume_parts};
+use crate::spec::context::{Context, is_external};
+use crate::spec::keys::REMOVE_HINT;
+use crate::spec::service::Builder;
+use crate::spec::{EXTERNAL_LABEL, STACK_LABEL, names};
 
 /// The longest chain of `volumes_from`.
 const INHERITED_MAX: usize = 8;
 
-pub(super) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
+pub(in crate::spec) const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
 
 /// A mount as the keys and values of `--mount`.
-pub(super) type Pairs = Vec<(&'static str, String)>;
+pub(in crate::spec) type Pairs = Vec<(&'static str, String)>;
 
-/// Adds a mount. One that the service has already is no second one.
-pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
+/// Adds a mount, unless the service already has an identical one.
+pub(in crate::spec) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Result<()> {
     let owned = pairs
         .iter()
         .map(|(key, value)| ((*key).to_owned(), value.clone()));
@@ -33,7 +35,7 @@ pub(super) fn add(b: &mut Builder<'_>, field: &Field<'_>, pairs: &Pairs) -> Resu
     Ok(())
 }
 
-pub(super) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(in crate::spec) fn volumes(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let owner = b.name;
     value
         .items()
@@ -85,7 +87,7 @@ fn volume(b: &mut Builder<'_>, owner: &str, item: &Field<'_>, read_only: bool) -
 }
 
 /// The name of the volume that stands for an anonymous one, with a template for the slot.
-pub(super) fn anonymous_name(project: &Project, service: &str, target: &str) -> String {
+pub(in crate::spec) fn anonymous_name(project: &Project, service: &str, target: &str) -> String {
     let name = names::derived(&format!("{}_{service}{target}", project.name));
     format!("{name}-{SLOT_TEMPLATE}")
 }
@@ -100,7 +102,7 @@ fn target_of(item: &Field<'_>) -> String {
 }
 
 /// Adds the mounts of `volumes_from`, except where the service has one of its own.
-pub(super) fn inherit(b: &mut Builder<'_>) -> Result<()> {
+pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
     let own = b.field.items_of("volumes")?;
     let mut targets: std::collections::BTreeSet<_> = own.iter().map(target_of).collect();
     let mut open = vec![(b.field.clone(), false)];
@@ -152,7 +154,7 @@ fn short(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
             _ if is_propagation(option) && is_path(source) => {
                 pairs.push(("bind-propagation", option.to_owned()))
             }
-            // Docker passes over these without a word.
+            // Docker silently ignores these.
             _ => context.ignore(format!("{}:{option}", field.path)),
         }
     }
@@ -172,7 +174,7 @@ fn long(context: &Context<'_>, field: &Field<'_>) -> Result<Pairs> {
         match key {
             "type" | "source" => {}
             "target" => pairs.push(("target", context.literal(&value.text()?))),
-            "read_only" => pairs.push(("readonly", value.truth()?.to_string())),
+            "read_only" => pairs.push(("readonly", value.boolean()?.to_string())),
             "consistency" => pairs.push(("consistency", value.text()?)),
             "bind" | "volume" | "tmpfs" => options(context, &value, &mut pairs)?,
             "image" => context.refuse(&value, "copy the files into a volume with a job"),
@@ -189,7 +191,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
         match (field.key(), option) {
             ("bind", "propagation") => pairs.push(("bind-propagation", value.text()?)),
             ("bind", "create_host_path") => {
-                pairs.push(("bind-create-src", value.truth()?.to_string()))
+                pairs.push(("bind-create-src", value.boolean()?.to_string()))
             }
             ("bind", "recursive") => pairs.push(("bind-recursive", value.text()?)),
             ("bind", "selinux") if context.is_compose() => {
@@ -206,7 +208,7 @@ fn options(context: &Context<'_>, field: &Field<'_>, pairs: &mut Pairs) -> Resul
                         .map(|label| ("volume-label", context.literal(label))),
                 );
             }
-            ("volume", "nocopy") => pairs.push(("volume-nocopy", value.truth()?.to_string())),
+            ("volume", "nocopy") => pairs.push(("volume-nocopy", value.boolean()?.to_string())),
             ("volume", "subpath") => pairs.push(("volume-subpath", value.text()?)),
             ("tmpfs", "size") => pairs.push(("tmpfs-size", value.text()?)),
             ("tmpfs", "mode") => pairs.push(("tmpfs-mode", value.mode()?)),
@@ -224,14 +226,14 @@ fn bind(context: &Context<'_>, field: &Field<'_>, source: &str) -> Result<Pairs>
     Ok(vec![("type", "bind".to_owned()), ("source", source)])
 }
 
-pub(super) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
+pub(in crate::spec) fn stack_label(context: &Context<'_>) -> (&'static str, String) {
     (
         "volume-label",
         format!("{STACK_LABEL}={}", context.project.name),
     )
 }
 
-/// A volume by its name in the file; without one the engine makes one for the container.
+/// Converts a declared volume. An empty name gives an anonymous volume.
 fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<Pairs> {
     let mut pairs = vec![("type", "volume".to_owned())];
     if name.is_empty() {
@@ -254,12 +256,9 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
             "driver" => pairs.push(("volume-driver", value.text()?)),
             "driver_opts" => pairs.extend(each("volume-opt")?),
             "labels" => pairs.extend(each("volume-label")?),
-            "x-pin" => pairs.push((
-                "volume-label",
-                format!("swarm.volume.pin={}", value.truth()?),
-            )),
-            "x-exclusive" if value.truth()? => {
-                pairs.push(("volume-label", "swarm.volume.exclusive=true".to_owned()))
+            "x-pin" => pairs.push(("volume-label", format!("{PIN_LABEL}={}", value.boolean()?))),
+            "x-exclusive" if value.boolean()? => {
+                pairs.push(("volume-label", format!("{EXCLUSIVE_LABEL}=true")))
             }
             "x-backup" => pairs.extend(super::backup::labels(context, &value)?),
             "name" | "external" => {}
@@ -271,7 +270,7 @@ fn named_volume(context: &Context<'_>, field: &Field<'_>, name: &str) -> Result<
 }
 
 /// `tmpfs`: a list of `TARGET[:OPTIONS]`.
-pub(super) fn in_memory(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+pub(in crate::spec) fn tmpfs(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = b.context;
     for item in value.items() {
         let text = item.text()?;

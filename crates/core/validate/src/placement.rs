@@ -1,4 +1,4 @@
-//! What services ask for beyond SwarmKit's spec, as far as placement is concerned.
+//! Validates the placement options of a service: priority and affinities.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use types::options::PRIORITY_MAX;
 
 use crate::problem::Check;
 
-/// Most affinities of one service: each is asked on each node.
+/// The maximum number of affinities of a service. Each is evaluated for every node.
 const AFFINITIES_MAX: usize = 32;
 
 /// Checks affinities and priority.
-pub(crate) fn check_placing(check: &mut Check, spec: &ServiceSpec) {
+pub(crate) fn check_placement_options(check: &mut Check, spec: &ServiceSpec) {
     let options = &spec.options;
     check.require(
         options.priority <= PRIORITY_MAX,

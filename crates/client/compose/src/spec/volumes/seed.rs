@@ -9,9 +9,9 @@ use tar::{EntryType, Header};
 use wire::api::FileTarget;
 
 use super::binds::TOTAL_BYTES_MAX;
-use super::files::{self, File, FileKind, Source};
-use super::service::Builder;
-use super::{STACK_LABEL, names};
+use crate::spec::files::{self, File, FileKind, Source};
+use crate::spec::service::Builder;
+use crate::spec::{STACK_LABEL, names};
 
 /// The size of one part, below the limit for a secret.
 const PART_BYTES: usize = 480 << 10;
@@ -81,7 +81,7 @@ fn pack(dir: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         } else {
             0
         };
-        // Each entry that is still open takes at least a header.
+        // Each pending entry needs at least a header.
         let least = (archive.get_ref().len() + open.len() * size_of::<Header>()) as u64 + size;
         if least > bytes_max as u64 {
             return Err(io::Error::other(format!(

@@ -1,10 +1,9 @@
-//! Policies that can never be carried out on the cluster as it is, found before anything is begun.
+//! Detects update policies and replica counts that the current nodes can never satisfy.
 //!
-//! A node counts if the service may use it: it is let in, not being drained, and fits the
-//! constraints; whether it is up just now does not matter. How many tasks of the service it can
-//! take is what the service's fixed ports, its limit per node and the node's resources allow, with
-//! nothing else there but the ports that other services hold. So what is refused is refused for
-//! certain, and what passes may still have to wait.
+//! A node counts if it is admitted, not drained, and matches the constraints, even if it is down.
+//! Its capacity follows from the service's fixed ports, the per-node limit and the node's
+//! resources. The node is assumed to be empty, except for the ports that other services hold. A
+//! rejected spec is therefore certain to stall, while an accepted one may still have to wait.
 
 use std::collections::BTreeSet;
 
@@ -30,22 +29,23 @@ struct NodeCapacity {
     limit: String,
 }
 
-/// What the service asks for and can never have on the nodes that are there. `id` is the service
-/// itself when it exists already.
+/// Returns the policies that the current nodes can never satisfy. `id` is the service's ID if it
+/// already exists.
+// RENAME: unsatisfiable_policies
 pub fn impossible(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     let policies = [("update", &spec.update), ("rollback", &spec.rollback)];
     if policies.iter().any(|(_, config)| starts_first(config)) {
-        let rooms = rooms(view, id, spec);
+        let capacities = capacities(view, id, spec);
         for (name, _) in policies.iter().filter(|(_, config)| starts_first(config)) {
-            check_start_first(&mut check, name, spec, &rooms);
+            check_start_first(&mut check, name, spec, &capacities);
         }
     }
     check.into_problems()
 }
 
-/// Refuses what is [`impossible`] in a new service, or in an update of one. What was impossible
-/// already (nodes have gone since) and is not touched does not stand in the way of other changes.
+/// Rejects a new or updated service with [`unsatisfiable_policies`]. A policy that became
+/// unsatisfiable because nodes have left does not block unrelated changes.
 ///
 /// # Errors
 /// If there is such a problem.
@@ -76,7 +76,8 @@ pub fn service_policies(
     }
 }
 
-/// What is allowed and yet leaves tasks waiting on the nodes that are there.
+/// Returns warnings for a valid spec that would leave tasks pending on the current nodes.
+// RENAME: capacity_warnings
 pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     warn_deadline(&mut check, spec);
@@ -86,7 +87,7 @@ pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
     {
         return check.into_problems();
     }
-    let rooms = rooms(view, id, spec);
+    let capacities = capacities(view, id, spec);
     let wanted = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob {
@@ -95,20 +96,20 @@ pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<
         } => max_concurrent.min(total_completions),
         ServiceMode::Global | ServiceMode::GlobalJob => 0,
     };
-    let room = total(&rooms);
-    if wanted > 0 && rooms.is_empty() && !view.nodes().is_empty() {
+    let capacity = total(&capacities);
+    if wanted > 0 && capacities.is_empty() && !view.nodes().is_empty() {
         check.fail(
             "task.placement",
             "no node of the cluster fits, so every task waits for one that does",
         );
-    } else if wanted > room && !rooms.is_empty() {
+    } else if wanted > capacity && !capacities.is_empty() {
         check.fail(
             "mode",
             format_args!(
-                "{wanted} tasks are asked for and the {} that fit take {room} at most ({}): the \
-                 others wait",
-                nodes(rooms.len()),
-                narrowest(&rooms),
+                "{wanted} tasks are asked for and the {} that fit take {capacity} at most ({}): \
+                 the others wait",
+                nodes(capacities.len()),
+                tightest_limit(&capacities),
             ),
         );
     }
@@ -119,25 +120,30 @@ fn starts_first(config: &Option<UpdateConfig>) -> bool {
     config.is_some_and(|c| c.order == UpdateOrder::StartFirst)
 }
 
-fn check_start_first(check: &mut Check, name: &str, spec: &ServiceSpec, rooms: &[NodeCapacity]) {
+fn check_start_first(
+    check: &mut Check,
+    name: &str,
+    spec: &ServiceSpec,
+    capacities: &[NodeCapacity],
+) {
     let path = format!("{name}.order");
     match spec.mode {
         ServiceMode::Replicated { replicas } => {
-            let room = total(rooms);
+            let capacity = total(capacities);
             check.require(
-                replicas == 0 || rooms.is_empty() || room > replicas,
+                replicas == 0 || capacities.is_empty() || capacity > replicas,
                 path,
                 format_args!(
                     "start-first needs room for one task beside the {replicas} replicas, and the \
-                     {} that fit take {room} at most ({}): use stop-first, fewer replicas or \
+                     {} that fit take {capacity} at most ({}): use stop-first, fewer replicas or \
                      more nodes",
-                    nodes(rooms.len()),
-                    narrowest(rooms),
+                    nodes(capacities.len()),
+                    tightest_limit(capacities),
                 ),
             );
         }
         ServiceMode::Global => {
-            if let Some(tight) = rooms.iter().find(|r| r.tasks < 2) {
+            if let Some(tight) = capacities.iter().find(|r| r.tasks < 2) {
                 check.fail(
                     path,
                     format_args!(
@@ -159,27 +165,27 @@ fn nodes(count: usize) -> String {
     }
 }
 
-fn total(rooms: &[NodeCapacity]) -> u64 {
-    rooms
+fn total(capacities: &[NodeCapacity]) -> u64 {
+    capacities
         .iter()
         .fold(0, |sum: u64, r| sum.saturating_add(r.tasks))
 }
 
-/// What sets the limit on the node with the least room.
-fn narrowest(rooms: &[NodeCapacity]) -> &str {
-    let least = rooms.iter().min_by_key(|r| r.tasks);
+/// Describes the limit of the node with the least capacity.
+fn tightest_limit(capacities: &[NodeCapacity]) -> &str {
+    let least = capacities.iter().min_by_key(|r| r.tasks);
     least.map_or("", |r| &r.limit)
 }
 
-fn rooms(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
+fn capacities(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
     let ports = fixed_ports(spec);
     let nodes = usable(view, spec);
     nodes
-        .map(|node| room(view, id, spec, &ports, node))
+        .map(|node| capacity(view, id, spec, &ports, node))
         .collect()
 }
 
-/// Tables without any node, as a check without a cluster has them, rule nothing out.
+/// Without any nodes, as in an offline check, a stock engine cannot be ruled out.
 fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
     let mut described = usable(view, spec).filter_map(|node| node.description.as_ref());
     view.nodes().is_empty() || described.any(|node| !node.is_of_own_agent())
@@ -188,7 +194,7 @@ fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
 fn usable<'a>(view: &'a State, spec: &ServiceSpec) -> impl Iterator<Item = &'a Node> {
     let placement = spec.task.placement.as_ref();
     let texts = placement.map_or(&[][..], |p| &p.constraints);
-    // One that cannot be read is told of by its own path.
+    // Invalid constraints are reported by the check of their own field.
     let mut constraints = constraint::parse_all(texts).unwrap_or_default();
     constraints.retain(|c| !c.is_soft());
     let nodes = view.nodes().iter().map(AsRef::as_ref);
@@ -202,7 +208,7 @@ fn may_use(node: &Node, constraints: &[Constraint]) -> bool {
         && constraints.iter().all(|c| constraint::matches(c, node))
 }
 
-fn room(
+fn capacity(
     view: &State,
     id: Option<ServiceId>,
     spec: &ServiceSpec,
@@ -255,7 +261,7 @@ fn by_resources(has: &Resources, wanted: &Resources) -> Vec<(u64, String)> {
     limits
 }
 
-/// Ports that each task takes on its node under a fixed number.
+/// Returns the host-mode ports that have a fixed published number.
 fn fixed_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     ports

@@ -1,5 +1,4 @@
-//! What a service keeps when its stack is deployed again, so that only a change of meaning
-//! replaces tasks.
+//! Preserves parts of a service's spec across deploys, so that only a real change replaces tasks.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -10,7 +9,7 @@ use manager_client::error::Result;
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Mount, Service, ServiceSpec};
 
-/// What the command leaves as the service has it.
+/// The values to preserve from the deployed service.
 #[derive(Clone, Copy)]
 pub(crate) struct Kept {
     /// The digest, if the file names the same image.
@@ -18,7 +17,7 @@ pub(crate) struct Kept {
     pub credentials: bool,
 }
 
-/// Takes over what a file does not say, or says in another order.
+/// Copies the values that the file omits, and the order of unchanged lists, from the deployed spec.
 pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> Result<()> {
     let keeps_image = kept.image && names_same_image(before, spec);
     keep_replicas(before, spec);
@@ -58,7 +57,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     let declared = new.mounts.clone();
     keep_lists(old, new);
     // Labels that were not worth a restart are added when the tasks are replaced anyway.
-    if meaning(spec).map(|spec| spec.task) != meaning(before).map(|spec| spec.task) {
+    if normalized(spec).map(|spec| spec.task) != normalized(before).map(|spec| spec.task) {
         container_mut(spec.task.get_or_insert_default())?.mounts = declared;
     }
     Ok(())
@@ -66,8 +65,8 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
 
 /// The autoscaler decides how many replicas there are.
 fn keep_replicas(before: &ServiceSpec, spec: &mut ServiceSpec) {
-    if let Some(mut new) = meaning(spec).filter(|new| new.options.autoscale.is_some()) {
-        control::scaling::keep_replicas(meaning(before).as_ref(), &mut new);
+    if let Some(mut new) = normalized(spec).filter(|new| new.options.autoscale.is_some()) {
+        control::scaling::keep_replicas(normalized(before).as_ref(), &mut new);
         spec.mode = Some(new.mode.into());
     }
 }
@@ -86,7 +85,7 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     keep_order(&old.mounts, &mut new.mounts, |mount| {
         without_labels(mount, ignored)
     });
-    // Of two addresses for one name the first counts.
+    // If a name has two addresses, the first wins, so the order matters.
     let names: HashSet<_> = new
         .hosts
         .iter()
@@ -107,27 +106,29 @@ pub(crate) fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool
     named(before) == named(spec)
 }
 
-/// A spec as the cluster stores it; `None` if it would be refused.
-pub(crate) fn meaning(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
+/// Normalizes a spec to its stored form. Returns `None` if the cluster would reject it.
+pub(crate) fn normalized(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
     control::service::spec(Some(spec.clone())).ok()
 }
 
-/// Whether a service has this spec. One whose last update did not succeed does not: it tries again.
-pub(crate) fn has_spec(service: &Service, spec: &ServiceSpec) -> bool {
+/// Returns whether a service is up to date. An unsuccessful update does not count, so it is
+/// retried.
+pub(crate) fn is_up_to_date(service: &Service, spec: &ServiceSpec) -> bool {
     let update = service.update_status.as_ref();
     update.is_none_or(|update| update.state() == UpdateState::Completed)
-        && meaning(spec).is_some_and(|new| Some(new) == service.spec.as_ref().and_then(meaning))
+        && normalized(spec)
+            .is_some_and(|new| Some(new) == service.spec.as_ref().and_then(normalized))
 }
 
-fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, meaning: impl Fn(&T) -> K) {
-    let set = |items: &[T]| items.iter().map(&meaning).collect::<HashSet<_>>();
+fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: impl Fn(&T) -> K) {
+    let set = |items: &[T]| items.iter().map(&normalized).collect::<HashSet<_>>();
     if set(old) == set(new) {
         old.clone_into(new);
     }
 }
 
-/// A mount without labels that earlier releases did not set: a volume that is in use exists, and
-/// new tasks would not give it a label that it lacks.
+/// Returns a comparison key that ignores labels which earlier releases did not set. The volume
+/// already exists, so replacing the tasks would not add them.
 fn without_labels(mount: &Mount, labels: &[&str]) -> String {
     let mut mount = mount.clone();
     let options = mount.volume_options.get_or_insert_default();
