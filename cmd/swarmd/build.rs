@@ -1,6 +1,6 @@
-//! Asks the linker to pack relative relocations: a position-independent program of this size has
-//! more than a megabyte of them, all read at every start and resident from then on. The loader
-//! must know the packed form, which glibc's does from 2.36 on; elsewhere nothing is asked.
+//! Makes the linker pack relative relocations. Unpacked, they take more than a megabyte, which is
+//! read at every start and stays resident. The loader must support the packed format, so this
+//! applies only with glibc 2.36 or later.
 
 use std::process::Command;
 

@@ -21,8 +21,8 @@ pub(crate) async fn serve(sockets: &[Socket], runner: &Runner) -> anyhow::Result
     Ok(server)
 }
 
-/// Starts a node and serves its API. A socket that was asked for must be there before a cluster is
-/// entered; the default one is no reason not to start.
+/// Starts a node and serves its API. Explicit sockets must be bound before the node creates or
+/// joins a cluster. A failure to bind the default socket is only a warning.
 pub(crate) async fn begin(
     args: NodeArgs,
     mut entry: Entry,

@@ -9,19 +9,19 @@ use docker_server::Socket;
 use run_options::Permission;
 use types::Subnet;
 
-/// Default place of a node's state.
+/// The default state directory.
 pub(crate) const STATE_DIR: &str = "/var/lib/swarmd";
 
-/// Default place of the control socket.
+/// The default path of the control socket.
 pub(crate) const CONTROL_SOCKET: &str = "/run/swarmd/control.sock";
 
-/// Prefix length of the subnets of a pool that is given without one; Docker's.
+/// The default prefix length of a pool's subnets, as in Docker.
 const SUBNET_SIZE: u8 = 24;
 
 /// Environment variable that holds a join token.
 pub(crate) const TOKEN_ENV: &str = "SWARMD_JOIN_TOKEN";
 
-/// Environment variable that names a file with one.
+/// Environment variable that names a file with a join token.
 pub(crate) const TOKEN_FILE_ENV: &str = "SWARMD_JOIN_TOKEN_FILE";
 
 const EXAMPLES: [&str; 5] = [
@@ -246,7 +246,7 @@ pub(crate) struct InitArgs {
 }
 
 impl InitArgs {
-    /// The pool that was asked for, if any.
+    /// Returns the requested address pool, if any.
     pub(crate) fn address_pool(&self) -> Result<Option<node::AddressPool>, clap::Error> {
         let (ranges, size) = (&self.default_addr_pool, self.default_addr_pool_mask_length);
         let subnet_size = size.unwrap_or(SUBNET_SIZE);
@@ -458,7 +458,7 @@ fn pool(text: &str) -> Result<Subnet, String> {
         .ok_or_else(|| "expected an IPv4 range such as 10.20.0.0/16".to_owned())
 }
 
-/// The items of a list with commas. An empty variable is an empty list.
+/// Splits a comma-separated list. An empty string is an empty list.
 fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',')
         .map(str::trim)
@@ -473,7 +473,7 @@ fn gpus(text: &str) -> Result<BTreeSet<String>, String> {
     items(text).map(run_options::gpu_name).collect()
 }
 
-/// Operators read it in every list of nodes, also with tools that escape nothing.
+/// Rejects control characters, because some tools print host names without escaping.
 fn hostname(text: &str) -> Result<String, &'static str> {
     match text.contains(char::is_control) {
         true => Err("a host name has no control characters"),
@@ -481,7 +481,7 @@ fn hostname(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// An address; without a port it takes the managers' default port.
+/// Parses an address, and appends the managers' default port if it has none.
 pub(crate) fn host_port(text: &str) -> Result<String, String> {
     let default = types::defaults::LISTEN_PORT;
     if text.is_empty() || text.contains(char::is_whitespace) || text.contains('/') {

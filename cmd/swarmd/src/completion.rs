@@ -1,4 +1,4 @@
-//! Completions and man pages, made from the command line itself.
+//! Generates shell completions and man pages.
 
 use std::path::Path;
 use std::process::ExitCode;

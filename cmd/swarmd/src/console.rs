@@ -10,7 +10,7 @@ use transport::PeerInfo;
 use types::access::Login;
 use web_console::{Visitor, published};
 
-/// Pause after the socket could not be made.
+/// The delay after the socket could not be created.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 struct Manager(LocalManager);
@@ -37,7 +37,7 @@ impl published::Manager for Manager {
     }
 }
 
-/// Ends with the node.
+/// Runs until the node stops.
 pub(crate) async fn serve(node: Handle) {
     while let Some((manager, stopped)) = node.next_manager().await {
         tokio::select! {

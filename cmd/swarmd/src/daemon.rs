@@ -1,4 +1,4 @@
-//! `stop` and `status`: the daemon of a state directory, from outside.
+//! The `stop` and `status` commands, which act on a running daemon.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -44,7 +44,7 @@ pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
         Err(error) => return Err(error).with_context(|| format!("cannot stop process {pid}")),
     }
     let deadline = Instant::now() + STOP_MAX;
-    // It has its ports for a moment longer than its lock. A process that ended has no program.
+    // The daemon releases its lock before its ports, so wait until the process has exited.
     while std::fs::read_link(format!("/proc/{pid}/exe")).is_ok() {
         ensure!(
             Instant::now() < deadline,

@@ -1,5 +1,5 @@
-//! `--detach`: the node runs in a child of its own session; this process returns when it is ready,
-//! or, where it goes on after a restart, when it has said what it waits for.
+//! `--detach`: runs the node in a child process with its own session. The parent exits when the
+//! node is ready or, after a restart, when the node reports what it is waiting for.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
@@ -17,22 +17,22 @@ use crate::{exit, token};
 /// Tells a child that it has to leave its parent's session.
 const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
 
-/// Begins the line with which a child says that the node serves.
+/// The prefix of the line that reports that the node is ready.
 pub(crate) const READY: &str = "node ready";
 
-/// Begins the line with which a child says what the node waits for.
+/// The prefix of the line that reports what the node is waiting for.
 pub(crate) const WAITS: &str = "not ready yet: ";
 
-/// File of the state directory that takes the log of a detached node.
+/// The log file of a detached node, in the state directory.
 const LOG_FILE: &str = "swarmd.log";
 
-/// Mode of the state directory, as whoever opens it makes it.
+/// The same mode that `StateDir` creates the directory with.
 const STATE_DIR_MODE: u32 = 0o700;
 
-/// Most of a child's log that is searched for the reason of its end.
+/// How much of a child's log is searched for its final error.
 const REASON_BYTES_MAX: u64 = 1 << 20;
 
-/// Leaves the session of whoever started this process, and what they had open, if asked to.
+/// In the background child, closes inherited files and starts a new session.
 pub(crate) fn own_session_if_asked() {
     if !is_child() {
         return;
@@ -48,11 +48,11 @@ pub(crate) fn is_child() -> bool {
     std::env::var_os(OWN_SESSION).is_some()
 }
 
-/// Starts this very command in the background, repeats what it says and returns when it is ready.
-/// A child that ends before is answered for: with its reason and its exit code.
+/// Runs the current command in the background, and relays its output until it is ready. If the
+/// child exits first, relays its error and exit code.
 ///
-/// A node that goes on where it was may wait for others that nobody starts before this returns, so
-/// the first word of what it waits for is enough.
+/// For `run`, the first "not ready" line is enough: the node may be waiting for others that are
+/// started only after this command returns.
 pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode> {
     let start = &entry.start;
     std::fs::DirBuilder::new()
@@ -101,14 +101,14 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
     Ok(code.map_or(exit::FAILED, ExitCode::from))
 }
 
-/// Makes the background child write to the file that has the log's name now.
+/// Reopens the background child's log file after log rotation.
 pub(crate) fn reopen_log(state_dir: &Path) -> std::io::Result<()> {
     Ok(nix::unistd::dup2_stderr(open_log(
         &state_dir.join(LOG_FILE),
     )?)?)
 }
 
-/// The sentence that the child ended with and its hints, among what it wrote after `begin`.
+/// Returns the child's final error and its hints, from the log after offset `begin`.
 fn reason(path: &Path, begin: u64) -> Option<String> {
     let mut log = File::open(path).ok()?;
     log.seek(SeekFrom::Start(begin)).ok()?;

@@ -1,8 +1,8 @@
-//! How a node enters its cluster, as its command says.
+//! The options that depend on the command that starts a node.
 
 use node::{AddressPool, Start};
 
-/// What only one of `init`, `join` and `run` is told.
+/// The options that are specific to `init`, `join`, `run` or `restore`.
 pub(crate) struct Entry {
     pub start: Start,
     pub managers: Vec<String>,

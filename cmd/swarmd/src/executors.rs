@@ -18,8 +18,8 @@ use crate::{open_files, report};
 /// The hidden subcommand under which a task of the process executor runs.
 const SHIM: &str = "task-shim";
 
-/// If this process is the shim of a task: takes on the limit of open files that tasks get, and
-/// returns the task's directory.
+/// If this process is a task's shim, applies the tasks' limit of open files and returns the task's
+/// directory.
 pub(crate) fn become_shim() -> Option<PathBuf> {
     let args: Vec<OsString> = std::env::args_os().collect();
     let (limit, dir) = match &args[..] {
@@ -33,7 +33,7 @@ pub(crate) fn become_shim() -> Option<PathBuf> {
     Some(PathBuf::from(dir))
 }
 
-/// What runs a node's tasks, and what it is called.
+/// The selected executor and its settings.
 pub(crate) struct Chosen {
     pub executor: Arc<dyn Executor>,
     /// The node's data plane, which the executor shares.
@@ -41,8 +41,8 @@ pub(crate) struct Chosen {
     pub runner: Runner,
 }
 
-/// The executor that the arguments ask for; with `auto`, the one from before, or else what there is
-/// on this machine. A node that goes on with Docker waits for it: its tasks are there.
+/// Creates the requested executor. `auto` selects the saved one, or else detects one. A node that
+/// resumes with Docker waits for the engine, because its tasks are there.
 pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
     let before = match start {
         Start::Run { .. } => ran_before(&args.state_dir),
@@ -108,7 +108,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
     })
 }
 
-/// The file with the node's registry credentials. One that is named now must be readable.
+/// Returns the file with the node's registry credentials. A newly given file must be readable.
 fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<Option<PathBuf>> {
     match args.registry_config.as_deref() {
         None => Ok(before.and_then(|before| before.registry_config.clone())),
@@ -122,15 +122,16 @@ fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<O
     }
 }
 
-/// Whether this machine is meant to run containers. Tasks must not lose their isolation because the
-/// engine is down for a moment.
+/// Returns whether Docker Engine is installed. Tasks must not lose their isolation just because the
+/// engine is briefly down.
 fn is_installed(address: &EngineAddress) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     matches!(address, EngineAddress::Unix(socket) if socket.exists())
         || std::env::split_paths(&path).any(|dir| dir.join("dockerd").is_file())
 }
 
-/// What ran the node's tasks. Where it has forgotten that, the records of processes tell.
+/// Returns the saved executor. If that is lost, existing process records imply the process
+/// executor.
 fn ran_before(state_dir: &Path) -> Option<Runner> {
     Memory::runner_of(state_dir).or_else(|| {
         std::fs::read_dir(processes_dir(state_dir))
@@ -147,7 +148,7 @@ fn processes_dir(state_dir: &Path) -> PathBuf {
     state_dir.join("worker").join("processes")
 }
 
-/// What `auto` means for a node that was here before.
+/// Resolves `auto` to the saved executor, if there is one.
 fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
     match args.executor {
@@ -163,7 +164,7 @@ fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
     }
 }
 
-/// What ran the tasks of a node that is stopped, as far as it answers.
+/// Returns the executor of a stopped node, without waiting for its engine.
 pub(crate) async fn of_stopped(
     state_dir: &Path,
     host: Option<&str>,

@@ -1,4 +1,4 @@
-//! Exit codes. Which of them the unit does not restart after is checked against this file.
+//! Exit codes. A test checks them against the systemd unit's `RestartPreventExitStatus`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -7,28 +7,28 @@ use node::NodeError;
 
 use crate::journal;
 
-/// Done.
+/// Success.
 pub(crate) const DONE: ExitCode = ExitCode::SUCCESS;
 
-/// Failed.
+/// A general failure.
 pub(crate) const FAILED: ExitCode = ExitCode::FAILURE;
 
-/// The command line has to change; also clap's code.
+/// The command line is invalid. clap uses the same code.
 pub(crate) const USAGE: u8 = 2;
 
-/// The demo did not converge in time, or the node does not serve.
+/// The demo did not converge in time, or the node is not ready.
 pub(crate) const NOT_READY: u8 = 3;
 
 /// The node was removed from its cluster: starting it again cannot help.
 pub(crate) const REMOVED: u8 = 4;
 
-/// The state directory has lost data, its disk failed, or it is a copy: a node that is started
-/// again on it could break what it promised.
+/// The state directory has lost data, its disk failed, or it is a copy. Restarting the node could
+/// violate its durability guarantees.
 pub(crate) const STATE_LOST: u8 = 5;
 
 type Covers = fn(&NodeError) -> bool;
 
-/// The errors after which starting again cannot help, by their codes.
+/// The errors that a restart cannot fix, with their exit codes.
 const FINAL: [(u8, Covers); 3] = {
     use NodeError as E;
     [
@@ -52,7 +52,7 @@ const FINAL: [(u8, Covers); 3] = {
     ]
 };
 
-/// The code for an error.
+/// Returns the exit code for an error.
 pub(crate) fn of(error: &anyhow::Error) -> ExitCode {
     let found = FINAL
         .iter()
@@ -60,8 +60,7 @@ pub(crate) fn of(error: &anyhow::Error) -> ExitCode {
     found.map_or(FAILED, |(code, _)| ExitCode::from(*code))
 }
 
-/// The one sentence for an error. A node's own errors are whole sentences that hold their causes;
-/// others are told with them.
+/// Formats an error with its causes. The message of a `NodeError` already includes them.
 pub(crate) fn sentence(error: &anyhow::Error) -> String {
     match error.downcast_ref::<NodeError>() {
         Some(whole) => whole.to_string(),
@@ -69,7 +68,7 @@ pub(crate) fn sentence(error: &anyhow::Error) -> String {
     }
 }
 
-/// Says the last sentence. Nobody may be there to read it, which changes nothing.
+/// Prints the final error to standard error, and ignores write failures.
 pub(crate) fn say(sentence: &str) {
     let mut text = format!("swarmd: {sentence}\n").into_bytes();
     if journal::is_stderr() {

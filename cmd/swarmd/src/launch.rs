@@ -31,7 +31,7 @@ const PROGRAM: &str = "/usr/bin/swarmd";
 /// Tells a process that it runs in the unit for a command that is waiting.
 const LAUNCHED: &str = "SWARMD_LAUNCHED";
 
-/// Begins the output of a failure; the error follows.
+/// The prefix of the line that reports a failure.
 const FAILED: &str = "swarmd failed: ";
 
 /// Flags that only `run` has, and whether each takes a value.
@@ -43,7 +43,7 @@ const RUN_FLAGS: [(&str, bool); 5] = [
     ("--unlock-key-file", true),
 ];
 
-/// Flags that the state directory does not keep.
+/// Flags that are not saved in the state directory.
 const UNSAVED_FLAGS: [&str; 11] = [
     "--allow",
     "--api",
@@ -72,8 +72,8 @@ pub(crate) fn is_launched() -> bool {
     std::env::var_os(LAUNCHED).is_some()
 }
 
-/// Whether the unit would run this very node. Another unit that runs `init` in the foreground
-/// expects to supervise it.
+/// Returns whether to run this node in `swarmd.service`. A different unit that runs `init` in the
+/// foreground expects to supervise it.
 pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
     let is_supervised = shutdown::is_under_systemd() && !io::stdin().is_terminal();
     let is_enabled = || {
@@ -89,14 +89,14 @@ pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
         && nix::unistd::geteuid().is_root()
         && std::env::current_exe().is_ok_and(|own| own == Path::new(PROGRAM))
         && Path::new("/run/systemd/system").exists()
-        // These get their usual errors.
+        // An existing or running node gets its usual error instead.
         && !has_cluster()
         && StateDir::holder(&args.state_dir).is_ok_and(|pid| pid.is_none())
         && is_enabled()
 }
 
-/// Runs this command in the unit, and repeats its output until the node is ready. Returns `None`
-/// if the unit does not know the socket, as that of an earlier release does not.
+/// Runs this command in the unit, and relays its output until the node is ready. Returns `None` if
+/// the unit is from an earlier release and ignores the socket.
 pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
     let connected = start_unit();
     let _gone = std::fs::remove_file(SOCKET);
@@ -169,7 +169,7 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
     }
 }
 
-/// Says where the node runs, and which of its flags the unit will not have at its next start.
+/// Prints where the node runs, and warns of flags that the unit's next start will lack.
 fn describe() {
     let mut stderr = io::stderr();
     let _unread = writeln!(stderr, "the node runs as swarmd.service and starts at boot");
@@ -186,8 +186,8 @@ fn describe() {
     }
 }
 
-/// In the unit: becomes the command that is waiting, if there is one. Returns whether `run` has
-/// anything to do.
+/// In the unit, replaces this process with the waiting command, if there is one. Otherwise returns
+/// whether `run` should proceed.
 pub(crate) fn answer() -> anyhow::Result<bool> {
     if std::env::var_os("NOTIFY_SOCKET").is_none() || !Path::new(SOCKET).exists() {
         return Ok(true);
@@ -222,7 +222,7 @@ fn name(word: &OsStr) -> String {
     word.split('=').next().unwrap_or_default().to_owned()
 }
 
-/// The command with the unit's flags, except those that it has itself or does not know.
+/// Adds the unit's flags to a command, except those that it overrides or does not support.
 fn merged(mut words: Vec<OsString>, mut flags: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let own: Vec<_> = words.iter().map(|word| name(word)).collect();
     let mut kept = Vec::new();
@@ -244,8 +244,8 @@ fn merged(mut words: Vec<OsString>, mut flags: impl Iterator<Item = OsString>) -
     words
 }
 
-/// Tells the waiting command of a failure. Returns the exit code that keeps systemd from
-/// restarting a node that has no cluster to return to.
+/// Reports a failure to the waiting command. If the node has no cluster, returns an exit code that
+/// prevents a restart by systemd.
 pub(crate) fn failed(sentence: &str) -> Option<ExitCode> {
     if !is_launched() {
         return None;
@@ -263,7 +263,7 @@ fn write_words<'a>(to: &mut impl Write, words: impl Iterator<Item = &'a OsStr>) 
     to.write_all(&bytes)
 }
 
-/// Reads no further than their end, because the join token follows.
+/// Reads exactly one list, without buffering, because the join token follows.
 fn read_words(from: &mut impl Read) -> io::Result<Vec<OsString>> {
     let mut length = [0; 2];
     from.read_exact(&mut length)?;

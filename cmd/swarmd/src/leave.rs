@@ -1,4 +1,4 @@
-//! `leave`: a stopped machine ends its tasks and forgets its cluster.
+//! The `leave` command, which stops a node's tasks and deletes its cluster membership.
 
 use std::process::ExitCode;
 
@@ -7,14 +7,14 @@ use anyhow::Context;
 use crate::cli::LeaveArgs;
 use crate::{executors, exit, stand_in};
 
-/// Ends the tasks, forgets the cluster and says what was left.
+/// Leaves the cluster and prints a summary.
 pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
     let left = runtime.block_on(async {
-        // An executor may keep files in the directory; a mistyped one is not made for it.
+        // An executor may create files in the directory, so do not open one on a mistyped path.
         let executor = match args.state_dir.exists() {
             true => executors::of_stopped(&args.state_dir, args.docker_host.as_deref()).await,
             false => Err(anyhow::anyhow!("there is no such directory")),

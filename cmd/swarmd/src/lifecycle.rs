@@ -15,13 +15,13 @@ use crate::report::{self, Reporter};
 use crate::stand_in::{self, Absence};
 use crate::{detach, launch};
 
-/// Everything must have ended by then; SIGTERM promises ten seconds.
+/// The shutdown timeout. The daemon is documented to exit within ten seconds of SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(9);
 
-/// What the node still has to stop in when a slow machine under systemd has used up `STOP_MAX`.
+/// The minimum time for stopping the node, if a slow machine under systemd has used up `STOP_MAX`.
 const STOP_MIN: Duration = Duration::from_secs(2);
 
-/// How often a node that has started is asked how it is.
+/// How often the node's status is polled.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
 fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
@@ -60,7 +60,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Watches for them from now on.
+    /// Installs the signal handlers.
     pub(crate) fn watch() -> anyhow::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?,
@@ -68,7 +68,7 @@ impl Signals {
         })
     }
 
-    /// Waits for one of them, and says that it came.
+    /// Waits for a signal, then logs it and notifies systemd.
     pub(crate) async fn told_to_stop(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -91,14 +91,14 @@ pub(crate) async fn start(
     Ok((node, reporter))
 }
 
-/// Reports on a node until it ends by itself.
+/// Reports a node's status until it exits on its own.
 async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyhow::Result<()> {
     let tell = |status: &Status| {
         reporter.report(status);
         waits(status, resumes);
     };
     let mut ready = node.ready(tell).await?;
-    // Tokens are for whoever typed `swarmd init`, not for the journal of a daemon on standby.
+    // Print tokens only for `swarmd init`, never to the journal of a daemon on standby.
     ready.join_tokens.take_if(|_| resumes);
     ready.unlock_key.take_if(|_| resumes);
     reporter.flush().await;
@@ -114,8 +114,8 @@ async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyho
     }
 }
 
-/// Reports on a node until it ends, or stops it when `told` is done, which says whether the
-/// node is expected back.
+/// Reports a node's status until it exits, or stops it when `told` completes. That future yields
+/// keep-alive settings if the node is expected to return.
 pub(crate) async fn attend_until(
     mut node: Node,
     reporter: Reporter,
@@ -138,9 +138,9 @@ pub(crate) async fn attend_until(
     Ok(())
 }
 
-/// Tells whoever started a node in the background what it waits for. In the foreground the log
-/// does. One that resumes counts as started by then: it may wait for machines that nobody starts
-/// before.
+/// Tells the parent of a background node what the node is waiting for. In the foreground, the log
+/// does that. A resuming node now counts as started, since its peers may be started only
+/// afterwards.
 fn waits(status: &Status, resumes: bool) {
     if resumes {
         report::notify("READY=1");

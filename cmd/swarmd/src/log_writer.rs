@@ -1,8 +1,8 @@
-//! A log that hangs does not hang the node.
+//! A log writer that cannot block the node indefinitely.
 //!
-//! The log often lies on the very disk of which the node has to say that it hangs. A thread writes
-//! it. Callers wait for their line, so that none is lost at an exit or a kill, unless that thread
-//! is stuck.
+//! The log is often on the same disk whose stall the node must report, so a separate thread writes
+//! it. Unless that thread is stuck, callers wait for their line, so that an exit or a kill loses
+//! none.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How long a caller waits; less than an election timeout, since the raft thread logs too.
 const WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// Lines kept while the log hangs. Further ones are counted.
+/// The number of lines that are buffered during a stall. Further lines are dropped and counted.
 const BACKLOG_LINES: usize = 4_096;
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl LogWriter {
             .name("log".into())
             .spawn(move || {
                 for (line, written) in queue {
-                    // A full disk that takes no more of the log must not take the node down.
+                    // A full disk must not stop the node.
                     let _lost = out.write_all(&line);
                     if let dropped @ 1.. = shared.dropped.swap(0, Relaxed) {
                         let _lost =

@@ -1,4 +1,4 @@
-//! The daemon: one per machine. Argument parsing, wiring, rendering; nothing else.
+//! The daemon, one per machine. This crate has only argument parsing, wiring and output.
 
 mod api;
 mod cli;
@@ -40,7 +40,7 @@ use cli::{Cli, Command, Common, NodeArgs};
 
 use crate::entry::Entry;
 
-/// It gives freed memory back to the kernel; its settings are in `.cargo/config.toml`.
+/// jemalloc returns freed memory to the kernel. Its settings are in `.cargo/config.toml`.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -1,6 +1,6 @@
-//! The limit of open files. The daemon takes all it may have: each node that is connected costs a
-//! descriptor. Tasks get the limit that it was started with, since programs that use `select` or
-//! close every possible descriptor break under a high one.
+//! The limit of open files. The daemon raises it to the maximum, because each connected node needs
+//! a descriptor. Tasks get the original limit, since programs that use `select` or close every
+//! possible descriptor break under a high one.
 
 use std::sync::OnceLock;
 

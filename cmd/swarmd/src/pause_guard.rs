@@ -1,4 +1,4 @@
-//! The process that ends the pause of a snapshot if its daemon dies or hangs.
+//! A process that unpauses containers if the daemon dies or hangs during a volume snapshot.
 
 use std::io::Read;
 use std::process::ExitCode;

@@ -15,7 +15,7 @@ Every change made after that time is undone:
     `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.
   - Secrets, configs, the unlock key and the root CA are those of the backup.";
 
-/// Tells whoever started the node that it serves. They may have gone, which changes nothing.
+/// Reports readiness to systemd and on standard output, and ignores write failures.
 pub(crate) fn announce(ready: &Ready) {
     report::notify("READY=1");
     let _unread = write_ready(&mut std::io::stdout(), ready);

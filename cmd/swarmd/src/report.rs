@@ -1,5 +1,5 @@
-//! Tells how the node is: to `swarmd status` by a file, to systemd by its socket (`sd_notify(3)`).
-//! Nobody may be there to hear it, which changes nothing.
+//! Reports the node's status to `swarmd status` through a file, and to systemd with `sd_notify(3)`.
+//! Failures do not affect the node.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 use node::Status;
 use tokio::task::JoinHandle;
 
-/// File of the state directory with the page of the running daemon.
+/// The status file, in the state directory.
 const STATUS_FILE: &str = "status";
 
-/// Begins the page of a node that serves.
+/// The first line of a ready node's status.
 pub(crate) const SERVES: &str = "State:     ready\n";
 
-/// Reports every change.
+/// Reports each change of the status.
 pub(crate) struct Reporter {
     state_dir: PathBuf,
     executor: String,
     last: Option<Status>,
-    /// Off the runtime: a disk that hangs must not keep the daemon from hearing signals.
+    /// The write runs on a blocking thread, so that a hung disk does not block signal handling.
     writing: Option<JoinHandle<()>>,
 }
 
@@ -37,12 +37,12 @@ impl Reporter {
         }
     }
 
-    /// The directory that it reports to.
+    /// Returns the state directory.
     pub(crate) fn state_dir(&self) -> &Path {
         &self.state_dir
     }
 
-    /// Reports a status, unless it is known or the last one is still being written.
+    /// Reports a status, unless it is unchanged or the previous one is still being written.
     pub(crate) fn report(&mut self, status: &Status) {
         let is_busy = self.writing.as_ref().is_some_and(|w| !w.is_finished());
         if is_busy || self.last.as_ref() == Some(status) {
@@ -85,19 +85,19 @@ pub(crate) fn without_node(state_dir: &Path, why: &str) {
     drop(write(&state_dir.join(STATUS_FILE), &page));
 }
 
-/// In place: on a full disk no page is better than an old one.
+/// Overwrites the file in place. On a full disk, an empty status is better than a stale one.
 fn write(path: &Path, page: &str) -> io::Result<()> {
     let mut options = std::fs::File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
     options.open(path)?.write_all(page.as_bytes())
 }
 
-/// Shows that a page is whole, and whose it is.
+/// The last line shows that the file is complete, and which process wrote it.
 fn last_line(pid: impl Display) -> String {
     format!("Process:   {pid}\n")
 }
 
-/// The page of the daemon that runs as this process.
+/// Reads the status of the daemon with this PID.
 pub(crate) fn read(state_dir: &Path, pid: i32) -> String {
     let last = last_line(pid);
     let page = std::fs::read_to_string(state_dir.join(STATUS_FILE)).ok();
@@ -124,7 +124,7 @@ pub(crate) fn notify(line: &str) {
     }
 }
 
-/// Prints a line. Unlike `println!` it bears a terminal that was closed.
+/// Prints a line. Unlike `println!`, it does not panic if the terminal is closed.
 pub(crate) fn say(line: impl Display) {
     let _unread = writeln!(io::stdout(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! `restore` and `recover`.
+//! The `restore` and `recover` commands, for the cluster state.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ Otherwise, run this on each survivor and take the one with the highest term, and
 with the highest index. There, `swarmd run --force-new-cluster` takes all others out of the log;
 after that, `swarmd run` on the other survivors lets them in again.";
 
-/// Shows a backup, or runs a node from it.
+/// Restores a backup and runs the node, or only describes the backup.
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     let RestoreArgs {
         file,
@@ -47,7 +47,7 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     run::node(common, node, entry)
 }
 
-/// Shows what a stopped manager holds, and how to go on.
+/// Describes a stopped manager's state and the next steps.
 pub(crate) fn recover(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let key = unlock::read(&args.key)?;
     let held = node::describe_survivor(&args.daemon.state_dir, key.as_ref())?;

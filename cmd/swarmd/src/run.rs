@@ -14,7 +14,7 @@ use crate::lifecycle::{Signals, attend_until};
 use crate::stand_in::Absence;
 use crate::{api, detach, exit, launch, logging, open_files, standby};
 
-/// Runs a node until it is told to stop or cannot go on.
+/// Runs a node until it receives a stop signal or fails.
 pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
     if common.detach && !detach::is_child() && !launch::is_launched() {
         return detach::detach(&args.state_dir, &entry);
@@ -26,12 +26,12 @@ pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Resu
         .build()
         .context("cannot start the runtime")?;
     let code = runtime.block_on(serve(args, entry));
-    // What still runs (a blocked call of an engine, say) must not hold up the end.
+    // Remaining work, such as a blocked engine call, must not delay the exit.
     runtime.shutdown_timeout(Duration::from_millis(200));
     code
 }
 
-/// Answers SIGHUP, which comes when logs were rotated or the terminal was closed: the node goes on.
+/// Reopens the logs on SIGHUP, which follows log rotation or a closed terminal. The node continues.
 async fn reopen_logs(mut hangup: Signal, state_dir: PathBuf) {
     while hangup.recv().await.is_some() {
         if detach::is_child()
@@ -55,7 +55,7 @@ async fn serve(args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
     }
     let resumes = matches!(entry.start, Start::Run { .. });
     let absence = Absence::of(&args);
-    // A start may wait for others for long. To give it up is like a kill, which it bears.
+    // Startup may wait long for other nodes. It is crash-safe, so it can be cancelled.
     let (node, reporter, _api) = tokio::select! {
         begun = api::begin(args, entry) => begun?,
         () = signals.told_to_stop() => return Ok(exit::DONE),
@@ -102,7 +102,7 @@ mod tests {
             addr: args.addr,
         };
         let tell = async {
-            // Whoever dials watches for signals already.
+            // The signal handlers are installed before the node dials.
             let dialled = tokio::time::timeout(Duration::from_secs(30), silent.accept());
             let dialled = dialled.await.expect("in time").unwrap();
             raise(Signal::SIGTERM).unwrap();

@@ -9,11 +9,11 @@ use tokio::time::{sleep, timeout};
 /// How long the managers may take to confirm.
 const ANNOUNCE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// One second for the other nodes to hear of it, and one for requests that are in progress.
+/// One second for the change to reach the other nodes, and one for requests in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How long systemd may take to say what it is doing. It is busiest during a shutdown, when a slow
-/// machine needs several seconds. The engine stops after the daemon, so tasks answer meanwhile.
+/// The timeout for querying systemd, which can take several seconds during a shutdown. The engine
+/// stops after the daemon, so tasks keep serving meanwhile.
 const SYSTEMD_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Whether this process runs in a systemd unit. The packaged one allows it a minute to stop.
@@ -21,8 +21,8 @@ pub(crate) fn is_under_systemd() -> bool {
     std::env::var_os("INVOCATION_ID").is_some()
 }
 
-/// Whether systemd stops the daemon because it shuts the machine down. The engine comes next, and
-/// its containers may take their time to end.
+/// Returns whether systemd is shutting the machine down. The engine then stops next, and its
+/// containers may be slow to exit.
 pub(crate) async fn is_under_way() -> bool {
     if !is_under_systemd() {
         return false;

@@ -8,8 +8,8 @@ use executor_docker::EngineAddress;
 
 use crate::cli::{ApiArg, CONTROL_SOCKET, NodeArgs};
 
-/// The socket of a node without `--api`. Beside another control socket than the usual one,
-/// `docker.sock` could be that of a second node, or dockerd's.
+/// Returns the API socket of a node without `--api`. Next to a custom control socket, the plain
+/// name `docker.sock` could belong to a second node or to dockerd.
 pub(crate) fn default_socket(control_socket: &Path) -> PathBuf {
     match control_socket == Path::new(CONTROL_SOCKET) {
         true => control_socket.with_file_name("docker.sock"),
@@ -35,7 +35,7 @@ pub(crate) fn has_default(args: &NodeArgs) -> bool {
     args.api.iter().all(is_port)
 }
 
-/// Refuses an engine that is this daemon itself, as it is in a shell that was set up for `docker`.
+/// Rejects an engine address that points to this daemon, as `DOCKER_HOST` may in a user's shell.
 pub(crate) fn check_engine(args: &NodeArgs, engine: &EngineAddress) -> anyhow::Result<()> {
     let EngineAddress::Unix(engine) = engine else {
         return Ok(());

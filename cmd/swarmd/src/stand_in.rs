@@ -1,5 +1,5 @@
-//! The process that a daemon leaves behind when it is stopped in order, so that a short absence
-//! costs its tasks nothing. See `design/operations.md`.
+//! The keep-alive process, which a daemon starts during a graceful shutdown so that a short absence
+//! does not affect its tasks. See `design/operations.md`.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -21,34 +21,32 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cli::{NodeArgs, StandInArgs};
 use crate::{exit, shutdown};
 
-/// File of the state directory with the process id of the stand-in, which ends when it does not
-/// find its own there.
+/// The PID file, in the state directory. The process exits when the file no longer has its PID.
 const PID_FILE: &str = "stand-in";
 
-/// This program, also where its file was replaced.
+/// The running executable, even if its file was replaced.
 const PROGRAM: &str = "/proc/self/exe";
 
-/// How long a daemon that stops waits for its stand-in to be ready.
+/// How long a stopping daemon waits for the keep-alive process to be ready.
 const LAUNCH_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The same in a systemd unit, which has more time to stop. A package upgrade keeps a small machine
-/// busy, and giving up would have its tasks replaced.
+/// The timeout in a systemd unit, which has more time to stop. A package upgrade keeps a small
+/// machine busy, and a timeout would cause its tasks to be rescheduled.
 const LAUNCH_TIME_MAX_UNDER_SYSTEMD: Duration = Duration::from_secs(20);
 
-/// How long the program may take to be copied. After that, its own file is used.
+/// The timeout for copying the executable. After that, the original file is used.
 const COPY_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// How often the stand-in looks at the tasks and for the next daemon.
+/// How often the process checks the tasks and looks for the next daemon.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// How long names are still answered when the next daemon has its session: it has yet to hear of
-/// its networks.
+/// How long DNS is still served after the next daemon has a session, while it loads its networks.
 const NAMES_OVERLAP: Duration = Duration::from_secs(3);
 
-/// How long the managers are still called to hear that the node is not to be awaited.
+/// The time for telling the managers to stop waiting for the node.
 const LAST_CALLS: Duration = Duration::from_secs(1);
 
-/// What a daemon leaves behind when it stops.
+/// The settings of the keep-alive process.
 #[derive(Debug, Clone)]
 pub(crate) struct Absence {
     state_dir: PathBuf,
@@ -56,7 +54,6 @@ pub(crate) struct Absence {
 }
 
 impl Absence {
-    /// As the daemon was told.
     pub(crate) fn of(args: &NodeArgs) -> Self {
         Self {
             state_dir: args.state_dir.clone(),
@@ -64,8 +61,8 @@ impl Absence {
         }
     }
 
-    /// Starts the stand-in of a node that is about to stop, or logs why it has none. If the machine
-    /// shuts down, the tasks are withdrawn instead.
+    /// Starts the keep-alive process for a stopping node, or logs why there is none. If the machine
+    /// is shutting down, takes the tasks out of load balancing instead.
     pub(crate) async fn begin(self, node: &Node) {
         let seconds = self.seconds;
         if shutdown::is_under_way().await {
@@ -99,7 +96,7 @@ impl Absence {
         timeout(left, spawn_blocking(move || self.launch(&handover, copy))).await??
     }
 
-    /// The id of the stand-in once it is ready.
+    /// Spawns the process, and returns its PID once it is ready.
     fn launch(&self, handover: &Handover, copy: Option<File>) -> anyhow::Result<u32> {
         let dir = std::path::absolute(&self.state_dir)?;
         let spawn = |program: &str| self.spawn(program, &dir);
@@ -110,7 +107,7 @@ impl Absence {
         let mut input = BufWriter::new(child.stdin.take().context("it has no input")?);
         handover.write(&mut input)?;
         drop(input.into_inner()?);
-        // It closes its output when it is ready, and says nothing unless it fails.
+        // The child closes standard error when it is ready, and writes to it only on failure.
         let mut why = String::new();
         let mut output = child.stderr.take().context("it has no output")?;
         output.read_to_string(&mut why)?;
@@ -132,8 +129,8 @@ impl Absence {
     }
 }
 
-/// This program in memory. Its file cannot be overwritten while a process runs it, and that is what
-/// a daemon is often stopped for.
+/// Copies the executable into memory. A running executable cannot be overwritten, and a daemon is
+/// often stopped for an upgrade.
 fn program_copy() -> io::Result<File> {
     let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
     io::copy(&mut File::open(PROGRAM)?, &mut copy)?;
@@ -145,12 +142,12 @@ fn log_none(reason: &str) {
     tracing::info!(reason, "stopping without a keep-alive process");
 }
 
-/// Tells the stand-in of a state directory, if there is one, that it is not needed any more.
+/// Makes the keep-alive process of a state directory exit, if there is one.
 pub(crate) fn dismiss(state_dir: &Path) {
     let _none = fs::remove_file(state_dir.join(PID_FILE));
 }
 
-/// Is the stand-in.
+/// The entry point of the keep-alive process.
 pub(crate) fn main(args: &StandInArgs) -> anyhow::Result<ExitCode> {
     executor_process::inherited::close();
     nix::unistd::setsid().context("cannot leave the daemon's session")?;
@@ -183,7 +180,7 @@ async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> 
     nix::unistd::dup2_stderr(File::options().write(true).open("/dev/null")?)?;
 
     let is_wanted = || fs::read_to_string(dir.join(PID_FILE)).is_ok_and(|pid| pid == own);
-    // A daemon of 0.1.0 dismisses nobody.
+    // A daemon of 0.1.0 does not remove the PID file.
     let has_daemon = || StateDir::holder(dir).is_ok_and(|pid| pid.is_some() && pid != stopping);
     let until = Instant::now() + Duration::from_secs(args.seconds.into());
     let last_words = loop {
@@ -196,7 +193,7 @@ async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> 
         }
         let (run, ended): (Vec<_>, Vec<_>) = tasks.iter().partition(|(task, _)| task.is_alive());
         let is_over = run.is_empty() || Instant::now() >= until;
-        // Nobody would replace it while the node is awaited.
+        // A failed task would not be replaced while the managers wait for the node.
         if is_over || has_lost_one || ended.iter().any(|(_, is_job)| !is_job) {
             stand_in.give_up();
         }

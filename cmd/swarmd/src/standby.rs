@@ -1,5 +1,5 @@
-//! `run --standby`: a daemon that outlives its membership, as dockerd does. It runs one node at a
-//! time, and `docker swarm init`, `join` and `leave` begin and end them.
+//! `run --standby`: a daemon that keeps running without a cluster, like dockerd. It runs at most
+//! one node, which `docker swarm init`, `join` and `leave` start and stop.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -22,7 +22,7 @@ use crate::sockets::sockets;
 use crate::stand_in::Absence;
 use crate::{api, detach, executors, exit, unlock};
 
-/// How long `init` and `join` wait for the node to serve, as with dockerd.
+/// How long `init` and `join` wait for the node to be ready, as with dockerd.
 const READY_MAX: Duration = Duration::from_secs(20);
 
 const NO_CLUSTER: &str = "this node is in no cluster; `docker swarm init` or `join` puts it in one";
@@ -31,11 +31,12 @@ struct Daemon {
     args: NodeArgs,
     api: Server,
     node: Option<Running>,
-    /// Held while no node holds it, so that `swarmd stop` finds this process and no second starts.
+    /// Held while no node runs, so that `swarmd stop` finds this process and no second daemon
+    /// starts.
     lock: Option<StateDir>,
     /// The start that waits for the unlock key.
     locked: Option<(Locked, Entry)>,
-    /// Of the last node: an operator who has unlocked it is not asked again by this process.
+    /// The last node's vault, so that this process asks for the unlock key only once.
     vault: Option<Vault>,
 }
 
@@ -44,14 +45,15 @@ struct Running {
     task: JoinHandle<anyhow::Result<()>>,
 }
 
-/// Serves until the process is told to stop, or fails in a way that starting again may mend.
+/// Runs until a stop signal, or until an error that a restart may fix.
 pub(crate) async fn serve(
     mut args: NodeArgs,
     entry: Entry,
     mut signals: Signals,
 ) -> anyhow::Result<ExitCode> {
     let lock = Some(StateDir::open(&args.state_dir)?);
-    // Leaving forgets the executor, and the API stays in front of this one.
+    // Pin the executor: leaving deletes the saved choice, but the API keeps proxying to this
+    // engine.
     let runner = executors::choose(&args, &entry.start).await?.runner;
     args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
     args.docker_host.clone_from(&runner.docker_host);
@@ -85,7 +87,7 @@ impl Daemon {
                 Some((command, reply)) = orders.recv() => {
                     self.api.set_phase(Phase::Pending);
                     let outcome = self.obey(command).await;
-                    // However far the command got, the state directory says what holds now.
+                    // The command may have failed halfway, so resume from the state directory.
                     if self.node.is_none() {
                         self.resume(run_entry(false)).await?;
                     }
@@ -106,13 +108,13 @@ impl Daemon {
     /// Starts the node of the state directory, if there is one.
     async fn resume(&mut self, mut entry: Entry) -> anyhow::Result<()> {
         let dir = self.lock()?;
-        // A start would first ask for addresses, which `docker swarm` has yet to give.
+        // Starting a node would first resolve addresses, which `docker swarm` has not supplied yet.
         if dir.cluster_id().is_ok_and(|id| id.is_none())
             && dir.certificates().read_dir()?.next().is_none()
         {
             return self.idle(Phase::Inactive, NO_CLUSTER);
         }
-        // Who waits for the key holds the directory.
+        // Release the directory, because waiting for the key locks it again.
         self.lock.take_if(|dir| dir.vault().is_locked());
         entry.unlock_key = entry.unlock_key.or_else(|| self.unlock_key());
         if let Some(locked) = unlock::find(&self.args, &entry).await? {
@@ -138,7 +140,7 @@ impl Daemon {
         Some(entry)
     }
 
-    /// Goes on without a node, unless a new process might have one.
+    /// Continues without a node after an error, unless a restart of the process may fix it.
     fn outlive(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
         self.node = None;
         let why = exit::sentence(&error);
@@ -301,7 +303,7 @@ fn run_entry(force_new_cluster: bool) -> Entry {
     start.into()
 }
 
-/// By the rules of `swarmd init`, whose flags have docker's names.
+/// Validates a pool with the parser of `swarmd init`, whose flags match Docker's.
 fn pool(ranges: &[String], subnet_size: u32) -> Result<Option<AddressPool>, ApiError> {
     let ranges = ranges
         .iter()

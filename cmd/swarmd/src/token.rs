@@ -15,10 +15,10 @@ use crate::cli::{JoinArgs, TOKEN_ENV, TOKEN_FILE_ENV};
 /// Stands for standard input.
 pub(crate) const STDIN: &str = "-";
 
-/// Ten times a token, and less than any pipe holds.
+/// Ten times the size of a token, and less than any pipe's buffer.
 const TOKEN_BYTES_MAX: u16 = 1024;
 
-/// The token of a `join`, wherever it was given.
+/// Reads the join token from the flag, the environment, a file or standard input.
 pub(crate) fn take(args: &JoinArgs) -> anyhow::Result<String> {
     let visible = args.token.as_deref().filter(|token| *token != STDIN);
     let token = match (&args.token_file, visible) {
@@ -37,7 +37,7 @@ pub(crate) fn take(args: &JoinArgs) -> anyhow::Result<String> {
     Ok(token)
 }
 
-/// Gets rid of a token in the environment of a node that needs none.
+/// Removes an unneeded join token from the process's environment.
 pub(crate) fn discard() -> anyhow::Result<()> {
     hide(None, false)
 }
@@ -50,7 +50,7 @@ fn hide(token: Option<&str>, is_in_arguments: bool) -> anyhow::Result<()> {
     Err(this_command(token)?.exec()).context("cannot restart without the join token")
 }
 
-/// The first line that is not blank, as editors save it.
+/// Returns the first non-blank line, without a byte order mark or surrounding whitespace.
 pub(crate) fn first_line(source: impl Read) -> std::io::Result<String> {
     for line in BufReader::new(source.take(TOKEN_BYTES_MAX.into())).lines() {
         match line?.trim_start_matches('\u{feff}').trim() {
@@ -61,7 +61,7 @@ pub(crate) fn first_line(source: impl Read) -> std::io::Result<String> {
     Ok(String::new())
 }
 
-/// This very command once more, with the token on its standard input and nowhere else.
+/// Rebuilds the current command, with the token only on its standard input.
 pub(crate) fn this_command(token: Option<&str>) -> anyhow::Result<Command> {
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
     command
@@ -81,7 +81,7 @@ pub(crate) fn this_command(token: Option<&str>) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Gives such a command an unlock key, whose source may be one that can be read only once.
+/// Pipes the unlock key to a command, because the key's source may be readable only once.
 pub(crate) fn pass_unlock_key(command: &mut Command, key: &seal::Key) -> anyhow::Result<()> {
     let (reader, mut writer) = std::io::pipe().context("cannot pass the unlock key on")?;
     writer.write_all(key.expose_text().as_bytes())?;

@@ -1,4 +1,4 @@
-//! The unlock key: from a file, or from an operator for whom the daemon waits.
+//! Reads the unlock key from a file, or waits for an operator to provide it.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::cli::{KeyArgs, NodeArgs};
 use crate::entry::Entry;
 use crate::{detach, report, token};
 
-/// The key in the file that was named, if one was.
+/// Reads the key from `--unlock-key-file`, if that is given.
 pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
     let Some(path) = &args.unlock_key_file else {
         return Ok(None);
@@ -36,8 +36,8 @@ pub(crate) async fn find(args: &NodeArgs, entry: &Entry) -> anyhow::Result<Optio
     }
 }
 
-/// Tells everybody that the daemon is locked. It counts as started: nobody could unlock it on a
-/// machine that waits for it to finish booting.
+/// Reports that the daemon is locked. It counts as started for systemd, because an operator could
+/// not unlock it on a machine whose boot is waiting for it.
 pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Locked(locked.unlocker()));
     tracing::warn!("{LOCKED}");
@@ -45,7 +45,7 @@ pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
     report::say(format_args!("{}{LOCKED}", detach::WAITS));
 }
 
-/// Takes that back, and makes way for the node.
+/// Clears the locked status, and releases the directory and the socket for the node.
 pub(crate) async fn finish(locked: Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Pending);
     report::without_node(state_dir, "the node is starting");

@@ -18,15 +18,15 @@ pub(super) const NAME: &str = "helloworld";
 /// Its replicas.
 pub(super) const REPLICAS: u64 = 10;
 
-/// What each task runs: it says hello and ends at once when it is told to.
+/// The command of each task. It prints a greeting periodically, and exits at once on SIGTERM.
 const SCRIPT: &str = "trap 'exit 0' TERM; i=0; while :; do i=$((i+1)); \
                       echo \"hello $i from task $TASK on $NODE\"; sleep 2 & wait $!; done";
 
-/// How the deployment went.
+/// The result of the deployment.
 pub(super) enum DemoOutcome {
     /// All replicas run.
     Converged,
-    /// They did not in time; with the present reason.
+    /// The service did not converge in time, for this reason.
     TimedOut(String),
 }
 
@@ -111,7 +111,7 @@ async fn watch(channel: Channel, id: String, blocked: &mut String) -> anyhow::Re
     anyhow::bail!("the manager stopped answering")
 }
 
-/// Removes every service, also those that were made meanwhile, and waits until their tasks are
+/// Removes all services, including those that the user created, and waits until their tasks are
 /// gone.
 pub(super) async fn remove(nodes: &Nodes) -> anyhow::Result<()> {
     let mut control = ControlClient::new(channel(nodes).await?);
@@ -171,7 +171,7 @@ mod tests {
         for name in [NAME, "another"] {
             let mut made = spec("busybox:latest");
             made.annotations.get_or_insert_default().name = name.to_owned();
-            // Nobody has to wait for the end of tasks that are not there.
+            // With no replicas, the removal does not have to wait for tasks.
             let none = api::ReplicatedService { replicas: 0 };
             made.mode = Some(api::service_spec::Mode::Replicated(none));
             let request = api::CreateServiceRequest { spec: Some(made) };

@@ -36,7 +36,7 @@ pub(super) struct Nodes {
 type Output = Lines<BufReader<ChildStdout>>;
 
 impl Nodes {
-    /// Makes the directory of a cluster that is not there yet.
+    /// Creates the cluster's temporary directory.
     pub(super) fn new(args: &DevArgs) -> anyhow::Result<Self> {
         let root = std::env::temp_dir().join(format!("swarmd-dev-{}", std::process::id()));
         // It must be new: the directory of temporary files is open to other users.
@@ -107,7 +107,7 @@ impl Nodes {
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         let log = std::fs::File::create(dir.join("log")).context("cannot write the node's log")?;
         let exe = std::env::current_exe().context("cannot find this program")?;
-        // Settings in the environment are those of this machine's real node.
+        // Environment settings are meant for this machine's real node.
         let environment =
             std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("SWARMD_"));
         let mut child = Command::new(exe)
@@ -149,7 +149,7 @@ impl Nodes {
         anyhow::bail!("{name} did not start: {}", last_line(&log))
     }
 
-    /// Waits until a node ends by itself, which none should.
+    /// Reports nodes that exit unexpectedly. Runs until it is cancelled.
     pub(super) async fn watch(&mut self) -> anyhow::Result<ExitCode> {
         loop {
             for node in &mut self.running {
@@ -184,7 +184,7 @@ impl Nodes {
 }
 
 impl Drop for Nodes {
-    /// However this process ends, its children do not outlive it.
+    /// Kills the remaining children.
     fn drop(&mut self) {
         for node in &self.running {
             signal(&node.child, Signal::SIGKILL);
@@ -207,8 +207,7 @@ fn last_line(log: &Path) -> String {
         .to_owned()
 }
 
-/// A free port of the loopback address. Another process may take it before the node does; then
-/// the node says so.
+/// Returns a free loopback address. If another process takes it first, the node reports an error.
 pub(super) fn free_address() -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port on 127.0.0.1")?;
     Ok(listener.local_addr()?.to_string())

@@ -18,7 +18,7 @@ const POLLS_MAX: usize = 60;
 pub struct Registration {
     /// Its URL and its private key.
     pub credentials: Vec<u8>,
-    /// What follows the token in the answer to a challenge.
+    /// The key thumbprint, which follows the token in the response to a challenge.
     pub thumbprint: String,
 }
 
@@ -30,7 +30,7 @@ pub struct Order {
     pub key: String,
 }
 
-/// An account.
+/// An open account at an ACME CA.
 pub struct Account {
     inner: instant_acme::Account,
     client: Client,

@@ -68,7 +68,7 @@ impl Client {
         })
     }
 
-    /// Adds the pause that the CA asked for to an error.
+    /// Adds the CA's `Retry-After` delay to an error.
     pub(crate) fn explain(&self, error: impl Into<Error>) -> Error {
         Error {
             retry_after: *self

@@ -1,10 +1,10 @@
-//! Why there is no certificate, in words that say what to check.
+//! Certificate errors, with messages that tell the user what to check.
 
 use std::time::Duration;
 
 use instant_acme::Problem;
 
-/// Most characters of a CA's own text that are kept.
+/// Longer error details from the CA are truncated.
 const DETAIL_CHARS_MAX: usize = 300;
 
 /// A step of an order that failed.
@@ -21,7 +21,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// A failure after which the order is of no use.
+    /// Creates an error after which the order must be discarded.
     pub fn fatal(message: impl ToString) -> Self {
         Self {
             message: message.to_string(),
@@ -31,7 +31,7 @@ impl Error {
         }
     }
 
-    /// A failure after which the order can be resumed.
+    /// Creates an error after which the order can be resumed.
     pub fn transient(message: impl ToString) -> Self {
         Self {
             is_transient: true,

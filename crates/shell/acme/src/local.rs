@@ -1,4 +1,4 @@
-//! A CA for the names that no public CA signs. It has nothing to do with the CA of the nodes.
+//! A CA for the names that no public CA signs. It is independent of the cluster's root CA.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const BACKDATE: u64 = 60 * 60;
 
 /// The certificate and the private key of a local CA, in PEM.
 pub struct Root {
-    /// What clients are to trust.
+    /// The certificate that clients must trust.
     pub certificate: String,
     /// Its key.
     pub key: String,

@@ -1,4 +1,4 @@
-//! A client of CFSSL's signing API, which SwarmKit's external authorities speak.
+//! A client of CFSSL's signing API, the protocol of SwarmKit's external CAs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +19,22 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use types::cluster::ExternalCa;
 
-/// For all authorities together: nodes wait 5 s for their certificates.
+/// The timeout for all CAs together. Nodes wait 5 s for their certificates.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// Largest answer: SwarmKit's value.
+/// The same limit as in SwarmKit.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
-/// Characters of an authority's own words that are passed on.
+/// Longer error messages from a CA are truncated.
 const WORDS_MAX: usize = 200;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Asks the authorities in turn, until one gives a certificate that passes `check`. Each has its
-/// share of the time that is left, so that a silent one does not hide those behind it.
+/// Tries the CAs in order until one returns a certificate that passes `check`. Each gets an equal
+/// share of the remaining time, so that an unresponsive CA does not block the others.
 ///
 /// # Errors
-/// What was wrong with each of them, in one sentence.
+/// Returns the errors of all CAs in one message.
 pub(crate) async fn sign(
     authorities: &[&ExternalCa],
     shown: Option<&NodeCredentials>,
@@ -85,7 +85,7 @@ async fn ask(
     tokio::join!(exchange, connection).0
 }
 
-/// The server must have a certificate of the root that it signs for, as with SwarmKit.
+/// As in SwarmKit, the server's certificate must chain to the root that the server signs for.
 fn connector(root: &[u8], shown: Option<&NodeCredentials>) -> Result<TlsConnector, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(RootBundle::parse(root)?.certificates().to_vec());

@@ -1,4 +1,4 @@
-//! A change of the root or of its external authorities, tried before anything is written.
+//! Validates a change of the root CA or of the external CAs before it is written.
 
 use control::ControlError;
 use control::rotation::{Wish, authorities, is_concerned, wish};
@@ -11,11 +11,11 @@ use types::{Cluster, ClusterSpec, Entropy, NodeId, SecretBytes, Timestamp};
 
 use crate::signing::{Signing, failed, load};
 
-/// The roots that go with new settings for the cluster at `version`, if those concern them.
-/// Whoever signs from then on has signed a trial certificate, whose key is thrown away.
+/// Returns the root CA that results from a new spec for the cluster at `version`, or `None` if the
+/// spec does not affect it. The new signer is tested with a throwaway certificate.
 ///
 /// # Errors
-/// In one sentence, why the cluster could not work with these settings.
+/// If `version` is stale, or the cluster could not issue certificates with this spec.
 pub async fn prepare(
     state: &State,
     (version, spec): (u64, &mut ClusterSpec),
@@ -64,7 +64,7 @@ pub async fn prepare(
         now,
         serial: Serial::draw(entropy),
     };
-    // Nothing has changed, so there is nothing to wait for and try again.
+    // A failure rejects the update, so it is not reported as a retryable error.
     trial
         .manager(NodeId::random(entropy))
         .await
@@ -87,7 +87,7 @@ async fn rotate(
     if authorities(config, &certificate).is_empty() {
         load(successor)?;
     }
-    // The new settings need not name the authority of the root that goes.
+    // The new spec may omit the external CA of the outgoing root.
     let cluster = match authorities(config, &old.root_ca.ca_cert).is_empty() {
         true => old,
         false => signing.cluster,

@@ -1,4 +1,5 @@
-//! Nodes that called with a certificate of the cluster and are not in its tables.
+//! Tracks nodes that call with a valid certificate but are missing from the cluster state, so that
+//! an operator can admit them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,16 +8,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::NodeId;
 
-/// How long a call is remembered. A node that is turned away calls again within 8 s.
+/// How long a call is remembered. A rejected node retries within 8 s.
 const MEMORY: Duration = Duration::from_secs(60);
 
-/// Nodes that are remembered at one time, and so admitted in one transaction.
+/// The most nodes that are tracked, and therefore admitted in one transaction.
 const NODES_MAX: usize = 2_000;
 
-/// How often old calls are looked for: the gate notes every call of every stranger.
+/// Limits the cost of pruning, since every call from an unknown node is recorded.
 const PRUNE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Who has called lately.
+/// The unknown nodes that have called recently.
 #[derive(Debug, Default)]
 pub struct Knocks(Mutex<Calls>);
 
@@ -39,7 +40,7 @@ impl Calls {
 }
 
 impl Knocks {
-    /// Remembers a call.
+    /// Records a call from `node`.
     pub fn note(&self, node: NodeId) {
         let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         calls.note(node, Instant::now());

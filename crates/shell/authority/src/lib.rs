@@ -1,10 +1,10 @@
-//! The certificate authority at work. `pki` and `control` decide; this crate gets the signatures,
-//! with the key in the tables or from an external authority, and writes the outcome.
+//! The cluster's certificate authority (CA). The rules are in `pki` and `control`. This crate
+//! signs, with the key in the cluster state or through an external CA, and stores the result.
 //!
-//! - [`Authority`]: first certificates, renewals, and the ways back into a cluster.
-//! - [`Signing`]: one signature; also for a manager that has only its log.
-//! - [`prepare`]: the signatures that a change of the root needs before it is written.
-//! - [`Knocks`]: nodes that the tables do not know.
+//! - [`Authority`] issues and renews certificates, and readmits nodes.
+//! - [`Signing`] signs one certificate. It also works offline, from a manager's raft log.
+//! - [`prepare`] obtains the signatures that a change of the root CA needs.
+//! - [`Knocks`] tracks callers that are missing from the cluster state.
 
 mod cfssl;
 mod change;

@@ -1,5 +1,5 @@
-//! Certificates for nodes. Each is signed within the call that asks for it, from committed state,
-//! and stored before the node is told.
+//! Issues node certificates. Each is signed during the request, from committed state, and is stored
+//! before the node receives it.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use wire::swarm::v1 as pb;
 use crate::knocks::Knocks;
 use crate::signing::Signing;
 
-/// What an authority needs of its manager.
+/// The interface that the CA needs from its manager.
 pub trait Host: Send + Sync + 'static {
-    /// The committed tables.
+    /// Returns the committed cluster state.
     fn tables(&self) -> Arc<State>;
 
     /// Writes one transaction.
@@ -26,28 +26,28 @@ pub trait Host: Send + Sync + 'static {
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Send,
     ) -> impl Future<Output = Result<R, Status>> + Send;
 
-    /// What a caller sees of a refusal.
+    /// Converts an error to a gRPC status.
     fn refusal(error: ControlError) -> Status;
 
-    /// The machine's clock.
+    /// Returns the wall-clock time.
     fn now() -> Timestamp;
 
-    /// Random numbers.
+    /// Returns a source of random numbers.
     fn entropy() -> impl Entropy;
 }
 
-/// Gives certificates to nodes.
+/// Issues certificates to nodes.
 pub struct Authority<H> {
-    /// Its manager.
+    /// The manager that runs this CA.
     pub host: Arc<H>,
-    /// What it shows to external authorities.
+    /// The client certificate for external CAs.
     credentials: Arc<Credentials>,
-    /// Who waits to be admitted.
+    /// The nodes that are waiting to be admitted.
     pub knocks: Arc<Knocks>,
 }
 
 impl<H: Host> Authority<H> {
-    /// The authority of the manager with these credentials.
+    /// Creates the CA of the manager with these credentials.
     pub fn new(host: Arc<H>, credentials: Arc<Credentials>) -> Self {
         Self {
             host,
@@ -56,10 +56,11 @@ impl<H: Host> Authority<H> {
         }
     }
 
-    /// Enters a new node for a join token. `is_own` says that it runs this program.
+    /// Creates a node for a join token and issues its first certificate. `is_own` is false for a
+    /// stock engine.
     ///
     /// # Errors
-    /// If token or request are refused, or nobody signs.
+    /// If the token or the CSR is invalid, or signing fails.
     pub async fn first(
         &self,
         token: &str,
@@ -82,10 +83,10 @@ impl<H: Host> Authority<H> {
         Ok(node)
     }
 
-    /// Gives a node its next certificate.
+    /// Renews a node's certificate.
     ///
     /// # Errors
-    /// If node or request are refused, or nobody signs.
+    /// If the node may not renew, the CSR is invalid, or signing fails.
     pub async fn renew(&self, id: NodeId, csr: Vec<u8>, is_own: bool) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
         let role = certificate::next_role(&self.host.tables(), id).map_err(H::refusal)?;
@@ -141,9 +142,9 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
         let who = certificate::returning(&tables, &cluster, &chain, &csr, H::now());
         let (id, role) = who.map_err(H::refusal)?;
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
-        // Anybody can read a record's request, and could send this one again.
+        // Anyone can read the stored CSR, and could replay this one.
         signed.csr.clear();
-        // It comes back with its old key, so a request for a new one still stands.
+        // The node keeps its old key, so a pending key rotation still applies.
         let record = tables.nodes().get(id).map(|node| node.certificate.state);
         if record == Some(IssuanceState::Rotate) {
             signed.state = IssuanceState::Rotate;

@@ -1,4 +1,4 @@
-//! Signatures of a root, wherever its key is.
+//! Signs certificates with the root key or through an external CA.
 
 use control::ControlError;
 use control::rotation::authorities;
@@ -12,19 +12,19 @@ use types::{Cluster, NodeId, NodeRole, Timestamp, defaults};
 
 use crate::cfssl;
 
-/// Profile under which an external authority signs other authorities: SwarmKit's name.
+/// The CFSSL profile for signing CA certificates, as named by SwarmKit.
 const CA_PROFILE: &str = "CA";
 
-/// What one signature takes.
+/// The inputs for signing one certificate.
 #[derive(Clone, Copy)]
 pub struct Signing<'a> {
-    /// Whose root signs.
+    /// The cluster whose root CA signs.
     pub cluster: &'a Cluster,
-    /// What an external authority is shown if it asks for a certificate.
+    /// The client certificate for external CAs that require one.
     pub shown: Option<&'a NodeCredentials>,
-    /// The present.
+    /// The current time.
     pub now: Timestamp,
-    /// Freshly drawn.
+    /// A new random serial number.
     pub serial: Serial,
 }
 
@@ -33,10 +33,10 @@ pub(crate) fn failed(why: impl ToString) -> ControlError {
 }
 
 impl Signing<'_> {
-    /// The chain for a node. External authorities go before the key in the tables.
+    /// Returns a certificate chain for a node. External CAs take precedence over the stored key.
     ///
     /// # Errors
-    /// If the request is none, or nobody signs it.
+    /// If the CSR is invalid or signing fails.
     pub async fn node(
         &self,
         id: NodeId,
@@ -71,10 +71,10 @@ impl Signing<'_> {
         Ok(leaf.map_err(ControlError::Unavailable)? + &String::from_utf8_lossy(signer.bridges))
     }
 
-    /// Whole credentials of a manager, with a new key, checked as the nodes would check them.
+    /// Creates manager credentials with a new key, and verifies them as other nodes would.
     ///
     /// # Errors
-    /// If nobody signs, or what was signed does not lead to the root that nodes trust.
+    /// If signing fails, or the certificate does not chain to the trusted root.
     pub async fn manager(&self, id: NodeId) -> Result<NodeCredentials, ControlError> {
         let (csr, key) = Csr::generate().map_err(failed)?;
         let chain = self
@@ -84,7 +84,7 @@ impl Signing<'_> {
         checked.map_err(|why| failed(format!("nodes would refuse what this root signs ({why})")))
     }
 
-    /// A successor of the trusted root, signed by that.
+    /// Cross-signs a new root with the trusted one.
     pub(crate) async fn bridge(&self, successor: Signer<'_>) -> Result<String, ControlError> {
         let trusted = Signer::trusted(&self.cluster.root_ca);
         let external = authorities(&self.cluster.spec.ca, trusted.certificate);

@@ -1,9 +1,9 @@
-//! The one place where a manager reads the clock of its machine.
+//! The clocks of a manager. No other module reads the system time.
 //!
-//! Certificates are signed by the machine's clock. What the tables wait for (restart delays,
-//! heartbeats) goes by a [`Steady`] clock, which does not follow when the machine's clock is set
-//! and is the runtime's, so that it can be simulated. A leadership that turns out to be far behind
-//! the machine's clock ends, and the next one begins at the right time.
+//! Certificates use the wall clock. Timers in the cluster state, such as restart delays and
+//! heartbeats, use a [`MonotonicClock`]. It ignores changes of the system time, and is based on the
+//! runtime's clock so that tests can simulate it. A leadership whose clock falls far behind the
+//! wall clock ends, and the next one starts at the correct time.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,10 +11,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;
 use types::Timestamp;
 
-/// A clock that people and NTP set: the machine's, or a pretended one in tests.
+/// A wall clock, which operators and NTP may set. Tests supply a simulated one.
 pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// The present moment.
+/// Returns the wall-clock time.
 pub fn now() -> Timestamp {
     let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -22,7 +22,7 @@ pub fn now() -> Timestamp {
     Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Waits for a moment, or for ever if there is none.
+/// Sleeps until `at`, or forever if it is `None`.
 pub async fn sleep_until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
@@ -30,7 +30,7 @@ pub async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// A clock that starts at a moment and never jumps.
+/// A clock that starts at a given time and never jumps.
 #[derive(Debug, Clone, Copy)]
 pub struct Steady {
     start: Timestamp,
@@ -38,7 +38,7 @@ pub struct Steady {
 }
 
 impl Steady {
-    /// Starts at a moment, whatever the machine's clock says.
+    /// Creates a clock that starts at `start`, regardless of the wall clock.
     pub fn at(start: Timestamp) -> Self {
         Self {
             start,
@@ -46,12 +46,12 @@ impl Steady {
         }
     }
 
-    /// The present moment.
+    /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         self.start.plus(self.since.elapsed())
     }
 
-    /// When this clock will show `at`.
+    /// Returns the instant at which this clock reaches `at`.
     pub fn instant(&self, at: Timestamp) -> Instant {
         self.since + at.since(self.start)
     }

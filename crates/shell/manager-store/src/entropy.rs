@@ -1,13 +1,13 @@
-//! The one place where a manager draws random numbers of its machine.
+//! A manager's only source of random numbers.
 
 use types::Entropy;
 
-/// A name that nobody can guess.
+/// Returns an unguessable random ID.
 pub fn fresh_id() -> String {
     format!("{:032x}", SystemEntropy.next_u128())
 }
 
-/// Randomness of the operating system.
+/// The operating system's random number generator.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemEntropy;
 
@@ -17,7 +17,7 @@ impl Entropy for SystemEntropy {
     }
 
     /// # Panics
-    /// If the operating system has no randomness: ids and secrets cannot be made then.
+    /// If the operating system provides no randomness, which IDs and secrets require.
     fn next_u128(&mut self) -> u128 {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).expect("the operating system has randomness");

@@ -1,5 +1,5 @@
-//! The managers that a restore or a forced new cluster has left behind. If they come back as a
-//! cluster of their own, the recovered manager reports it: that is where the operator looks.
+//! Detects a split brain after a restore or a forced new cluster. If the former managers return and
+//! form a second cluster, the recovered manager reports it, since the operator is watching there.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,19 +16,19 @@ use crate::quorum::Quorum;
 use crate::raft::Raft;
 use crate::survey;
 
-/// In the raft directory: their addresses, one a line.
+/// The file in the raft directory that lists the former managers' addresses, one per line.
 const FILE: &str = "former-managers";
 
-/// Pause between two rounds.
+/// The polling interval.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// How long after the recovery they are looked for. Their addresses go to other machines in time.
+/// Polling stops this long after the recovery, because addresses are eventually reused.
 const WATCH_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Notes their addresses.
+/// Saves the addresses of the former managers.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If the file cannot be written.
 pub fn remember(raft_dir: &Path, addrs: &BTreeSet<String>) -> std::io::Result<()> {
     let lines: Vec<_> = addrs.iter().map(String::as_str).collect();
     storage::write_atomic(&raft_dir.join(FILE), lines.join("\n").as_bytes())
@@ -42,8 +42,8 @@ fn addresses(raft_dir: &Path) -> Option<Vec<String>> {
     (age.unwrap_or_default() < WATCH_MAX).then(|| text.lines().map(str::to_owned).collect())
 }
 
-/// Whether a manager of this cluster's root follows a leader that is none of these members, or
-/// does not know this manager at all.
+/// Returns whether a manager with the same root CA follows a leader outside `members`, or does not
+/// know this manager at all.
 fn is_rival(answer: &Result<StatusResponse, Status>, members: &[Member]) -> bool {
     let status = match answer {
         Ok(status) => status,
@@ -54,7 +54,8 @@ fn is_rival(answer: &Result<StatusResponse, Status>, members: &[Member]) -> bool
     status.has_quorum && leader.is_some_and(|l| members.iter().all(|m| m.raft_id != l.raft_id))
 }
 
-/// Tells `raft` of a second cluster for as long as there is one. Ends when there is nobody to ask.
+/// Reports a second cluster to `raft` while one exists. Returns when the address list is missing or
+/// has expired.
 pub async fn watch(raft: Arc<Raft>, dialer: Dialer, raft_dir: PathBuf) {
     let mut reported = None;
     while let Some(mut addrs) = crate::load::blocking(|| addresses(&raft_dir)) {

@@ -1,4 +1,4 @@
-//! What keeps a manager from its work, in one form for its status, its metrics and its log.
+//! A manager's health problems, shared by its status, its metrics and its log.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use replica::{Disk, Status};
 use tokio::sync::watch;
 use wire::swarm::v1 as pb;
 
-/// A state that lasts until its cause is gone.
+/// A condition that persists until its cause is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// No room for entries.
+    /// The disk has no space for new entries.
     #[error("the disk of this manager is full: free some space on it")]
     DiskFull,
     /// A write or a sync has failed.
@@ -19,29 +19,29 @@ pub enum Problem {
     /// A write hangs.
     #[error("a write to the disk of this manager hangs: check the disk{}", leads_on(*leads))]
     DiskStalled {
-        /// Whether it leads all the same.
+        /// Whether the manager is still the leader.
         leads: bool,
     },
     /// The state machine hangs.
     #[error("this manager is stuck applying its log: restart it if that lasts{}", leads_on(*leads))]
     ApplyStalled {
-        /// Whether it leads all the same.
+        /// Whether the manager is still the leader.
         leads: bool,
     },
-    /// Its log and the leader's differ in this committed entry.
+    /// The committed entry at this index differs from the leader's.
     #[error(
         "this manager has committed another entry {0} than its leader and takes no more, since a \
          majority was put back to an earlier state: copy its state directory if you need what only \
          it has, then `swarmctl node demote` it and `swarmctl node promote` it again"
     )]
     LogDiverged(u64),
-    /// Its tables and the leader's differ since this version.
+    /// The cluster state has differed from the leader's since this version.
     #[error(
         "the cluster state of this manager differs from the leader's since version {0}: `swarmctl \
          cluster status` on it says what to do"
     )]
     TablesDiffer(u64),
-    /// The manager at this address was forced and lacks something.
+    /// The manager at this address forced a new cluster, and lacks writes that this one has.
     #[error(
         "the manager at {0} was forced to continue alone, without changes that this one has: \
          there are two clusters; {GIVE_ONE_UP}"
@@ -67,7 +67,7 @@ fn leads_on(leads: bool) -> &'static str {
 }
 
 impl Problem {
-    /// Its name for programs.
+    /// Returns the machine-readable name.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::DiskFull => "disk-full",
@@ -90,7 +90,7 @@ impl From<&Problem> for pb::ManagerProblem {
     }
 }
 
-/// Why a replica refuses writes, if it does.
+/// Returns the disk problem that blocks writes, if any.
 pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
     match disk {
         Disk::Ok => None,
@@ -99,7 +99,7 @@ pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
     }
 }
 
-/// The problems of a replica.
+/// Returns the problems of a raft node.
 pub fn problems(status: &Status) -> Vec<Problem> {
     let (health, leads) = (status.health, status.role == Role::Leader);
     let stall = health.stall.map(|stall| match stall {
@@ -110,7 +110,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
         .rival
         .and_then(|id| status.membership.members.get(&id));
     let all = [
-        // A write that waits for room is no second problem.
+        // A stall that is caused by a full disk is not reported separately.
         of_disk(&status.disk).or(stall),
         health.diverged_at.map(Problem::LogDiverged),
         rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
@@ -118,7 +118,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
     all.into_iter().flatten().collect()
 }
 
-/// What these problems say of the disk.
+/// Derives the disk status from a list of problems.
 pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     use pb::disk_status::State;
     let of_disk = |problem: &Problem| {
@@ -141,7 +141,7 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     }
 }
 
-/// Logs each problem when it begins and when it is over, until the replica ends.
+/// Logs the start and the end of each problem, until the raft node stops.
 pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
     let lacks = |list: &[Problem], one: &Problem| list.iter().all(|p| p.kind() != one.kind());
     let mut before = Vec::new();

@@ -1,10 +1,10 @@
-//! The manager's hold on the tables: committed state for readers, the speculative view for the
-//! leader's writers, and the feeds of both. The rules are those of [`Leading`]; here are its lock,
-//! its clock and the waiting.
+//! The replicated store: the committed state for readers, the speculative head for the leader's
+//! writers, and the change feeds of both. [`Leading`] has the rules. This module adds locking, time
+//! and waiting.
 //!
-//! No lock here is held across a wait. A writer drafts on the head of the speculative view,
-//! hands the encoded transaction to the log while it still holds the view, so that the order of
-//! the log is the order of the drafts, and waits for the commit afterwards.
+//! No lock is held across an await. A writer drafts on the head and proposes the encoded
+//! transaction under the same lock, so the log has the order of the drafts. It then releases the
+//! lock and waits for the commit.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,13 +25,14 @@ use tokio::sync::{Notify, watch};
 use crate::clock::{self, Steady, Wall};
 use crate::quorum::BoxFuture;
 
-/// Readers hear of what is applied after so many changes at most: far fewer than a feed holds.
+/// Applied entries are published in batches of about this many changes, far fewer than a feed
+/// holds.
 const PUBLISHED_CHANGES_MAX: usize = 1_024;
 
-/// How a proposal ends. Dropping it does not take the proposal back.
+/// The outcome of a proposal. Dropping the future does not withdraw the proposal.
 pub type Proposal = BoxFuture<'static, Result<(), ProposeFailure>>;
 
-/// Why a proposal did not commit, as far as anybody knows.
+/// Why a proposal is not known to have committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeFailure {
     /// It is not in the log and never will be.
@@ -45,23 +46,23 @@ pub enum ProposeFailure {
     Unknown,
 }
 
-/// Where transactions go to be replicated.
+/// The log that replicates transactions.
 pub trait Log: Send + Sync + 'static {
-    /// Appends a proposal made in a leadership. Calls of one leadership are appended in their
-    /// order; once one is refused, all later ones of that leadership are, because they build on it.
+    /// Appends a proposal. The proposals of one leadership are appended in order. After one is
+    /// refused, all later ones of that leadership are refused too, because they depend on it.
     fn propose(&self, leadership: Leadership, data: Bytes) -> Proposal;
 }
 
-/// Why a write did not happen.
+/// Why a write failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError<E> {
-    /// This manager does not lead.
+    /// This manager is not the leader.
     #[error("this manager is not the leader")]
     NotLeader,
-    /// The draft was refused by its own checks.
+    /// The edit returned an error.
     #[error(transparent)]
     Refused(E),
-    /// It does not fit into a log entry.
+    /// The transaction does not fit into a log entry.
     #[error(
         "the change takes {bytes} bytes in the log, at most {TRANSACTION_BYTES_MAX} fit; make it \
          smaller, or in several steps"
@@ -70,20 +71,19 @@ pub enum WriteError<E> {
         /// Its size.
         bytes: usize,
     },
-    /// The log did not take it, or its fate is unknown.
+    /// The log refused the transaction, or the outcome is unknown.
     #[error(transparent)]
     Log(ProposeFailure),
 }
 
-/// A draft that was made.
 struct Drafted<R, E> {
-    /// Its result, with the proposal if it changes anything, or why it was refused.
+    /// The edit's result, with the proposal if the edit changed anything.
     outcome: Result<(R, Option<Proposal>), E>,
     basis: Basis,
 }
 
-/// A proposal that is seen through although whoever made it has gone: a refusal that nobody hears
-/// of would leave in the speculative view what is not in the log.
+/// A proposal that runs to completion even if its caller drops it. An unnoticed refusal would leave
+/// changes in the head that are not in the log.
 struct Followed(Option<Proposal>);
 
 impl Future for Followed {
@@ -101,30 +101,30 @@ impl Future for Followed {
 
 impl Drop for Followed {
     fn drop(&mut self) {
-        // Without a runtime the manager is ending, and its view with it.
+        // Without a runtime, the manager is shutting down and the head no longer matters.
         if let (Some(proposal), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(proposal);
         }
     }
 }
 
-/// A leadership with the clock that tells its time.
+/// The leader's state, with the clock of its leadership.
 struct Timed {
     core: Leading,
     clock: Steady,
 }
 
-/// The tables of one manager.
+/// One manager's copy of the cluster state, replicated through the raft log.
 pub struct Ledger {
     committed: ArcSwap<State>,
     committed_version: watch::Sender<u64>,
-    /// Version since which the tables differ from those that the log was made from; 0 for never.
+    /// The version at which the state diverged from the leader's, or 0.
     differ_since: AtomicU64,
     feed: Mutex<History>,
     leading: Mutex<Option<Timed>>,
-    /// The head moved, or a leadership began or ended.
+    /// Notified when the head advances, and when a leadership begins or ends.
     moved: Notify,
-    /// Something in flight was committed, or a leadership ended.
+    /// Notified when a transaction commits, and when a leadership ends.
     room: Notify,
     refused: watch::Sender<Option<(Leadership, String)>>,
     log: Box<dyn Log>,
@@ -133,12 +133,12 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// The ledger of a manager whose tables are at `state`.
+    /// Creates a store with the initial state `state`.
     pub fn new(state: State, log: Box<dyn Log>, encode: Encode) -> Arc<Self> {
         Self::with_clock(state, log, encode, Arc::new(clock::now))
     }
 
-    /// As [`new`](Self::new), with leaderships that begin at the time of `wall`.
+    /// Like [`new`](Self::new), but leaderships take their start time from `wall`.
     pub fn with_clock(state: State, log: Box<dyn Log>, encode: Encode, wall: Wall) -> Arc<Self> {
         let version = state.version();
         Arc::new(Self {
@@ -156,14 +156,14 @@ impl Ledger {
         })
     }
 
-    /// The committed state.
+    /// Returns the committed state.
     pub fn state(&self) -> Arc<State> {
         self.committed.load_full()
     }
 
-    /// A reader of the committed feed that starts after the returned state.
+    /// Returns the committed state and a cursor over the commits that follow it.
     pub fn subscribe(self: &Arc<Self>) -> (Arc<State>, Cursor) {
-        // Held, so that state and version are of one moment.
+        // The lock keeps the state and the version consistent.
         let _feed = lock(&self.feed);
         let version = self.committed_version.subscribe();
         let state = self.state();
@@ -175,7 +175,8 @@ impl Ledger {
         (state, cursor)
     }
 
-    /// The commits after version `after` up to version `upto`, if they are still kept.
+    /// Returns the commits after version `after` and up to version `upto`, unless they are
+    /// compacted.
     pub fn history(&self, after: u64, upto: u64) -> Resume {
         match lock(&self.feed).after(after, usize::MAX) {
             Resume::Commits(mut commits) => {
@@ -186,12 +187,12 @@ impl Ledger {
         }
     }
 
-    /// The committed feed. Commits wait while it is held.
+    /// Locks the committed feed. New commits block until the guard is dropped.
     pub fn feed(&self) -> MutexGuard<'_, History> {
         lock(&self.feed)
     }
 
-    /// Begins a leadership; everything in the log before it is applied.
+    /// Begins a leadership. All earlier log entries must already be applied.
     pub fn lead(&self, leadership: Leadership) {
         let mut leading = self.leading();
         let state = State::clone(&self.state());
@@ -202,24 +203,24 @@ impl Ledger {
         self.moved.notify_waiters();
     }
 
-    /// Ends leadership; what is in flight is forgotten here, whether it commits or not.
+    /// Ends the leadership and discards the head. Transactions in flight may still commit.
     pub fn follow(&self) {
         *self.leading() = None;
         self.moved.notify_waiters();
         self.room.notify_waiters();
     }
 
-    /// The present leadership of this manager, if it leads.
+    /// Returns the current leadership, if this manager is the leader.
     pub fn leadership(&self) -> Option<Leadership> {
         self.leading().as_ref().map(|l| l.core.leadership())
     }
 
-    /// The clock of a leadership; `None` if it is over.
+    /// Returns the clock of a leadership, or `None` if the leadership has ended.
     pub fn clock(&self, leadership: Leadership) -> Option<Steady> {
         self.during(leadership, |l| l.clock)
     }
 
-    /// Waits until the time of a leadership has been far behind the machine's clock for a while.
+    /// Waits until the leadership's clock has been far behind the wall clock for some time.
     pub async fn is_behind(&self, leadership: Leadership) {
         let look = |l: &mut Timed| l.core.is_behind(l.clock.now(), (self.wall)());
         loop {
@@ -233,7 +234,7 @@ impl Ledger {
     /// Drafts a transaction with `edit`, proposes it and waits until it is committed.
     ///
     /// # Errors
-    /// If this manager does not lead, `edit` refuses, or the log does.
+    /// If this manager is not the leader, `edit` fails, or the transaction does not commit.
     pub async fn write<R, E>(
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, E>,
@@ -242,14 +243,14 @@ impl Ledger {
             .await
     }
 
-    /// As [`write`](Self::write), for callers to whom a refusal is an answer: it was judged by what
-    /// may never be committed, or by what another leader has changed since. So it is given only
-    /// when everything that it was judged by is committed and `confirm` says that the leader of
-    /// that leadership still led after it was judged. The same holds for an edit that changes
-    /// nothing.
+    /// Like [`write`](Self::write), but errors from `edit` and empty edits are linearizable too.
+    ///
+    /// Such a result may be based on writes that never commit, or on state that another leader has
+    /// since changed. It is therefore returned only after its base state has committed and
+    /// `confirm` has verified that the leadership was still current after the edit ran.
     ///
     /// # Errors
-    /// As `write`; [`WriteError::NotLeader`] also for what cannot be confirmed.
+    /// As for `write`. A result that cannot be confirmed becomes [`WriteError::NotLeader`].
     pub async fn write_confirmed<R, E, F: Future<Output = bool>>(
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, E>,
@@ -277,12 +278,12 @@ impl Ledger {
         }
     }
 
-    /// Waits until everything that a draft was made on is committed; `false` if the leadership
-    /// ended before.
+    /// Waits until the base state of a draft is committed. Returns `false` if the leadership ends
+    /// first.
     async fn is_settled(&self, basis: Basis) -> bool {
         loop {
             let moved = self.room.notified();
-            // In this order: what is committed after a leadership may be another's.
+            // Read the version first: commits after the leadership may come from another leader.
             let committed = *self.committed_version.borrow();
             if let Some(is_committed) = basis.is_committed(self.leadership(), committed) {
                 return is_committed;
@@ -291,7 +292,8 @@ impl Ledger {
         }
     }
 
-    /// Drafts and proposes; `None` while too much is in flight, and then `edit` is untouched.
+    /// Runs `edit` and proposes the result. Returns `None`, without consuming `edit`, if too much
+    /// is in flight.
     fn draft<R, E>(
         &self,
         edit: &mut Option<impl FnOnce(&mut Draft) -> Result<R, E>>,
@@ -317,7 +319,7 @@ impl Ledger {
         Ok(Some(Drafted { outcome, basis }))
     }
 
-    /// Called under the lock of the head, so that the log gets entries in their order.
+    /// The caller must hold the head's lock, so that entries reach the log in order.
     fn propose(&self, leadership: Leadership, data: Bytes) -> Proposal {
         let outcome = self.log.propose(leadership, data);
         self.moved.notify_waiters();
@@ -331,8 +333,8 @@ impl Ledger {
         }))))
     }
 
-    /// Waits until the log refused a proposal of a leadership, and says why it did. What was
-    /// drafted in the leadership after it is worthless then.
+    /// Waits until the log refuses a proposal of this leadership, and returns the reason. All later
+    /// drafts of the leadership are then invalid.
     pub async fn refusal(&self, leadership: Leadership) -> String {
         let mut refused = self.refused.subscribe();
         let of_leadership =
@@ -343,10 +345,10 @@ impl Ledger {
         }
     }
 
-    /// Proposes what still fits of a plan, and forgets about the rest.
+    /// Proposes the steps of a plan that still apply, and drops the rest.
     ///
-    /// Returns the proposals, oldest first, and how many steps were dropped; `None` if the
-    /// leadership is over.
+    /// Returns the proposals, oldest first, and the number of dropped steps. Returns `None` if the
+    /// leadership has ended.
     pub fn propose_plan(
         &self,
         leadership: Leadership,
@@ -373,8 +375,8 @@ impl Ledger {
         Some((proposals, dropped))
     }
 
-    /// The head of a leadership, and what led to it since version `seen`; `None` if the leadership
-    /// is over. For the pipeline alone.
+    /// Returns the head and its commits since version `seen`, or `None` if the leadership has
+    /// ended. Only the pipeline may call this.
     pub fn head(&self, leadership: Leadership, seen: u64) -> Option<Head> {
         self.during(leadership, |l| Head {
             state: l.core.head().clone(),
@@ -389,14 +391,13 @@ impl Ledger {
             .await;
     }
 
-    /// Waits until fewer than half the allowed transactions are in flight, or the leadership is
-    /// over.
+    /// Waits until few enough transactions are in flight for the next plan, or the leadership ends.
     pub async fn is_roomy(&self, leadership: Leadership) {
         self.wait(&self.room, leadership, |l| l.has_room_for_plans())
             .await;
     }
 
-    /// Waits until something holds that changes only when `news` are told, or a leadership is over.
+    /// Waits until a condition holds or the leadership ends. Checks again at each notification.
     async fn wait(&self, news: &Notify, leadership: Leadership, holds: impl Fn(&Leading) -> bool) {
         loop {
             let told = news.notified();
@@ -407,12 +408,12 @@ impl Ledger {
         }
     }
 
-    /// Applies committed entries, each with its term and a way to read its transaction, which the
-    /// leader that made it need not do. Readers get them together.
+    /// Applies committed entries and publishes them in batches. Each entry is a term and a function
+    /// that decodes its transaction. The leader does not decode its own entries.
     ///
     /// # Panics
-    /// If an entry does not follow from the tables: managers have diverged, and going on would
-    /// spread the damage.
+    /// If an entry does not apply to the state. The managers have then diverged, and continuing
+    /// would spread the damage.
     pub fn apply<D: FnOnce() -> Transaction>(&self, entries: impl IntoIterator<Item = (u64, D)>) {
         let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
@@ -430,7 +431,7 @@ impl Ledger {
         }
     }
 
-    /// What comes of the entry that follows a state.
+    /// Applies the next entry to `state`.
     fn after(&self, state: State, term: u64, decode: impl FnOnce() -> Transaction) -> Commitment {
         let commit = |l: &mut Timed| l.core.commit(term, state.version() + 1);
         if let Some(own) = self.leading().as_mut().and_then(commit) {
@@ -445,9 +446,8 @@ impl Ledger {
         Commitment { state, commit }
     }
 
-    /// Notes when the tables come to something else than where the transaction was made. That does
-    /// not stop the manager: the tables that are wrong may be those of the leader, and then all
-    /// others would stop.
+    /// Records a digest mismatch with the leader. The manager keeps running: the leader's state may
+    /// be the wrong one, and then all followers would stop.
     fn compare(&self, state: &State, tx: &Transaction) {
         if !tx.made(state) && self.differ_since().is_none() {
             self.differ_since.store(tx.version, Ordering::Relaxed);
@@ -460,8 +460,7 @@ impl Ledger {
         }
     }
 
-    /// Version since which the tables of this manager differ from those of whoever led; `None` as
-    /// long as they do not.
+    /// Returns the version at which this manager's state diverged from the leader's, if it has.
     pub fn differ_since(&self) -> Option<u64> {
         Some(self.differ_since.load(Ordering::Relaxed)).filter(|version| *version > 0)
     }
@@ -470,16 +469,16 @@ impl Ledger {
         let version = state.version();
         let mut feed = lock(&self.feed);
         commits.into_iter().for_each(|commit| feed.push(commit));
-        // Freed when the lock is.
+        // The old state is dropped after the lock is released.
         let _before = self.committed.swap(state);
-        // Told before the lock is free: whoever reads the feed then knows that this was in it, and
-        // does not look for it again.
+        // Publish the version under the lock, so that a reader never finds commits in the feed that
+        // are newer than the version.
         self.committed_version.send_replace(version);
         drop(feed);
         self.room.notify_waiters();
     }
 
-    /// Replaces everything by a state received from the leader.
+    /// Replaces the state with a snapshot, and clears the feed.
     pub fn restore(&self, state: State) {
         let version = state.version();
         let mut feed = lock(&self.feed);
@@ -489,7 +488,7 @@ impl Ledger {
         self.committed_version.send_replace(version);
     }
 
-    /// Does something under the lock of a leadership; `None` if it is over.
+    /// Runs `work` under the leader's lock. Returns `None` if the leadership has ended.
     fn during<T>(&self, leadership: Leadership, work: impl FnOnce(&mut Timed) -> T) -> Option<T> {
         let mut leading = self.leading();
         let present = leading.as_mut();
@@ -503,19 +502,18 @@ impl Ledger {
     }
 }
 
-/// A poisoned lock means that a holder panicked; the panic stops the manager, and until it has,
-/// readers may go on.
+/// Ignores poisoning. The holder's panic stops the manager, and readers may continue until then.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(|e| e.into_inner())
 }
 
-/// The speculative head, and what led to it.
+/// The speculative head and its recent commits.
 pub struct Head {
     /// Committed state plus everything in flight.
     pub state: State,
-    /// The time of the leadership.
+    /// The clock of the leadership.
     pub clock: Steady,
-    /// The commits since the version asked for.
+    /// The commits since the requested version.
     pub news: Resume,
 }
 
@@ -526,16 +524,16 @@ pub struct Cursor {
     version: watch::Receiver<u64>,
 }
 
-/// What a reader of the committed feed gets.
+/// An update from the committed feed.
 pub enum FeedItem {
     /// The commits since the last call, and the state after them.
     Commits(Vec<Arc<Commit>>, Arc<State>),
-    /// The reader fell behind, or the tables were replaced: everything may have changed.
+    /// The reader fell behind or a snapshot was installed, so anything may have changed.
     Afresh(Arc<State>),
 }
 
 impl Cursor {
-    /// Waits for what comes after what was last seen. Safe to cancel: nothing is lost.
+    /// Waits for the next update. Cancel-safe.
     ///
     /// Returns `None` when the manager is gone.
     pub async fn next(&mut self) -> Option<FeedItem> {
@@ -544,8 +542,8 @@ impl Cursor {
         Some(self.take())
     }
 
-    /// Waits for a change of interest and returns the state after it. A reader that fell behind is
-    /// not told what changed: any may have. Safe to cancel.
+    /// Waits for a change that matches `is_wanted`, and returns the state after it. Also returns if
+    /// the reader fell behind, since it may have missed such a change. Cancel-safe.
     ///
     /// Returns `None` when the manager is gone.
     pub async fn next_where(&mut self, is_wanted: impl Fn(&Change) -> bool) -> Option<Arc<State>> {
@@ -562,13 +560,13 @@ impl Cursor {
         }
     }
 
-    /// What came after what was last seen, if anything did.
+    /// Returns the next update without waiting, if there is one.
     pub fn try_next(&mut self) -> Option<FeedItem> {
         let newest = *self.version.borrow_and_update();
         (newest != self.seen()).then(|| self.take())
     }
 
-    /// The version last seen.
+    /// Returns the last version that was read.
     pub fn seen(&self) -> u64 {
         self.reader.seen()
     }

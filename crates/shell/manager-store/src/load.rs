@@ -1,4 +1,4 @@
-//! Keeps a manager of large tables responsive, and lets it become small again with them.
+//! Keeps a manager responsive when the cluster state is large, and frees memory when it shrinks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,22 +9,21 @@ use tokio::time::sleep;
 
 use crate::ledger::Ledger;
 
-/// So many rows are read within a few milliseconds.
+/// Reading this many rows takes a few milliseconds.
 const ROWS_MAX: usize = 2_000;
 
-/// How long the changes of a mass removal stay in the feed, at least; at most twice as long.
+/// A mass removal stays in the feed for between one and two of these periods.
 const REMOVALS_KEPT: Duration = Duration::from_secs(10);
 
-/// A feed with so many removals tells of a mass removal: in the life of a task, one change in
-/// eight is its removal.
+/// This many removals in the feed indicate a mass removal. Normally, one in eight changes of a task
+/// is its removal.
 const REMOVALS_MANY: usize = HISTORY_CHANGES_MAX / 4;
 
-/// With so few left in the feed, that is over.
+/// A mass removal has ended when only this many removals remain in the feed.
 const REMOVALS_FEW: usize = 256;
 
-/// Does work that computes for long or waits for the disk. The runtime's threads carry raft's
-/// messages too, and one that is held up can hold up all sockets and timers, so it hands its other
-/// tasks over first.
+/// Runs CPU-heavy or blocking work, after moving this thread's other tasks elsewhere. A blocked
+/// runtime thread can stall all sockets and timers, including those of raft.
 pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
@@ -32,7 +31,7 @@ pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
     }
 }
 
-/// Does work that may read so many rows.
+/// Runs work that reads up to `rows` rows, through [`blocking`] if that may take long.
 pub fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
     match rows > ROWS_MAX {
         true => blocking(work),
@@ -40,10 +39,10 @@ pub fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
     }
 }
 
-/// Takes the changes of mass removals out of the feed, for ever. In a quiet cluster nothing would
-/// push them out, and they keep objects alive that lie scattered over all the memory that was used.
+/// Evicts mass removals from the feed. Never returns. In an idle cluster no new commits would
+/// displace them, and the objects that they retain fragment the heap.
 ///
-/// When one is over, `compact` frees the log entries that made and removed those objects.
+/// After each mass removal, `compact` frees the log entries of those objects.
 pub async fn shed_removals<F: Future>(ledger: Arc<Ledger>, compact: impl Fn() -> F) {
     let mut limit = REMOVALS_MANY;
     loop {

@@ -1,4 +1,4 @@
-//! The tables as the state machine of the replicated log.
+//! The raft state machine, which applies entries and snapshots to the replicated store.
 
 use std::io;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use wire::snapshot::{Reader, Writer};
 
 use crate::ledger::Ledger;
 
-/// Pieces in which a snapshot is read back.
+/// The buffer size for reading a snapshot.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Feeds committed entries to the ledger.
+/// Applies committed entries to the store.
 pub struct Machine {
     ledger: Arc<Ledger>,
     membership: watch::Sender<Arc<Membership>>,
 }
 
 impl Machine {
-    /// The state machine over a ledger, and the membership as it changes.
+    /// Creates the state machine, and a receiver for membership changes.
     pub fn new(ledger: Arc<Ledger>) -> (Self, watch::Receiver<Arc<Membership>>) {
         let (membership, changes) = watch::channel(Arc::default());
         (Self { ledger, membership }, changes)
@@ -31,8 +31,8 @@ impl Machine {
 
 impl StateMachine for Machine {
     /// # Panics
-    /// If an entry cannot be read or does not follow from the tables: it was made by a newer
-    /// program, or managers have diverged. Either way this manager must not go on.
+    /// If an entry cannot be decoded or applied. Either a newer release wrote it, or the managers
+    /// have diverged. In both cases this manager must stop.
     fn apply(&mut self, committed: &[Applied]) {
         let read = |entry: &Applied| {
             let index = entry.index;

@@ -1,4 +1,4 @@
-//! What the rest of the manager needs to know of, and ask from, the replicated log.
+//! The interface to the raft group: membership, read barriers and leadership transfer.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,54 +9,54 @@ use types::NodeId;
 /// A future that a trait object returns.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Where this manager stands in the replicated log.
+/// This manager's raft status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Its id in the log.
+    /// The raft ID.
     pub raft_id: u64,
-    /// Newest term it knows.
+    /// The current term.
     pub term: u64,
-    /// Highest index it knows to be committed.
+    /// The commit index.
     pub committed: u64,
-    /// Highest index in its tables.
+    /// The index of the last applied entry.
     pub applied: u64,
-    /// What is wrong with its disk, in words.
+    /// The disk problem that blocks writes, if any.
     pub disk_trouble: Option<String>,
 }
 
-/// The managers of a cluster and their agreement.
+/// The raft group of a cluster's managers.
 pub trait Quorum: Send + Sync + 'static {
-    /// All members.
+    /// Returns all raft members.
     fn members(&self) -> Vec<Member>;
 
-    /// Where this manager stands.
+    /// Returns this manager's raft status.
     fn standing(&self) -> RaftStatus;
 
-    /// What the members say of themselves, this one included.
+    /// Returns the status reports of the members, including this one.
     fn reports(&self) -> crate::report::Reports;
 
-    /// Lets a node's manager in at `addr` and returns its id in the log. It receives the log at
-    /// once and votes when it has caught up.
+    /// Adds the manager at `addr` as a learner, and returns its raft ID. It becomes a voter when it
+    /// has caught up.
     ///
     /// # Errors
-    /// In words, if it is refused or does not happen in time.
+    /// If the change is rejected or times out.
     fn join(&self, node: NodeId, addr: String) -> BoxFuture<'_, Result<u64, String>>;
 
-    /// Waits until this manager's tables hold every write that was acknowledged before the call.
+    /// Waits until this manager has applied every write that was acknowledged before the call.
     ///
     /// # Errors
-    /// In words, if this manager cannot find that out.
+    /// If a quorum does not confirm the commit index.
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>>;
 
     /// Removes a member.
     ///
     /// # Errors
-    /// In words, if it is refused or does not happen in time.
+    /// If the change is rejected or times out.
     fn remove(&self, raft_id: u64) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Hands leadership to another member, to `to` if it is given.
+    /// Transfers leadership to the member `to`, or to any other member.
     ///
     /// # Errors
-    /// In words, if nobody takes it in time.
+    /// If no member takes over in time.
     fn transfer(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), String>>;
 }

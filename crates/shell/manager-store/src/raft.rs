@@ -1,4 +1,4 @@
-//! The replica as the rest of the manager sees it: a log for the ledger, a quorum for everyone.
+//! Implements [`Log`] and [`Quorum`] with this manager's raft node.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -15,17 +15,17 @@ use crate::quorum::{BoxFuture, Quorum, RaftStatus};
 use crate::report::{Report, Reports};
 use control::Member;
 
-/// How long giving leadership away may take: a few elections.
+/// The timeout of a leadership transfer: a few election timeouts.
 const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
-/// How often a membership change is tried while another one is in flight.
+/// The retry interval of a membership change while another one is in flight.
 const CHANGE_RETRY: Duration = Duration::from_millis(50);
 
-/// How long a membership change may take before the caller is told that it did not happen.
+/// How long a membership change is retried.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 
-/// The replica of this manager. It is installed once it has started; until then nothing can be
-/// proposed and there are no members.
+/// This manager's raft node. Until the node is installed, proposals fail and the member list is
+/// empty.
 #[derive(Debug, Default)]
 pub struct Raft {
     handle: OnceLock<Handle>,
@@ -35,18 +35,18 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// Puts the running replica in its place.
+    /// Installs the running raft node.
     pub fn install(&self, handle: Handle) {
-        // A manager starts one replica; a second one would be ignored.
+        // A manager starts only one raft node.
         let _first_wins = self.handle.set(handle);
     }
 
-    /// Takes note of what the other members have said.
+    /// Stores the reports of the other members.
     pub(crate) fn surveyed(&self, reports: Reports) {
         self.reports.store(reports.into());
     }
 
-    /// Takes note of a former manager that runs a second cluster, or that there is none.
+    /// Sets or clears the address of a former manager that runs a second cluster.
     pub(crate) fn set_rival(&self, addr: Option<String>) {
         self.rival.store(addr.map(Into::into));
     }
@@ -86,7 +86,7 @@ fn member(status: &Status, id: RaftId, of: &consensus::Member) -> Option<Member>
     let own = id == status.id;
     let leads = status.leader_id == Some(id);
     let progress = status.progress.get(&id);
-    // Only the leader knows of everybody; a follower vouches for itself and its leader.
+    // Only the leader tracks all members. A follower knows only itself and its leader.
     let reachable = match status.role {
         Role::Leader => own || progress.is_some_and(|p| p.active),
         _ => own || leads,
@@ -105,13 +105,13 @@ fn member(status: &Status, id: RaftId, of: &consensus::Member) -> Option<Member>
     })
 }
 
-/// The members as a status shows them.
+/// Returns the raft members in a status.
 pub fn members(status: &Status) -> Vec<Member> {
     let all = status.membership.members.iter();
     all.filter_map(|(id, of)| member(status, *id, of)).collect()
 }
 
-/// A fresh identity in the log: 63 random bits, never zero, as in SwarmKit.
+/// Returns a new raft ID: 63 random bits and never zero, as in SwarmKit.
 pub fn fresh_raft_id() -> RaftId {
     loop {
         if let Some(id) = RaftId::new(SystemEntropy.next_u64() >> 1) {
@@ -148,8 +148,8 @@ impl Raft {
         let known = members(&handle.status_now())
             .into_iter()
             .find(|m| m.node_id == node);
-        // A node that asks again has lost its log or never got the answer: its old identity may
-        // have voted, so it must not be used again.
+        // A node that joins again has lost its log or missed the response. Its old raft ID may have
+        // voted, so it must not be reused.
         if let Some(old) = known.and_then(|m| RaftId::new(m.raft_id)) {
             change(|| handle.remove(old)).await?;
         }

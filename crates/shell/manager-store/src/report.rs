@@ -6,16 +6,16 @@ use wire::swarm::v1 as pb;
 
 use crate::health::{self, Problem};
 
-/// What a manager says of itself.
+/// The status that a manager reports about itself.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     /// Its release.
     pub version: String,
-    /// The newest feature level that it knows.
+    /// The newest feature level that it supports.
     pub level_max: u32,
     /// The condition of its disk.
     pub disk: Option<pb::DiskStatus>,
-    /// What is wrong with it.
+    /// Its health problems.
     pub problems: Vec<pb::ManagerProblem>,
 }
 
@@ -23,7 +23,7 @@ pub struct Report {
 pub type Reports = BTreeMap<u64, Report>;
 
 impl Report {
-    /// Of this manager.
+    /// Creates this manager's report.
     pub fn own(problems: &[Problem]) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -40,7 +40,7 @@ impl Report {
             .find(|m| m.node_id == status.node_id)?;
         Some(Self {
             version: status.version,
-            // Programs of the oldest level do not say.
+            // Releases at the oldest level do not report one.
             level_max: own.feature_level_max.max(types::level::OLDEST),
             disk: status.disk,
             problems: own.problems,

@@ -1,7 +1,7 @@
-//! What the other managers say of themselves: version, feature levels, problems.
+//! Polls the other managers for their version, feature level and problems.
 //!
-//! Every manager asks every other for its status. That needs no leader and no write, which matters
-//! most when neither is to be had, and every release answers it.
+//! Every manager polls every other. The status call needs neither a leader nor a write, so it works
+//! during an outage, and every release supports it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::quorum::Quorum;
 use crate::raft::Raft;
 use crate::report::{Report, Reports};
 
-/// Pause between two rounds.
+/// The polling interval.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// How long a manager may take to answer, connecting included.
+/// The timeout of a status call, including the time to connect.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// The status of the manager behind a channel.
+/// Fetches the status of a manager.
 pub async fn ask(channel: Channel) -> Result<pb::StatusResponse, Status> {
     let mut client = pb::cluster_client::ClusterClient::new(channel);
     let answer = tokio::time::timeout(ANSWER_MAX, client.status(pb::StatusRequest {})).await;
@@ -32,7 +32,7 @@ pub async fn ask(channel: Channel) -> Result<pb::StatusResponse, Status> {
     answer.map(tonic::Response::into_inner)
 }
 
-/// Keeps the reports of `raft` up to date until it is dropped.
+/// Keeps the reports in `raft` up to date until the future is dropped.
 pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
     let mut channels = BTreeMap::new();
     loop {
@@ -53,14 +53,14 @@ pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
         let reports =
             answers.filter_map(|((id, _), answer)| Some((*id, Report::of(answer.ok()?)?)));
         let reports: Reports = reports.collect();
-        // A connection keeps the certificate that it was made with, which may be why it failed.
+        // Reconnect after a failure, because the connection may be using an outdated certificate.
         channels.retain(|(id, _), _| reports.contains_key(id));
         raft.surveyed(reports);
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-/// The host name of a node, or its id.
+/// Returns a node's host name, or else its ID.
 pub fn name(state: &store::State, node: types::NodeId) -> String {
     let name = state
         .nodes()
@@ -70,7 +70,7 @@ pub fn name(state: &store::State, node: types::NodeId) -> String {
     name.map_or_else(|| node.to_string(), str::to_owned)
 }
 
-/// The problems of all managers in one line; `None` if there are none.
+/// Summarizes the problems of all managers in one line, if there are any.
 pub fn problems(state: &store::State, quorum: &dyn Quorum) -> Option<String> {
     let reports = quorum.reports();
     let told = |member: &Member| {

@@ -1,4 +1,4 @@
-//! Takes a backup of the tables, and makes the log of a first manager from one.
+//! Backs up the cluster state, and creates a raft log from such a backup.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,29 +22,29 @@ use wire::swarm::v1::BackupChunk;
 use crate::config::StartError;
 use crate::seed::{self, Seed};
 
-/// Pieces that wait for a slow reader; most have 256 KiB.
+/// The number of chunks that are buffered for a slow reader. Most are 256 KiB.
 const QUEUE: usize = 4;
 
-/// Beside writes, a backup rests this many times as long as it works: it takes a twentieth of one
-/// processor.
+/// During writes, a backup sleeps this many times as long as it works, so it uses 5% of one CPU.
 const REST_FACTOR: u32 = 19;
 
-/// A piece that took long has waited for a processor, and its reader does not wait for ever.
+/// Caps the sleep. A slow chunk was probably waiting for the CPU, and the reader has a timeout.
 const REST_MAX: Duration = Duration::from_millis(500);
 
-/// The tables count as written to for so long after their last change: longer than a commit takes.
+/// The store counts as busy for this long after a change. It exceeds the commit latency.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
 pub(crate) type Chunks = Pin<Box<dyn Stream<Item = Result<BackupChunk, tonic::Status>> + Send>>;
 
-/// Makes a backup leave the processors to writes.
+/// Throttles a backup while the store is being written to.
 struct Pace {
     version: u64,
     changed_at: Option<Instant>,
 }
 
 impl Pace {
-    /// How long to rest after a piece that took from `began` to `now`; `version` is the tables'.
+    /// Returns how long to sleep after a chunk that took from `began` to `now`. `version` is the
+    /// store's current version.
     fn rest(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
         if std::mem::replace(&mut self.version, version) != version {
             self.changed_at = Some(now);
@@ -56,7 +56,7 @@ impl Pace {
     }
 }
 
-/// The backup of a state, written as it is read. A state never changes, so no write waits.
+/// Streams a backup of `state`. A state is immutable, so this blocks no writes.
 pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
     let header = Header {
         taken_at: clock::now(),
@@ -73,9 +73,9 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
         version: state.version(),
         changed_at: None,
     };
-    // A reader that stands still keeps no stopped manager's log open.
+    // Weak, so that a stalled reader does not keep a stopped manager's log open.
     let (ledger, mut began) = (Arc::downgrade(ledger), Instant::now());
-    // The only errors are a reader and a manager that have gone.
+    // This fails only if the reader or the manager is gone.
     let send = move |data| {
         let version = ledger.upgrade().ok_or(())?.state().version();
         let rest = pace.rest(began, Instant::now(), version);
@@ -84,7 +84,7 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
         sent
     };
     tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
-    // The queue is short, so the writer rests when its reader does.
+    // The queue is short, so sleeping here also throttles the writer.
     Box::pin(ReceiverStream::new(chunks).then(|(data, rest)| async move {
         if !rest.is_zero() {
             tokio::time::sleep(rest).await;
@@ -93,11 +93,11 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
     }))
 }
 
-/// The tables of a backup with the node `own` as a manager in them. With a seed they become that
-/// other cluster's, with its root and tokens: no node of the first is let in.
+/// Returns the state of a backup with the node `own` as a manager. For a drill, `seed` replaces the
+/// cluster ID, root CA and join tokens, so that no node of the original cluster can connect.
 ///
 /// # Errors
-/// If the tables refuse that.
+/// If the changes cannot be applied to the state.
 pub fn adopted(
     state: &State,
     seed: Option<&Seed>,
@@ -110,10 +110,10 @@ pub fn adopted(
     recovery::restored(state, manager, drill, clock::now())
 }
 
-/// Writes a log that holds these tables and has `own` at `addr` as its only member.
+/// Writes a raft log that contains `state` and has `own` at `addr` as its only member.
 ///
 /// # Errors
-/// If the directory holds a log, or the disk refuses.
+/// If the directory already has a log, or cannot be written.
 pub fn write_log(
     dir: &StateDir,
     header: &Header,

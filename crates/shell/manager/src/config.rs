@@ -1,4 +1,4 @@
-//! What a manager needs to start, and why it cannot.
+//! A manager's configuration and startup errors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,27 +11,27 @@ use types::{ClusterId, NodeId};
 
 use crate::seed::Seed;
 
-/// An operator's order to go on alone.
+/// The options of `--force-new-cluster`.
 #[derive(Debug, Clone, Default)]
 pub struct Force {
-    /// Addresses of managers to ask besides those in the log.
+    /// Addresses of managers to check, in addition to those in the log.
     pub managers: Vec<String>,
-    /// Whether it holds although the cluster lives.
+    /// Proceed even if the existing cluster is still running.
     pub allow_second_cluster: bool,
 }
 
-/// What becomes of the replicated log when a manager starts.
+/// Where a starting manager gets its raft log from.
 #[derive(Clone)]
 pub enum Origin {
-    /// A new cluster begins with this manager.
+    /// Create a new cluster.
     Found(Seed),
-    /// The log on disk goes on; the seed serves a founder that died before its first write.
+    /// Resume from the log on disk. The seed is set if `init` crashed before its first write.
     Resume(Option<Seed>),
-    /// This manager joins the others, through any of these addresses.
+    /// Join the other managers through any of these addresses.
     Join(Vec<String>),
-    /// The log on disk goes on with this manager alone. Only an operator may decide this.
+    /// Resume from the log on disk as the only member. Only an operator may request this.
     ForceNewCluster(Force),
-    /// The log on disk was just made from a backup.
+    /// Start from a log that was just restored from a backup.
     Restored,
 }
 
@@ -49,21 +49,21 @@ pub struct ManagerConfig {
     pub raft_dir: PathBuf,
     /// Directory of the blobs of stored images.
     pub image_dir: PathBuf,
-    /// What the log is sealed with.
+    /// The encryption keys of the log.
     pub vault: storage::Vault,
-    /// What becomes of the log.
+    /// Where the log comes from.
     pub origin: Origin,
-    /// Root certificate, PEM, for joiners that come before the tables are filled.
+    /// The root certificate in PEM, for nodes that join before the cluster state is loaded.
     pub root_pem: Vec<u8>,
     /// Its threads and its clock.
     pub environment: Environment,
 }
 
-/// What a manager takes from the process that it runs in; by default, the system's.
+/// The threads and the clock of a manager. The default uses the system's; simulations replace them.
 pub struct Environment {
-    /// Where its threads come from.
+    /// Spawns threads.
     pub threads: Arc<dyn Threads>,
-    /// The clock that its leaderships begin by.
+    /// The clock that sets the start time of each leadership.
     pub wall: Wall,
 }
 
@@ -79,10 +79,10 @@ impl Default for Environment {
 /// Why a manager cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its replica cannot start.
+    /// The raft node cannot start.
     #[error(transparent)]
     Replica(#[from] replica::StartError),
-    /// The file that names the replica is damaged.
+    /// The file with the raft ID is damaged.
     #[error(
         "cannot start the manager: {path} does not name a raft member; remove this manager \
              and let it join again"
@@ -91,13 +91,13 @@ pub enum StartError {
         /// The file.
         path: String,
     },
-    /// The directory holds no log to go on with.
+    /// The directory has no log to resume from.
     #[error("cannot start the manager: {path} holds no raft log")]
     NoLog {
         /// The directory.
         path: String,
     },
-    /// Its log would take no entry.
+    /// The disk has too little free space for a log.
     #[error(
         "cannot join the managers: the disk of {path} has too little room for their log; free \
          {missing_mib} MiB"
@@ -108,19 +108,19 @@ pub enum StartError {
         /// How much is missing.
         missing_mib: u64,
     },
-    /// It is to go on alone, and its cluster lives.
+    /// A new cluster was forced, but the existing one is still running.
     #[error(
         "cannot force a new cluster: {0}; start without --force-new-cluster, or add \
          --allow-second-cluster for a cluster beside it that runs every service once more"
     )]
     NotLost(Alive),
-    /// The other managers did not let it in.
+    /// The request to join the raft group failed.
     #[error("cannot join the managers: {0}")]
     Join(String),
-    /// The advertised address cannot travel with a call.
+    /// The advertised address is not valid as gRPC metadata.
     #[error("cannot start the manager: {0:?} is not an address; set --advertise-addr HOST:PORT")]
     Address(String),
-    /// The file system refused.
+    /// A file operation failed.
     #[error("cannot start the manager: {0}")]
     Io(#[from] std::io::Error),
 }

@@ -1,5 +1,5 @@
-//! Before a manager goes on alone: whether its cluster is really lost, and a note of how much of
-//! the log it had, by which the others tell whether joining it would lose anything.
+//! Safety checks for `--force-new-cluster`. Verifies that the cluster is really lost, and records
+//! where the log forks, so that removed managers can tell whether rejoining would lose writes.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,14 +20,14 @@ use types::NodeId;
 pub use crate::config::Force;
 use crate::config::{ManagerConfig, StartError};
 
-/// In the raft directory: raft id, term and index for each member that was removed by force.
+/// The file in the raft directory with the raft ID, term and index of each forcibly removed member.
 const FORKS_FILE: &str = "forks";
 const FORKS_METADATA: &str = "swarm-forks-bin";
 
-/// Time in which a leader without a majority steps down, and a majority without a leader elects.
+/// Long enough for a leader without a quorum to step down, and for a quorum to elect a leader.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// What the managers at these addresses say against a cluster of node `own` alone.
+/// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
 pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {
     let round = || join_all(addrs.iter().map(|addr| ask(dialer, addr, own)));
     if round()
@@ -37,7 +37,7 @@ pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -
     {
         return None;
     }
-    // This manager may have been stopped a moment ago: what the others say is about to change.
+    // This manager may have only just stopped, so wait for the others to notice.
     tokio::time::sleep(SETTLE).await;
     round().await.into_iter().find_map(|answer| match answer {
         Answer::Objection(alive) => Some(alive),
@@ -69,7 +69,7 @@ async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
     objection.map_or(Answer::Leaderless, Answer::Objection)
 }
 
-/// A manager that runs and cannot be asked may well lead.
+/// A manager that is running but fails the handshake may be the leader.
 fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
     match error {
         _ if error.is_other_root() => Some(Alive::OtherRoot(addr.to_owned())),
@@ -80,7 +80,7 @@ fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
     }
 }
 
-/// Asks the others, then notes where this log parts from theirs. A refusal changes nothing.
+/// Checks that the cluster is lost, then records the fork position. A failed check changes nothing.
 pub(crate) async fn prepare(
     force: &Force,
     config: &ManagerConfig,
@@ -114,14 +114,15 @@ fn encode(forks: &Forks) -> Vec<u8> {
     numbers.flat_map(u64::to_be_bytes).collect()
 }
 
-/// Gives the note to a manager that joins: those who were removed may ask it first.
+/// Adds the fork positions to a join response, since a removed member may contact the new manager
+/// first.
 pub(crate) fn hand_on(forks: &Forks, answer: &mut MetadataMap) {
     if !forks.is_empty() {
         answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode(forks)));
     }
 }
 
-/// Keeps the note that came with the answer to a join.
+/// Saves the fork positions from a join response.
 pub(crate) fn take_over(answer: &MetadataMap, raft_dir: &Path) -> std::io::Result<()> {
     match answer
         .get_bin(FORKS_METADATA)
@@ -132,7 +133,8 @@ pub(crate) fn take_over(answer: &MetadataMap, raft_dir: &Path) -> std::io::Resul
     }
 }
 
-/// Who was removed by force. Without the note they are told as any removed member.
+/// Loads the fork positions. Without the file, forcibly removed members are treated like any other
+/// removed member.
 pub(crate) fn forks(raft_dir: &Path) -> Forks {
     let read = storage::read_small_file(&raft_dir.join(FORKS_FILE));
     let read =

@@ -1,6 +1,6 @@
-//! Leadership: one piece of code starts everything that only the leader does, and stops it.
+//! Starts and stops everything that runs only on the leader.
 //!
-//! [`LeaderLifecycle`] says when.
+//! [`LeaderLifecycle`] decides when a leadership begins and ends.
 
 mod addresses;
 mod autoscaler;
@@ -44,18 +44,18 @@ use crate::seed::{self, Seed};
 use crate::services::dispatch::{DispatchApi, Managers};
 use crate::services::logs::LogBroker;
 
-/// Proposals of the pipeline whose outcome is awaited; the ledger bounds what is in flight.
+/// The capacity for the pipeline's pending proposals. The store limits how many are in flight.
 const OUTCOMES_QUEUE: usize = 4_096;
 
 /// Everything a leadership needs.
 pub struct Leader {
-    /// The tables.
+    /// The replicated store.
     pub ledger: Arc<Ledger>,
-    /// The managers.
+    /// The raft group.
     pub quorum: Arc<dyn Quorum>,
-    /// The replica.
+    /// The raft node.
     pub handle: Handle,
-    /// The members of the log, and every change of them.
+    /// Watches the raft membership.
     pub membership: watch::Receiver<Arc<Membership>>,
     /// The dispatcher's service.
     pub dispatch: DispatchApi,
@@ -63,26 +63,26 @@ pub struct Leader {
     pub logs: LogBroker,
     /// The autoscaler.
     pub scaling: Arc<crate::services::scaling::Scaling>,
-    /// The CPU use of tasks, which it reads.
+    /// The CPU usage of tasks, for the autoscaler.
     pub usage: crate::services::usage::UsageTable,
-    /// Makes the stages of the pipeline.
+    /// Creates the stages of the pipeline.
     pub stages: Arc<MakeStages>,
-    /// Where the threads of the pipeline and the dispatcher come from.
+    /// Spawns the threads of the pipeline and the dispatcher.
     pub threads: Arc<dyn Threads>,
     /// This node.
     pub own: NodeId,
     /// Where others reach this manager.
     pub advertise_addr: String,
-    /// Members that say that they are elsewhere than the log has them.
+    /// The members that advertise a different address from the one in the log.
     pub moved: watch::Receiver<Addresses>,
-    /// What the very first leader of a cluster creates.
+    /// The initial objects of a new cluster.
     pub seed: Option<Seed>,
-    /// Says whether this manager leads and is ready to answer.
+    /// Publishes whether this manager is the leader and ready to serve.
     pub ready: watch::Sender<bool>,
 }
 
 impl Leader {
-    /// Leads whenever this manager leads, until it is told to stop.
+    /// Runs the leader's components whenever this manager is elected, until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut status = self.handle.status();
         let mut lifecycle = LeaderLifecycle::default();
@@ -111,10 +111,10 @@ impl Leader {
         }
     }
 
-    /// The last index of the log, once it holds or has refused all that was proposed.
+    /// Returns the last log index, after all earlier proposals have been appended or refused.
     async fn end_of_log(&self) -> u64 {
-        // What was proposed before the first round is in the log by then, or refused; by the
-        // second, the status says so. No term is 0, so these are refused themselves.
+        // Proposals for term 0 are always refused, so they serve as barriers. After the first,
+        // earlier proposals are processed. After the second, the status reflects them.
         for _ in 0..2 {
             while let Err(ProposeError::Overloaded) = self.handle.propose(0, Bytes::new()).await {
                 tokio::time::sleep(LEADERSHIP_PAUSE).await;
@@ -123,7 +123,7 @@ impl Leader {
         self.handle.status().borrow().last
     }
 
-    /// One leadership, and why it ended; `None` if the manager stops.
+    /// Runs one leadership and returns why it ended, or `None` if the manager is stopping.
     async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<End> {
         let _to_the_end = Guard::begin(&self.ledger, leadership);
         self.logs.reset();
@@ -149,9 +149,9 @@ impl Leader {
             })),
             () = stop.cancelled() => None,
         };
-        // From here on nothing is answered as the leader, however long the parts take to end.
+        // Stop serving as the leader at once, however long the components take to stop.
         self.ready.send_replace(false);
-        // The pipeline's thread ends when its leadership is over in the ledger.
+        // Stepping down also stops the pipeline's thread.
         self.ledger.follow();
         parts.shutdown().await;
         end
@@ -201,13 +201,13 @@ impl Leader {
             on_a_thread("pipeline", &*threads, plan).await;
             "pipeline"
         });
-        // Calls are taken from now on, so that an agent that comes early is not turned away.
+        // Queue calls from now on, so that an agent that connects early is not rejected.
         let ((calls, service), ledger) = (self.dispatch.open(), self.ledger.clone());
         let (quorum, own, threads) = (self.quorum.clone(), self.own, self.threads.clone());
         let managers = Managers::new(quorum, self.membership.clone());
         parts.spawn(async move {
-            // It ends here and not on the thread, which may be busy until the next leadership has
-            // begun.
+            // Drop the guard here and not on the thread, which may stay busy into the next
+            // leadership.
             let _service = service;
             let dispatch = DispatchApi::lead(calls, ledger, managers, leadership, own);
             on_a_thread("dispatcher", &*threads, dispatch).await;
@@ -216,7 +216,7 @@ impl Leader {
     }
 }
 
-/// Does work on a thread of its own and waits for its end; the work ends when nobody waits.
+/// Runs `work` on a dedicated thread and waits for it. Dropping the future cancels the work.
 async fn on_a_thread(
     name: &str,
     threads: &dyn Threads,
@@ -231,14 +231,13 @@ async fn on_a_thread(
         }
     };
     match threads.spawn(name, Box::pin(body)) {
-        // Nothing is ever sent: the end of the channel is the end of the work, by a panic too.
+        // Nothing is sent. The channel closes when the work finishes or panics.
         Ok(()) => drop(ended.await),
         Err(error) => tracing::error!(%error, name, "no thread could be started"),
     }
 }
 
-/// A leadership over the tables. However it ends, and be it that the runtime goes away, the
-/// pipeline's thread must not wait for more: it ends when its leadership is over in the ledger.
+/// Steps down when dropped, so that the pipeline's thread exits even if the runtime shuts down.
 struct Guard<'a>(&'a Ledger);
 
 impl<'a> Guard<'a> {
@@ -264,7 +263,7 @@ fn log_status(status: &Status) -> LogStatus {
     }
 }
 
-/// Waits until a leadership begins; `None` when the replica has stopped.
+/// Waits until a leadership begins. Returns `None` if the raft node has stopped.
 async fn next_leadership(
     status: &mut watch::Receiver<Arc<Status>>,
     lifecycle: &mut LeaderLifecycle,
@@ -280,18 +279,18 @@ async fn next_leadership(
 
 async fn deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
     let gone = |s: &Arc<Status>| leadership.is_deposed(&log_status(s));
-    // An error means that the replica is gone: deposed as well.
+    // An error means that the raft node is gone, which also ends the leadership.
     drop(status.wait_for(gone).await);
 }
 
-/// Sees the pipeline's proposals through, so that a refused one is noticed.
+/// Awaits the pipeline's proposals, so that refusals are detected.
 async fn watch_outcomes(mut outcomes: mpsc::Receiver<Proposal>) {
     while let Some(outcome) = outcomes.recv().await {
-        // A refusal ends the leadership by way of the ledger; an unknown outcome means it has
-        // ended.
+        // The store ends the leadership after a refusal. An unknown outcome means that it has
+        // already ended.
         let _seen_by_the_ledger = outcome.await;
     }
-    // The pipeline has ended: its own task says so.
+    // The pipeline has exited, which its own task reports.
     std::future::pending().await
 }
 

@@ -1,4 +1,4 @@
-//! The feature levels that managers know, and what the level of the cluster waits for.
+//! The feature levels that managers support, and why the cluster's level has not risen.
 
 use leadership::level::{GRACE, Outlook, Support, outlook};
 use manager_store::quorum::Quorum;
@@ -6,24 +6,24 @@ use manager_store::survey;
 use store::State;
 use types::level::{NEWEST, OLDEST};
 
-/// Metadata of a request to join the log: the newest level that the caller knows.
+/// The metadata key of a join request for the newest level that the caller supports.
 const LEVEL_MAX: &str = "swarm-feature-level-max";
 
-/// A request that says which levels this program knows.
+/// Creates a request that announces this release's newest level.
 pub(crate) fn announced<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert(LEVEL_MAX, NEWEST.into());
     request
 }
 
-/// The newest level that a caller knows.
+/// Returns the newest level that a caller supports.
 pub(crate) fn known_to<T>(request: &tonic::Request<T>) -> u32 {
     let said = request.metadata().get(LEVEL_MAX);
     said.and_then(|said| said.to_str().ok()?.parse().ok())
         .unwrap_or(OLDEST)
 }
 
-/// The newest level that each manager knows.
+/// Returns the newest level that each manager supports.
 pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
     let reports = quorum.reports();
     let of = |member: &control::Member| Support {
@@ -33,7 +33,7 @@ pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
     quorum.members().iter().map(of).collect()
 }
 
-/// Why the level is not the newest; empty where it is.
+/// Explains why the cluster is not at the newest level. Returns an empty string if it is.
 pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
     let next = state.feature_level() + 1;
     let behind = |member: &Support| {

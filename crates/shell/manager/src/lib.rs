@@ -5,8 +5,9 @@
 //!
 //! - [`Manager`]: starts, serves and stops one.
 //! - [`services`]: the gRPC services.
-//! - [`leader`]: what begins and ends with leadership: the pipeline and the controllers.
-//! - [`seed`], [`backup`], [`offline`], [`force`]: creating and recovering a cluster.
+//! - [`leader`]: the pipeline and the controllers, which run only on the leader.
+//! - `ingress`, `volumes`: the services and controllers of those two features.
+//! - [`seed`], [`state_backup`], [`offline`], [`force`]: creating and recovering a cluster.
 
 pub mod backup;
 mod config;

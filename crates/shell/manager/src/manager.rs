@@ -1,4 +1,4 @@
-//! A manager from its start to its end.
+//! Starts, wires up and stops a manager.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -48,21 +48,21 @@ use crate::services::watch::WatchApi;
 use crate::settings::follow_retention;
 use crate::voter_progress::VoterProgress;
 
-/// Largest request a manager accepts, as in SwarmKit. Clients accept as much in an answer.
+/// The largest request, as in SwarmKit. Clients have the same limit for responses.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Largest request to the certificate authority, which answers anybody: one for a certificate has
-/// about 1 KiB, and room for as much as a request announces is made when it begins.
+/// The largest request to the CA, which accepts anonymous calls. A certificate request is about 1
+/// KiB, and a request's announced size is allocated up front.
 const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
 
 /// Largest message between managers, and from agents that report many tasks at once.
 const BULK_BYTES_MAX: usize = 64 << 20;
 
-/// Largest message to an agent: everything that its node has to run is one. Agents accept as much.
+/// The largest message to an agent, which holds all of its assignments. Agents have the same limit.
 const ASSIGNMENTS_BYTES_MAX: usize = 2 << 30;
 
-/// How long a manager may take to let another one in: it waits for a leader, perhaps for another
-/// change of the members, and for a quorum.
+/// The timeout for joining the raft group. A join waits for a leader, for any other membership
+/// change, and for a quorum.
 const JOIN_MAX: Duration = Duration::from_secs(20);
 
 /// A running manager.
@@ -96,14 +96,14 @@ struct Services {
     scaling: Arc<crate::services::scaling::Scaling>,
 }
 
-/// The replica, its members, and where some of them say that they are.
+/// The raft node, its membership, and the new addresses of members that have moved.
 type ReplicatedLog = (
     Handle,
     watch::Receiver<Arc<Membership>>,
     watch::Receiver<Addresses>,
 );
 
-/// The node that the gate found in front of a call.
+/// Returns the ID of the calling node, as set by the authorization layer.
 fn node_of(call: &tonic::Extensions) -> Option<String> {
     let caller = call.get::<Caller>()?;
     Some(caller.node_id().ok()?.to_string())
@@ -118,7 +118,7 @@ impl Dial for MemberDial {
     }
 }
 
-/// The identity that the disk holds, if it holds one.
+/// Returns the saved raft ID, if any.
 fn known_member(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     let path = config.raft_dir.join("member");
     let damaged = || StartError::MemberFile {
@@ -134,7 +134,7 @@ fn known_member(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     id.map(Some).ok_or_else(damaged)
 }
 
-/// Asks the other managers to let this one in.
+/// Joins the raft group through the first manager that accepts the request.
 async fn join(config: &ManagerConfig, addrs: &[String]) -> Result<RaftId, StartError> {
     let dialer = Dialer::member(config.credentials.clone());
     let mut last = "no address of a manager is known".to_owned();
@@ -184,8 +184,8 @@ async fn identity(config: &ManagerConfig) -> Result<RaftId, StartError> {
     }
 }
 
-/// Refuses to ask the others where the log could not be kept: whoever is let in is a member from
-/// then on, and each attempt would leave one behind that has to be removed.
+/// Checks the free disk space before joining. Otherwise each failed attempt would leave a raft
+/// member behind that has to be removed.
 fn require_room(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
     let needed_bytes = storage::DiskBudget::default().reserve_bytes;
     match needed_bytes.saturating_sub(free_bytes).div_ceil(1 << 20) {
@@ -240,10 +240,10 @@ fn dispatch_api(origin: &Origin) -> DispatchApi {
 }
 
 impl Manager {
-    /// Starts a manager. Its services answer once they are served; it need not have caught up.
+    /// Starts a manager. Its services can be served at once, even before it has caught up.
     ///
     /// # Errors
-    /// If the log cannot be opened or the others do not let it in.
+    /// If the log cannot be opened, or joining the raft group fails.
     pub async fn start(config: ManagerConfig) -> Result<Self, StartError> {
         let id = identity(&config).await?;
         let raft = Arc::new(Raft::default());
@@ -379,7 +379,7 @@ impl Manager {
         }
     }
 
-    /// All services, to be served behind a gate over [`Manager::view`].
+    /// Returns all services. Serve them behind an authorization layer that uses [`Manager::view`].
     pub fn routes(&self) -> Routes {
         let s = self.services.clone();
         macro_rules! server {
@@ -463,60 +463,60 @@ impl Manager {
             .with(pb::usage_server::UsageServer::new(usage))
     }
 
-    /// What the gate in front of the services asks.
+    /// Returns the view of the cluster for the authorization layer.
     pub fn view(&self) -> Arc<View> {
         self.view.clone()
     }
 
-    /// The tables.
+    /// Returns the replicated store.
     pub fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
     }
 
-    /// The problems of the cluster.
+    /// Returns the service that lists the cluster's problems.
     pub fn alerts(&self) -> Alerts {
         self.services.alerts.clone()
     }
 
-    /// The stored images.
+    /// Returns the image store.
     pub fn images(&self) -> ImageStore {
         self.services.images.clone()
     }
 
-    /// The managers.
+    /// Returns the raft group.
     pub fn quorum(&self) -> &Arc<dyn Quorum> {
         &self.quorum
     }
 
-    /// The leader as far as this manager knows, and every change of it.
+    /// Watches which manager is the leader, as far as this one knows.
     pub fn leader(&self) -> watch::Receiver<LeaderAt> {
         self.leader.clone()
     }
 
-    /// Agents are told where managers are by the leader. A manager that knows of no leader may have
-    /// missed that one moved, and dials it there from now on.
+    /// Supplies node IDs and addresses of managers from another source, such as the agent. They are
+    /// used only while no leader is known, because this manager may have missed an address change.
     pub fn hear_of<'a>(&self, managers: impl Iterator<Item = (&'a String, &'a String)>) {
         if *self.leader.borrow() == LeaderAt::Unknown {
             managers.for_each(|(node, addr)| self.services.raft.heard(node, addr));
         }
     }
 
-    /// What the replica is doing, and every change of it.
+    /// Watches the status of the raft node.
     pub fn status(&self) -> watch::Receiver<Arc<Status>> {
         self.handle.status()
     }
 
-    /// The replica.
+    /// Returns the raft node.
     pub fn replica(&self) -> &Handle {
         &self.handle
     }
 
-    /// Its place among the voters.
+    /// Returns this manager's progress toward becoming a voter.
     pub fn voter_progress(&self) -> VoterProgress {
         VoterProgress::new(self.handle.status())
     }
 
-    /// Waits until this manager cannot go on: it was removed from the log, or its log failed.
+    /// Waits until this manager is removed from the raft group, fails or is stopped.
     pub async fn ended(&self) -> Ended {
         let mut status = self.handle.status();
         let over = |s: &Arc<Status>| s.stopped.is_some() || matches!(s.removal, Removal::Done);
@@ -530,7 +530,7 @@ impl Manager {
         }
     }
 
-    /// Gives leadership away if this manager leads, then stops everything within `deadline`.
+    /// Transfers leadership if this manager has it, then stops everything within `deadline`.
     pub async fn stop(self, deadline: Duration) {
         let alone = self.quorum.members().iter().filter(|m| m.voter).count() < 2;
         if *self.leader.borrow() == LeaderAt::Here && !alone {
@@ -548,12 +548,12 @@ impl Manager {
     }
 }
 
-/// Why a manager ended by itself.
+/// Why a manager exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
-    /// It is no longer a member of the log.
+    /// It was removed from the raft group.
     Removed,
-    /// Its replica cannot go on.
+    /// Its raft node failed.
     Failed(Failure),
     /// It was stopped.
     Stopped,

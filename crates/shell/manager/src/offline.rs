@@ -1,4 +1,4 @@
-//! What the raft directory of a stopped manager says of it, for rebuilding files that were lost.
+//! Reads the raft directory of a stopped manager, for recovery and for rebuilding lost files.
 
 use std::io;
 use std::path::Path;
@@ -15,23 +15,23 @@ use types::NodeId;
 
 use crate::config::StartError;
 
-/// The file of a raft directory that names its member.
+/// The file in the raft directory that holds the raft ID.
 pub const MEMBER_FILE: &str = "member";
 
-/// Everything in a log, committed or not.
+/// The result of replaying a whole log, including uncommitted entries.
 pub struct Replayed {
-    /// The tables.
+    /// The cluster state.
     pub tables: Arc<State>,
     membership: Membership,
 }
 
-/// The member that a raft directory names, if that can be read.
+/// Returns the raft ID in a raft directory, if it is readable.
 pub fn member_of(raft_dir: &Path) -> Option<RaftId> {
     let bytes = storage::read_small_file(&raft_dir.join(MEMBER_FILE)).ok()??;
     RaftId::new(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// The last entry in a raft directory, committed or not.
+/// Returns the position of the last log entry, committed or not.
 ///
 /// # Errors
 /// If it holds no log that a manager could start from.
@@ -59,7 +59,7 @@ impl Replayed {
         })
     }
 
-    /// Node ids and addresses of the managers.
+    /// Returns the node IDs and addresses of the managers.
     pub fn managers(&self) -> impl Iterator<Item = (String, String)> {
         self.membership
             .members
@@ -67,16 +67,16 @@ impl Replayed {
             .map(|member| (member.node_id.clone(), member.addr.clone()))
     }
 
-    /// The node of the member that a raft directory names.
+    /// Returns the node that has the raft ID in `raft_dir`.
     pub fn node_of(&self, raft_dir: &Path) -> Option<NodeId> {
         let member = self.membership.members.get(&member_of(raft_dir)?)?;
         member.node_id.parse().ok()
     }
 
-    /// Makes a raft directory name the member of this node; returns whether it has one.
+    /// Writes the raft ID of `node` to `raft_dir`. Returns `false` if the node is not a member.
     ///
     /// # Errors
-    /// If the file system refuses.
+    /// If the file cannot be written.
     pub fn name_member(&self, raft_dir: &Path, node: NodeId) -> io::Result<bool> {
         let Some(member) = self.membership.member_of_node(&node.to_string()) else {
             return Ok(false);
@@ -90,7 +90,7 @@ impl Replayed {
 }
 
 impl StartError {
-    /// Whether the raft directory has lost something, so that another start cannot help.
+    /// Returns whether the raft directory has lost data, so that a restart cannot help.
     pub fn is_data_loss(&self) -> bool {
         match self {
             Self::Replica(error) => error.is_data_loss(),
@@ -98,12 +98,12 @@ impl StartError {
         }
     }
 
-    /// Whether the log is sealed with a key that is not at hand.
+    /// Returns whether the log is encrypted with a key that is missing.
     pub fn lacks_key(&self) -> bool {
         matches!(self, Self::Replica(error) if error.lacks_key())
     }
 
-    /// The file without which a log that was cut short is taken as it is.
+    /// Returns the file that an operator can delete to accept a truncated log.
     pub fn end_mark(&self) -> Option<&Path> {
         match self {
             Self::Replica(replica::StartError::Log(OpenLogError::CutShort { mark, .. })) => {

@@ -1,4 +1,4 @@
-//! What the first leader of a cluster creates, and what every leader makes sure of.
+//! The initial objects of a new cluster, which its first leader creates.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use control::cluster::fresh_token;
 use control::crud;
 use control::recovery::first_manager;
 
-/// What `init` made before there was a cluster.
+/// The settings and keys from `init`, before they are in the cluster state.
 #[derive(Clone)]
 pub struct Seed {
     /// The new cluster.
@@ -29,11 +29,11 @@ pub struct Seed {
     pub own_chain: Vec<u8>,
     /// Whether this node takes tasks.
     pub availability: Availability,
-    /// Where networks get their subnets from; empty for the default.
+    /// The address pool for networks. Empty selects the default.
     pub address_pool: Vec<String>,
     /// Prefix length of those subnets; 0 for the default.
     pub subnet_size: u8,
-    /// What managers are locked with, if they are.
+    /// The unlock key, if autolock is enabled.
     pub unlock_key: Option<seal::Key>,
     /// UDP port of the traffic between tasks; 0 for the default.
     pub data_path_port: u16,
@@ -44,7 +44,7 @@ pub struct Seed {
 /// Creates the cluster object and this manager's node object where they are missing.
 ///
 /// # Errors
-/// In words, if the log does not take them.
+/// If the write fails.
 pub async fn bootstrap(
     ledger: &Arc<Ledger>,
     seed: Option<&Seed>,

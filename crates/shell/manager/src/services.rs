@@ -1,6 +1,7 @@
-//! The gRPC services of a manager, and what the gate in front of them knows ([`view`]).
+//! A manager's gRPC services, and the [`view`] of the authorization layer in front of them.
 //!
-//! Each reads and writes through the ledger. What it may write is decided by `control`.
+//! Services read and write through the replicated store, by the rules in `control`. Those of the
+//! ingress and of volumes are in `crate::ingress` and `crate::volumes`.
 
 pub mod alerts;
 pub(crate) mod backups;

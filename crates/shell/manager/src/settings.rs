@@ -1,6 +1,6 @@
-//! Carries the settings of the replicated log from the cluster object to this manager's replica.
+//! Applies the cluster's snapshot and log retention settings to the local raft node.
 //!
-//! Every manager does so for itself, from what it has applied.
+//! Each manager does this independently, from its applied state.
 
 use std::sync::Arc;
 
@@ -11,8 +11,7 @@ use tokio_util::sync::CancellationToken;
 use types::cluster::RaftConfig;
 use types::defaults;
 
-/// What a replica keeps by these settings. One older snapshot always stays: it serves when the
-/// newest turns out damaged.
+/// At least one older snapshot is always kept, in case the newest is damaged.
 fn retention(raft: &RaftConfig) -> Retention {
     let interval = match raft.snapshot_interval {
         0 => defaults::RAFT.snapshot_interval,
@@ -30,7 +29,7 @@ fn wanted(state: &State) -> Option<Retention> {
     state.cluster().map(|cluster| retention(&cluster.spec.raft))
 }
 
-/// Tells the replica what to keep, and every change of it, until told to stop.
+/// Keeps the raft node's retention up to date, until `stop` is cancelled.
 pub(crate) async fn follow_retention(ledger: Arc<Ledger>, handle: Handle, stop: CancellationToken) {
     let (_, mut cursor) = ledger.subscribe();
     let mut told = None;

@@ -1,12 +1,12 @@
-//! How far a manager is on its way to a vote.
+//! Tracks a new manager's progress from learner to voter.
 
 use std::sync::Arc;
 
 use replica::Status;
 use tokio::sync::watch;
 
-/// A manager's place among the voters. A new manager receives the log first and votes once it has
-/// caught up; until then it serves nobody reliably.
+/// A manager's progress toward becoming a voter. A new manager first replicates the log, and cannot
+/// serve reliably until it has caught up.
 #[derive(Debug, Clone)]
 pub struct VoterProgress {
     status: watch::Receiver<Arc<Status>>,
@@ -17,30 +17,30 @@ fn votes(status: &Arc<Status>) -> bool {
 }
 
 impl VoterProgress {
-    /// The progress of the manager with this status.
+    /// Tracks the manager with this raft status.
     pub fn new(status: watch::Receiver<Arc<Status>>) -> Self {
         Self { status }
     }
 
-    /// What keeps the manager from its work.
+    /// Returns the manager's health problems.
     pub fn problems(&self) -> Vec<manager_store::health::Problem> {
         manager_store::health::problems(&self.status.borrow())
     }
 
-    /// Waits until the manager votes. Never returns if it ends before.
+    /// Waits until the manager is a voter. Never returns if the manager stops first.
     pub async fn taken(&mut self) {
         if self.status.wait_for(votes).await.is_err() {
-            // Its end is noticed elsewhere.
+            // The supervisor detects that the manager has stopped.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Entries of the log that are applied here: a number that rises shows progress.
+    /// Returns the applied index, which rises while the manager catches up.
     pub fn applied(&self) -> u64 {
         self.status.borrow().applied
     }
 
-    /// What it waits for, in words; `None` once it votes.
+    /// Describes what the manager is waiting for. Returns `None` once it is a voter.
     pub fn waits_for(&self, own_addr: &str) -> Option<String> {
         let status = self.status.borrow();
         if votes(&status) {

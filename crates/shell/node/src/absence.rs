@@ -1,5 +1,5 @@
-//! What is done for a node while its daemon is stopped: managers hear that its tasks run on, and
-//! the tasks get names resolved. The process that does it is the daemon's stand-in.
+//! The keep-alive process, which sends heartbeats and serves DNS for a node's tasks while its
+//! daemon is stopped. Also notifies the managers when a node shuts down or leaves.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -24,49 +24,49 @@ use wire::api::HeartbeatRequest;
 use wire::api::dispatcher_client::DispatcherClient;
 use wire::swarm::v1::NetworkNews;
 
-/// Pause between two calls to a manager: the shortest heartbeat period that a cluster may have.
+/// The heartbeat interval: the shortest period that a cluster can configure.
 const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
 
-/// A dial or a call that takes longer is given up. It is generous, because the machine is busiest
-/// while the next daemon starts, and a manager that hangs holds up no call to another.
+/// The timeout of a dial or a call. It can be generous, because managers are called independently.
+/// It must be, because the machine is busiest while the next daemon starts.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a node that leaves tries to reach a leader. It has this one try.
+/// How long a leaving node tries to notify the leader. There is no retry.
 const GOODBYE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The main process of a task that runs.
+/// The main process of a running task.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct TaskProcess {
-    /// Its id.
+    /// The process ID.
     pub pid: i32,
-    /// Whether it is meant to end.
+    /// Whether the task belongs to a job, and so is expected to exit.
     pub is_job: bool,
 }
 
-/// All that a stand-in knows. It holds the node's key, so it is passed through a pipe and never
-/// stored.
+/// The state that a daemon passes to its keep-alive process. It contains the node's key, so it is
+/// sent through a pipe and never stored.
 #[derive(Serialize, Deserialize)]
 pub struct Handover {
-    /// The tasks that run.
+    /// The running tasks.
     pub processes: Vec<TaskProcess>,
     roots: Vec<u8>,
     chain: String,
     key: String,
     managers: Vec<String>,
-    /// Encoded news that make the node's networks known.
+    /// The node's networks, as encoded `NetworkNews` messages.
     networks: Vec<Vec<u8>>,
 }
 
-/// Why a node that stops leaves no stand-in.
+/// Why a stopping node needs no keep-alive process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoHandover {
-    /// There is nothing to watch.
+    /// No task is running.
     #[error("no task runs on this node")]
     NoTasks,
     /// The processes cannot be watched.
     #[error("the tasks are not processes of this machine")]
     NotLocal,
-    /// Nobody would notice the absence.
+    /// Neither heartbeats nor DNS are needed.
     #[error("this node is the only manager, and its tasks use no overlay network")]
     NotMissed,
 }
@@ -112,7 +112,7 @@ impl Handover {
         })
     }
 
-    /// As it is passed on.
+    /// Serializes the handover.
     ///
     /// # Errors
     /// If the pipe is broken.
@@ -120,26 +120,26 @@ impl Handover {
         Ok(serde_json::to_writer(to, self)?)
     }
 
-    /// What [`Self::write`] wrote.
+    /// Deserializes the output of [`Self::write`].
     ///
     /// # Errors
-    /// If it is something else.
+    /// If the input is invalid.
     pub fn read(from: impl std::io::Read) -> std::io::Result<Self> {
         Ok(serde_json::from_reader(from)?)
     }
 }
 
-/// What the calls to all managers share.
+/// State that the heartbeat loops share.
 #[derive(Debug, Default)]
 struct Shared {
     is_over: AtomicBool,
-    /// The next daemon has started. Until then a session is that of the one that stops.
+    /// The next daemon has started. Until then, any session belongs to the stopping daemon.
     has_successor: AtomicBool,
-    /// The latest answer was that the next daemon has a session.
+    /// According to the last response, the next daemon has a session.
     has_session: AtomicBool,
 }
 
-/// Calls the managers and answers for names until it is dropped.
+/// Sends heartbeats and serves DNS until it is dropped.
 #[derive(Debug)]
 pub struct StandIn {
     shared: Arc<Shared>,
@@ -148,7 +148,7 @@ pub struct StandIn {
 }
 
 impl StandIn {
-    /// Begins; names are answered when this returns.
+    /// Starts both. DNS is being served when this returns.
     ///
     /// # Errors
     /// If the certificate has expired, or the handover cannot be read.
@@ -162,7 +162,7 @@ impl StandIn {
         }
         let credentials = Credentials::new(own)?;
         let (shared, mut calls) = (Arc::<Shared>::default(), JoinSet::new());
-        // All at once: one that hangs must not use up the time for which the node is awaited.
+        // Call all managers concurrently, so that a hanging one cannot use up the grace period.
         for addr in handover.managers {
             let dialer = Dialer::member(credentials.clone());
             calls.spawn(keep_calling(dialer, addr, shared.clone()));
@@ -174,28 +174,28 @@ impl StandIn {
         })
     }
 
-    /// From now on the managers are told not to await the node.
+    /// Tells the managers to stop waiting for the node.
     pub fn give_up(&self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
     }
 
-    /// From now on they are told nothing.
+    /// Stops sending heartbeats.
     pub fn fall_silent(&mut self) {
         self.calls.abort_all();
     }
 
-    /// The next daemon has started; it may be long before it has a session.
+    /// Records that the next daemon has started. It may take long to open a session.
     pub fn expect_session(&self) {
         self.shared.has_successor.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the managers said last that the next daemon has the node's session.
+    /// Returns whether the next daemon has a session, according to the last response.
     pub fn has_session(&self) -> bool {
         self.shared.has_session.load(Ordering::Relaxed)
     }
 }
 
-/// Why the managers are not told that a machine shuts down.
+/// Why a machine's shutdown was not announced to the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unannounced {
     /// The node has had no session.
@@ -225,8 +225,8 @@ pub(crate) async fn announce_shutdown(
     is_heard.then_some(()).ok_or(Unannounced::NoManager)
 }
 
-/// Tells the managers that this node leaves, so that it can be removed before they miss it. They
-/// may be gone, which changes nothing.
+/// Tells the managers that this node is leaving, so that it can be removed before its heartbeat
+/// times out. Failures are ignored.
 pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[String], machine: u64) {
     let mut calls = JoinSet::new();
     for addr in managers {
@@ -253,7 +253,7 @@ async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {
     }
 }
 
-/// Calls once; returns whether the leader answered.
+/// Sends one heartbeat, and returns whether the leader responded.
 async fn call(client: &mut DispatcherClient<tonic::transport::Channel>, shared: &Shared) -> bool {
     let word = match shared.is_over.load(Ordering::Relaxed) {
         true => ABSENCE_OVER,

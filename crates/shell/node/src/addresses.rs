@@ -1,4 +1,4 @@
-//! Where a node's manager listens, and where others reach it.
+//! Determines a node's listen and advertise addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -8,10 +8,10 @@ use tokio::net::TcpSocket;
 use crate::config::{Memory, NodeConfig, Start};
 use crate::error::NodeError;
 
-/// Connections that wait to be accepted: all nodes of a cluster may come at once.
+/// The listen backlog. All nodes of a cluster may connect at once.
 const BACKLOG: u32 = 4_096;
 
-/// A documentation address (RFC 5737): asking the routing table about it sends nothing.
+/// A documentation address (RFC 5737) for route lookups. No packet is sent to it.
 const SOMEWHERE_ELSE: &str = "198.51.100.1:9";
 
 /// The kernel's table of IPv4 routes.
@@ -20,25 +20,25 @@ const ROUTES: &str = "/proc/net/route";
 /// Addresses of this node's manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses {
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
-    /// Where others reach it.
+    /// The address that other nodes dial.
     pub advertise: String,
-    /// Whether that is the machine's address because nobody said otherwise.
+    /// Whether the advertise address was detected instead of configured.
     pub guessed: bool,
-    /// The network interface whose address it is, as `NAME[:PORT]`, if one was named.
+    /// The network interface that was given as the advertise address, as `NAME[:PORT]`.
     pub interface: Option<String>,
 }
 
 impl Addresses {
-    /// Settles the addresses from flags, memory and, for the rest, the routing table.
+    /// Resolves the addresses from the flags, then the saved state, then the routing table.
     ///
     /// # Errors
-    /// If a flag or the memory holds no address, or this machine's own cannot be told.
+    /// If a given address is invalid, or the machine's address cannot be detected.
     pub fn settle(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
         let settled = Self::find(config, memory)?;
         let port = settled.advertise.rsplit(':').next();
-        // Who joins may stay a worker, whom nobody calls.
+        // A joining node may remain a worker, which is never dialed.
         let founds = matches!(config.start, Start::Init | Start::Restore { .. });
         if founds && port.is_some_and(|port| port.parse() == Ok(0u16)) {
             let why = "others cannot reach port 0; give a port here or with --listen-addr";
@@ -62,7 +62,7 @@ impl Addresses {
             let of_interface = of_interface(&named).or(before);
             let interface = of_interface.is_some().then(|| addr.to_owned());
             let advertise = of_interface.unwrap_or(named);
-            // A node that goes on may do so before names can be looked up.
+            // A node may restart before DNS is available.
             let is_new = !matches!(config.start, Start::Run { .. });
             if is_new && advertise.to_socket_addrs().is_err() {
                 let why = "it is not an IP address, a network interface that has one, or a known \
@@ -86,12 +86,12 @@ impl Addresses {
         })
     }
 
-    /// The address that `INTERFACE:PORT` stands for now, if the machine has that interface.
+    /// Resolves `INTERFACE:PORT` to the interface's current address.
     pub fn of_interface(named: &str) -> Option<SocketAddr> {
         of_interface(named)?.parse().ok()
     }
 
-    /// Notes them for the next start.
+    /// Records the addresses for the next start.
     pub(crate) fn remember(&self, memory: &mut Memory) {
         memory.listen_addr = self.listen.to_string();
         memory.advertise_addr.clone_from(&self.advertise);
@@ -99,7 +99,7 @@ impl Addresses {
         memory.advertise_interface.clone_from(&self.interface);
     }
 
-    /// Whether the advertised address is none of this machine's. Of a name that is not known.
+    /// Returns whether the advertise address is an IP address that this machine does not have.
     pub(crate) fn is_foreign(&self) -> bool {
         let Ok(mut addr) = self.advertise.parse::<SocketAddr>() else {
             return false;
@@ -108,15 +108,15 @@ impl Addresses {
         UdpSocket::bind(addr).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
     }
 
-    /// Whether the advertised address follows that of the machine.
+    /// Returns whether the advertise address follows changes of the machine's address.
     pub(crate) fn is_dynamic(&self) -> bool {
         (self.guessed || self.interface.is_some()) && self.listen.ip().is_unspecified()
     }
 
-    /// Takes the manager's port.
+    /// Binds the manager's port.
     ///
     /// # Errors
-    /// If it cannot be had, saying why.
+    /// If the address is in use or unavailable.
     pub fn bind(&self) -> Result<TcpListener, NodeError> {
         let socket = match self.listen {
             SocketAddr::V4(_) => TcpSocket::new_v4(),
@@ -131,8 +131,8 @@ impl Addresses {
     }
 }
 
-/// Where to listen so that others reach the manager at its own address: every IPv4 address is not
-/// enough for one of IPv6, and every IPv6 address includes those of IPv4.
+/// Widens a wildcard listen address to `[::]`, which includes IPv4, if the advertise address is
+/// IPv6.
 fn reached_at(listen: SocketAddr, own: &str) -> SocketAddr {
     let is_v6 = own.parse().is_ok_and(|own: SocketAddr| own.is_ipv6());
     match listen.ip().is_unspecified() && is_v6 {
@@ -149,7 +149,7 @@ fn bad_address(addr: &str, why: &str) -> NodeError {
     }
 }
 
-/// `NAME:PORT` with the first address of the network interface of that name, IPv4 before IPv6.
+/// Resolves `NAME:PORT` to the first address of that interface, preferring IPv4.
 fn of_interface(named: &str) -> Option<String> {
     let (name, port) = named.rsplit_once(':')?;
     let all = if_addrs::get_if_addrs().ok()?.into_iter();
@@ -160,7 +160,7 @@ fn of_interface(named: &str) -> Option<String> {
     Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
 }
 
-/// An advertised address; without a port it takes the one listened on.
+/// Validates an advertise address, and appends `port` if it has none.
 fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
     let bad = |why: &str| bad_address(addr, why);
     if addr.contains('/') {
@@ -187,8 +187,8 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
     }
 }
 
-/// The address that packets towards the others leave from. A machine without routes has the
-/// address that it had before, or the only one there is.
+/// Detects the source address of packets to the other managers. Without a route, falls back to the
+/// previous address or to the machine's only address.
 fn machines_own(
     listen: SocketAddr,
     given: Option<&str>,
@@ -197,7 +197,7 @@ fn machines_own(
     if !listen.ip().is_unspecified() {
         return Ok(listen.to_string());
     }
-    // Names would have to be looked up, perhaps before the network is there.
+    // Skip host names, because DNS may not be available yet.
     let is_other =
         |addr: &&String| **addr != memory.advertise_addr && addr.parse::<SocketAddr>().is_ok();
     let mut other = memory.managers.values().filter(is_other);
@@ -212,7 +212,7 @@ fn machines_own(
     Ok(SocketAddr::new(local, listen.port()).to_string())
 }
 
-/// The address of this machine that packets to another one leave from, if there is a way to it.
+/// Returns the source address of packets to `addr`, if there is a route.
 fn local_towards(addr: impl ToSocketAddrs) -> Option<IpAddr> {
     addr.to_socket_addrs().ok()?.find_map(|addr| {
         let any: IpAddr = match addr {
@@ -225,7 +225,7 @@ fn local_towards(addr: impl ToSocketAddrs) -> Option<IpAddr> {
     })
 }
 
-/// The address of this machine in the one network that it is in.
+/// Returns the machine's address if it is on exactly one network.
 fn only_address() -> Result<IpAddr, NodeError> {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
     let found: BTreeSet<IpAddr> = neighbours(&routes)
@@ -240,19 +240,19 @@ fn only_address() -> Result<IpAddr, NodeError> {
     }
 }
 
-/// An address in each network that is reached without a gateway, from the kernel's table of routes.
-/// Nobody reaches a node in the network of its own containers.
+/// Returns one address in each directly connected network of the routing table. Docker's bridges
+/// are skipped, because other nodes cannot reach them.
 fn neighbours(routes: &str) -> impl Iterator<Item = Ipv4Addr> {
     routes.lines().skip(1).filter_map(|line| {
         let fields: Vec<_> = line.split_ascii_whitespace().collect();
-        // Octets in the order of the network, printed as a number of this machine.
+        // The kernel prints the address in network byte order, as a native integer.
         let octets = |field: usize| {
             let number = u32::from_str_radix(fields.get(field)?, 16).ok()?;
             Some(number.to_ne_bytes())
         };
         let ([a, b, c, d], gateway) = (octets(1)?, octets(2)?);
         let is_direct = gateway == [0; 4] && !fields.first()?.starts_with("docker");
-        // The first address of a network is no machine's.
+        // Avoid the network address.
         is_direct.then(|| Ipv4Addr::new(a, b, c, d | 1))
     })
 }
@@ -335,7 +335,7 @@ mod tests {
         };
         let now = machines_own(everywhere, None, &memory("127.0.0.9:2377"));
         assert_eq!(now.unwrap(), "127.0.0.1:2377");
-        // Packets to everybody are refused, as they are where there is no route.
+        // Connecting to the broadcast address fails, as if there were no route.
         let without_route = machines_own(everywhere, None, &memory("255.255.255.255:2377"));
         assert_eq!(without_route.unwrap(), "192.0.2.7:2377");
     }

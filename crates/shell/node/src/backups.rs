@@ -1,4 +1,4 @@
-//! Runs the node's backups and restores beside its agent.
+//! Runs the node's volume operations alongside its agent: backups, restores and moves.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a node is told when it starts, and what it remembers of it.
+//! A node's configuration, and the part of it that is saved across restarts.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,82 +15,86 @@ use types::node::Availability;
 
 use crate::error::NodeError;
 
-/// Small file of the state directory with what the node remembers.
+/// The file in the state directory that holds [`Memory`].
+///
+/// Despite its name, it is not plain JSON: a format number and a checksum take the first five bytes
+/// (`tail -c +6 state.json | jq` reads it). Release 0.1.0 would treat plain JSON as damaged, and a
+/// worker that is downgraded to it could not be given a manager's address. A second, plain file
+/// would invite edits that have no effect. Use the flags of `swarmd run` to change it.
 pub(crate) const MEMORY_FILE: &str = "state.json";
 
-/// How a node comes to its cluster.
+/// How a node starts.
 #[derive(Debug, Clone)]
 pub enum Start {
-    /// Founds a cluster.
+    /// Create a cluster.
     Init,
-    /// Joins one.
+    /// Join a cluster.
     Join {
         /// Join token.
         token: String,
         /// A manager, `HOST:PORT`.
         addr: String,
     },
-    /// Goes on where it was.
+    /// Resume from the state directory.
     Run {
-        /// Go on as the only manager, whatever became of the others.
+        /// Remove all other managers, and continue as the only one.
         force_new_cluster: bool,
-        /// Does so even while the other managers lead, or have let this one go.
+        /// Force a new cluster even if the other managers have a leader or have removed this one.
         allow_second_cluster: bool,
     },
-    /// Becomes the first manager of the cluster in a backup.
+    /// Restore a cluster from a backup, as its first manager.
     Restore {
-        /// The backup.
+        /// The backup file.
         file: PathBuf,
-        /// How.
+        /// The operator's options.
         options: RestoreOptions,
     },
 }
 
-/// What an operator decides about a restore.
+/// The options of a restore.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RestoreOptions {
-    /// Makes another cluster with the same objects, which no node of the first can reach.
+    /// Creates a separate cluster with the same objects, which the original nodes cannot join.
     pub drill: bool,
     /// Replaces a log that may be intact.
     pub force: bool,
-    /// Does not ask whether the cluster is lost.
+    /// Skips the check that the cluster is lost.
     pub allow_second_cluster: bool,
 }
 
-/// What a node is told when it starts.
+/// A node's configuration.
 pub struct NodeConfig {
-    /// Where it keeps everything.
+    /// The state directory.
     pub state_dir: PathBuf,
-    /// Where its manager listens; `None` takes the one from before, then the default.
+    /// The manager's listen address. `None` selects the saved address, or else the default.
     pub listen_addr: Option<SocketAddr>,
-    /// Where others reach its manager; `None` takes the one that was given before, then the
-    /// machine's own.
+    /// The manager's advertise address. `None` selects the saved address, or else detects one.
     pub advertise_addr: Option<String>,
     /// Unix socket of the control API.
     pub control_socket: PathBuf,
     /// Runs tasks.
     pub executor: Arc<dyn Executor>,
-    /// Carries the traffic of tasks, once the executor has started it.
+    /// The data plane, which the executor starts.
     pub plane: Arc<LazyPlane>,
-    /// Which executor that is, remembered so that the node goes on with the same one.
+    /// The executor's settings, which are saved so that a restart uses the same executor.
     pub runner: Runner,
-    /// Host name to report; `None` leaves the executor's.
+    /// The host name to report. `None` uses the executor's.
     pub hostname: Option<String>,
     /// Engine labels to report.
     pub labels: BTreeMap<String, String>,
-    /// Whether it takes tasks, when it founds or joins.
+    /// The initial availability of a new node.
     pub availability: Availability,
-    /// How it comes to its cluster.
+    /// How the node starts.
     pub start: Start,
     /// Where metrics are served, if anywhere.
     pub metrics_addr: Option<SocketAddr>,
-    /// Where managers are now, `HOST:PORT`, beside where it remembers them.
+    /// Addresses of managers as `HOST:PORT`, in addition to the saved ones.
     pub managers: Vec<String>,
-    /// Of the cluster that it founds; `None` takes the default.
+    /// The address pool of a new cluster. `None` selects the default.
     pub address_pool: Option<AddressPool>,
-    /// How the traffic of tasks travels.
+    /// The settings for traffic between tasks.
     pub data_path: DataPathOptions,
-    /// Locks the cluster that it founds, or opens its state directory or its backup.
+    /// Enables autolock in a new cluster, or unlocks the state directory or the backup.
     pub unlock_key: Option<seal::Key>,
 }
 
@@ -105,7 +109,7 @@ impl NodeConfig {
     }
 }
 
-/// Where the networks of a cluster get their subnets from.
+/// The address ranges from which a cluster allocates subnets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressPool {
     /// In CIDR notation; empty for the default.
@@ -114,72 +118,73 @@ pub struct AddressPool {
     pub subnet_size: u8,
 }
 
-/// How the traffic of tasks travels.
+/// The settings for traffic between tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DataPathOptions {
-    /// This node's address or interface for it. Empty forgets the saved one; `None` keeps it.
+    /// This node's address or interface. An empty string clears the saved value, and `None` keeps
+    /// it.
     pub addr: Option<String>,
-    /// Its UDP port in the cluster that the node creates; 0 for the default.
+    /// The UDP port of a new cluster, or 0 for the default.
     pub port: u16,
-    /// Whether that cluster encrypts all of it.
+    /// Whether a new cluster encrypts all traffic.
     pub encrypt: bool,
 }
 
-/// What runs the tasks of a node.
+/// The saved settings of a node's executor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Runner {
     /// Name of the executor; empty if none was chosen yet.
     pub executor: String,
-    /// Where its engine is, if it was named.
+    /// The address of the Docker Engine, if one was given.
     pub docker_host: Option<String>,
-    /// Whether it asks the registry for an image that it has.
+    /// Whether to check the registry even if the image is present.
     pub always_pulls: bool,
     /// The file with its own registry credentials, if one was named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_config: Option<std::path::PathBuf>,
 }
 
-/// What a node remembers over a restart.
+/// The state that a node saves across restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
-    /// Where its manager listens.
+    /// The manager's listen address.
     pub listen_addr: String,
-    /// Where others reach its manager.
+    /// The manager's advertise address.
     pub advertise_addr: String,
-    /// Whether nobody said so: the machine's address was taken, and may be another one by now.
+    /// Whether the advertise address was detected, and so must be detected again at each start.
     pub advertise_guessed: bool,
-    /// The network interface that was named for it, as `NAME[:PORT]`.
+    /// The network interface that was given as the advertise address, as `NAME[:PORT]`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advertise_interface: Option<String>,
-    /// Which node this is, by which its tasks are found should its certificate be lost.
+    /// The node ID, for finding the node's tasks if its certificate is lost.
     pub node_id: String,
-    /// Of the cluster that it founded, should it die before the tables hold that.
+    /// The address pool from `init`, in case the node crashes before the cluster object exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_pool: Option<AddressPool>,
-    /// Likewise; 0 for the default.
+    /// The data path port from `init`, or 0 for the default.
     pub data_path_port: u16,
-    /// Likewise.
+    /// Whether `init` enabled traffic encryption.
     pub encrypts_traffic: bool,
     /// The IP address or interface for the traffic of tasks, if one was chosen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_path_addr: Option<String>,
     /// Managers by node id, with their addresses.
     pub managers: BTreeMap<String, String>,
-    /// The manager that it was given, for the time before it is told of all of them.
+    /// The manager address from the command line, for use until the full list is received.
     pub joined_through: String,
-    /// What runs its tasks: a node that had containers must not become one that runs processes
-    /// because its engine is late.
+    /// The executor. A node that ran containers must not switch to host processes just because its
+    /// engine starts late.
     pub runner: Runner,
 }
 
 impl Memory {
-    /// Reads what was remembered; a file that cannot be understood counts as none, because
-    /// everything in it can be told again.
+    /// Loads the saved state. A damaged file is treated as missing, because flags can supply
+    /// everything in it again.
     ///
     /// # Errors
-    /// If the file system refuses.
+    /// If the file cannot be read.
     pub fn load(dir: &StateDir) -> Result<Self, NodeError> {
         let stored = match dir.read_small(MEMORY_FILE) {
             Err(StateDirError::Damaged { .. }) => None,
@@ -190,15 +195,15 @@ impl Memory {
             .unwrap_or_default())
     }
 
-    /// What ran the tasks of the node in this directory, if there is one, without opening it: the
-    /// executor is chosen before the directory is locked.
+    /// Reads the saved executor settings without locking the directory. The executor is chosen
+    /// before the lock is taken.
     pub fn runner_of(root: &Path) -> Option<Runner> {
         let bytes = storage::read_small_file(&root.join(MEMORY_FILE)).ok()??;
         let memory: Self = serde_json::from_slice(&bytes).ok()?;
         Some(memory.runner).filter(|runner| !runner.executor.is_empty())
     }
 
-    /// Addresses of managers, with the node where it is known.
+    /// Returns the managers' addresses, with their node IDs if known.
     pub fn peers(&self) -> impl Iterator<Item = Peer> {
         let known = self.managers.iter().map(|(node, addr)| Peer {
             node: node.parse().ok(),
@@ -212,16 +217,16 @@ impl Memory {
         }))
     }
 
-    /// Addresses of managers on other nodes.
+    /// Returns the addresses of the managers other than `own`.
     pub fn others(&self, own: NodeId) -> Vec<String> {
         let others = self.peers().filter(|peer| peer.node != Some(own));
         others.map(|peer| peer.addr).collect()
     }
 
-    /// Remembers. What is remembered already is not written again: there may be no room for it.
+    /// Saves the state. An unchanged state is not written again, since the disk may be full.
     ///
     /// # Errors
-    /// If the file system refuses.
+    /// If the file cannot be written.
     pub fn store(&self, dir: &StateDir) -> Result<(), NodeError> {
         if Self::load(dir).is_ok_and(|known| known == *self) {
             return Ok(());

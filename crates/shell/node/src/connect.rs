@@ -1,4 +1,4 @@
-//! How the agent and the renewer of this node reach managers.
+//! Connects this node's agent to managers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
@@ -20,8 +20,8 @@ pub(crate) struct MemberConnect {
 }
 
 impl MemberConnect {
-    /// Dials with these credentials, as they are at each dial. This node's own manager, when there
-    /// is one, listens at `listen`.
+    /// Creates a connector that uses the current credentials for each dial. `listen` is the listen
+    /// address of this node's own manager.
     pub(crate) fn new(
         credentials: Arc<Credentials>,
         listen: SocketAddr,
@@ -36,8 +36,8 @@ impl MemberConnect {
     }
 }
 
-/// A number that stays the same when the daemon is restarted, and differs on a cloned machine (it
-/// has booted by itself) and for a copied directory (it is another file).
+/// Returns a fingerprint that survives a daemon restart. It differs on a cloned machine, which has
+/// its own boot ID, and for a copied directory, which has its own inode.
 pub(crate) fn machine(state_dir: &Path) -> Option<u64> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let boot = u64::from_str_radix(boot.replace('-', "").get(..16)?, 16).ok()?;
@@ -45,7 +45,7 @@ pub(crate) fn machine(state_dir: &Path) -> Option<u64> {
     Some(boot ^ dir.dev().rotate_left(32) ^ dir.ino())
 }
 
-/// Where a listener of this machine is reached from this machine.
+/// Returns the address for dialing a local listener.
 pub(crate) fn reachable(listen: SocketAddr) -> SocketAddr {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -57,7 +57,7 @@ pub(crate) fn reachable(listen: SocketAddr) -> SocketAddr {
 
 impl Connect for MemberConnect {
     fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
-        // Any manager of the cluster will do: another one than before may have the address.
+        // Accept any manager of the cluster, since the address may have been reassigned.
         Box::pin(async move { Ok(self.dialer.connect(&peer.addr).await?) })
     }
 

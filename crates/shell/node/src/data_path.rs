@@ -1,5 +1,4 @@
-//! The address that the traffic of tasks is sent to, and the report of it and of the node's
-//! WireGuard key to the managers.
+//! Determines the data path address, and reports it to the managers with the node's WireGuard key.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -28,11 +27,10 @@ const PENDING_PERIOD: Duration = Duration::from_secs(1);
 /// How often it is repeated otherwise. The leader then finds keys that are due for rotation.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// How often the data plane is asked until it has heard of its networks.
+/// The polling interval until the data plane has received its networks.
 const START_PERIOD: Duration = Duration::from_millis(200);
 
-/// The address of this machine that an address or the name of an interface stands for. Of an
-/// interface, that is an IPv4 address if it has one.
+/// Resolves an IP address or interface name to a local address, preferring IPv4.
 fn local(given: &str) -> Option<IpAddr> {
     let all = if_addrs::get_if_addrs().ok()?.into_iter();
     let usable = all.filter(|it| it.ip().is_ipv4() || !it.is_link_local());
@@ -62,7 +60,7 @@ pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
     ip.filter(|ip| !ip.is_loopback())
 }
 
-/// The addresses that the node could have advertised instead of the one that it chose by itself.
+/// Returns the other addresses that the node could advertise, if its address was detected.
 pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
     let is_free = addresses.guessed && addresses.listen.ip().is_unspecified();
     let chosen = addresses
@@ -79,8 +77,8 @@ pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
     all.filter(is_other).map(shown).collect()
 }
 
-/// Decides what to remember as the data path address. A node that is in a cluster already keeps
-/// what it has, unless its flags change it. `memory` must still be that of the last start.
+/// Updates the saved data path address. An existing node keeps its address unless its flags change
+/// it. The saved state must still be that of the previous start.
 ///
 /// # Errors
 /// If the given address is not one of this machine's.
@@ -137,7 +135,7 @@ fn of_new_node(addresses: &Addresses) -> Option<String> {
     Some(interface.map_or_else(|| ip.to_string(), str::to_owned))
 }
 
-/// Leads what the agent hears of networks to the data plane.
+/// Forwards the agent's network updates to the data plane.
 pub(crate) struct PlaneSink(pub(crate) Arc<LazyPlane>);
 
 impl agent::NetworkSink for PlaneSink {
@@ -150,7 +148,7 @@ impl agent::NetworkSink for PlaneSink {
     }
 }
 
-/// Keeps the managers informed until it is dropped.
+/// Reports the data path to the managers until the future is dropped.
 pub(crate) async fn report(
     plane: Arc<LazyPlane>,
     addr: Option<String>,

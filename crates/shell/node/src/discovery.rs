@@ -1,5 +1,5 @@
-//! Finds out which manager is at which address, for one that knows no leader: the others may have
-//! moved, or swapped their addresses, while nobody could record that.
+//! Discovers which manager is at which address while no leader is known. Managers may have moved or
+//! swapped addresses while the cluster had no quorum to record it.
 
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use tokio::time::{Instant, sleep_until};
 use transport::{DialError, Dialer};
 use types::NodeId;
 
-/// Pause between two rounds; an ordinary election is over by then.
+/// The interval between rounds. A normal election finishes within it.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Asks addresses in rounds. One that is silent holds up neither the others nor the next round.
+/// Probes addresses in rounds. An unresponsive address delays neither the others nor the next
+/// round.
 pub(crate) struct Discovery {
     asking: JoinSet<Option<(String, String)>>,
     next_round: Instant,
@@ -29,12 +30,13 @@ impl Discovery {
         }
     }
 
-    /// The address of a manager that did not share this node's root when it was last asked.
+    /// Watches the address of a manager that had a different root CA at its last probe.
     pub(crate) fn other_root(&self) -> watch::Receiver<Option<String>> {
         self.other_root.subscribe()
     }
 
-    /// The next manager that was found, as node id and address; `None` when a round is due.
+    /// Returns the node ID and address of the next discovered manager, or `None` when a round is
+    /// due.
     pub(crate) async fn next(&mut self) -> Option<(String, String)> {
         loop {
             tokio::select! {
@@ -51,13 +53,13 @@ impl Discovery {
         }
     }
 
-    /// Asks who other than this node is at an address. The certificate there tells.
+    /// Probes an address, and identifies the manager there by its certificate.
     pub(crate) fn ask(&mut self, dialer: Dialer, own: NodeId, addr: String) {
         let other_root = self.other_root.clone();
         self.asking.spawn(async move {
             let answer = dialer.connect_to(&addr, own).await;
             let is_other_root = match &answer {
-                // That handshake ended before the manager had judged this node's certificate.
+                // That handshake was aborted before the manager verified this node's certificate.
                 Err(DialError::OtherNode { .. }) => {
                     (dialer.connect(&addr).await).is_err_and(|error| error.is_other_root())
                 }

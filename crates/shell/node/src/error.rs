@@ -1,4 +1,4 @@
-//! Why a node cannot start or go on. Each text says what was attempted, what is wrong, what to do.
+//! The errors of a node. Each message states the operation, the cause and the remedy.
 
 use crate::identity::skew::Skew;
 use pki::files::CredentialsError;
@@ -9,17 +9,17 @@ use transport::{BindError, DialError, ReplaceError};
 pub(crate) const RESTORE: &str = "restore the cluster from a backup with `swarmd restore FILE`, \
                                   which keeps this node's containers and volumes";
 
-/// What goes with any advice to leave because of lost files.
+/// The warning that accompanies any advice to leave the cluster after files were lost.
 pub(crate) const LEAVING_DELETES: &str = "leaving deletes this node's containers and their \
                                           anonymous volumes";
 
-/// Why a node cannot start or go on.
+/// Why a node cannot start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The state directory cannot be used.
     #[error(transparent)]
     StateDir(#[from] StateDirError),
-    /// `init` or `join` over an existing node.
+    /// The state directory already belongs to a cluster.
     #[error(
         "cannot {action}: {dir} already belongs to cluster {cluster}; start it with `swarmd run`, \
          leave with `swarmd leave`, or choose another --state-dir"
@@ -32,7 +32,7 @@ pub enum NodeError {
         /// Its cluster.
         cluster: String,
     },
-    /// Something of a cluster is there, and nothing says of which.
+    /// The state directory has files of a cluster that cannot be identified.
     #[error(
         "{dir} holds files of a cluster, but nothing that says of which; \
          {RESTORE}, or move it away to start over"
@@ -52,7 +52,7 @@ pub enum NodeError {
     DamagedLog {
         /// What is wrong with it.
         damage: String,
-        /// What can be done, by what else is known.
+        /// The suggested fix, which depends on what else is intact.
         remedy: String,
     },
     /// Another machine has this node's identity and is alive.
@@ -69,7 +69,7 @@ pub enum NodeError {
         /// What is wrong with it.
         why: wire::backup::BackupError,
     },
-    /// The cluster of a backup lives.
+    /// The backup's cluster is still running.
     #[error(
         "cannot restore: {0}; stop its managers first, or try the backup with --drill; if that \
          address now belongs to an unrelated cluster, add --allow-second-cluster"
@@ -102,7 +102,7 @@ pub enum NodeError {
         "cannot restore: {0}\nhint: check that Docker Engine is running, then run the restore again"
     )]
     ContainersUnknown(String),
-    /// `run` without a node.
+    /// `run` was used on a state directory that belongs to no cluster.
     #[error("cannot start: {dir} belongs to no cluster; use `swarmd init` or `swarmd join`")]
     NotMember {
         /// The state directory.
@@ -117,16 +117,16 @@ pub enum NodeError {
         /// The file.
         file: String,
     },
-    /// The state directory is locked, and nobody can be waited for.
+    /// The state directory is locked, and this command cannot wait for the key.
     #[error("cannot read {dir}: this manager is locked; give the key with --unlock-key-file")]
     Locked {
         /// The state directory.
         dir: String,
     },
-    /// The unlock key is another one.
+    /// The unlock key is wrong.
     #[error(transparent)]
     WrongKey(#[from] storage::WrongKey),
-    /// The data keys of a locked manager are gone, and its own key with them.
+    /// A locked manager has lost its data keys, so its private key cannot be decrypted either.
     #[error(
         "cannot start: {file} is missing or damaged, and no unlock key opens this manager without \
          it; put a copy of it back, or `swarmd leave --force` and then join again \
@@ -141,32 +141,33 @@ pub enum NodeError {
     File {
         /// The file.
         file: String,
-        /// The system's word.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The node's certificate cannot be used.
     #[error("{0}; {advice}", advice = advice(.0))]
     Credentials(#[source] CredentialsError),
-    /// The node's certificate has expired, and the cluster does not give it another.
+    /// The node's certificate has expired, and the cluster refuses to issue a new one.
     #[error(
         "this node's certificate expired at {end}, and the cluster does not take it back ({why}); \
          to start over, `swarmd leave` and `swarmd join` again"
     )]
     NotTakenBack {
-        /// When it ended.
+        /// The expiry time.
         end: String,
-        /// The leader's words.
+        /// The leader's error message.
         why: String,
     },
-    /// The node's certificate has expired by this machine's clock, which the managers contradict.
+    /// The node's certificate has expired according to the local clock, but the managers' clocks
+    /// disagree.
     #[error(
         "this node's certificate expired at {end} if this machine's clock is right, but that clock \
          says {now} and the managers' do not: set the clock that is wrong (best by NTP)"
     )]
     Expired {
-        /// When it ended.
+        /// The expiry time.
         end: String,
-        /// What the clock says.
+        /// The local time.
         now: String,
     },
     /// The node's certificate is not valid yet, by this machine's clock.
@@ -175,18 +176,18 @@ pub enum NodeError {
          says {now}: set the clock (best by NTP), then start again"
     )]
     NotYetValid {
-        /// When it begins.
+        /// The start of the validity period.
         begin: String,
-        /// What the clock says.
+        /// The local time.
         now: String,
     },
     /// The TLS library refuses the certificate.
     #[error(transparent)]
     Tls(#[from] ReplaceError),
-    /// Something cannot be made for a new identity.
+    /// A key, certificate or other part of the node's identity cannot be created.
     #[error("cannot make the node's identity: {0}")]
     Identity(String),
-    /// The token is none, or not for this cluster.
+    /// The join token is invalid or belongs to a different cluster.
     #[error("cannot join: {0}")]
     Token(String),
     /// No manager could be reached.
@@ -194,17 +195,17 @@ pub enum NodeError {
     Dial {
         /// The address given.
         addr: String,
-        /// Why.
+        /// The cause.
         source: DialError,
     },
-    /// A manager refused.
+    /// A manager rejected the join request.
     #[error("cannot join through {addr}: {text}")]
     Refused {
         /// The address given.
         addr: String,
-        /// The manager's words.
+        /// The manager's error message.
         text: String,
-        /// Whether asking again may help.
+        /// Whether a retry may succeed.
         transient: bool,
     },
     /// A manager did not renew the certificate, or could not be reached.
@@ -212,10 +213,10 @@ pub enum NodeError {
     NotRenewed {
         /// Its address.
         addr: String,
-        /// The manager's words, or why it was not reached.
+        /// The manager's error message, or the connection error.
         why: String,
     },
-    /// An address is none.
+    /// An address is invalid.
     #[error("{flag} {value:?}: {why}")]
     Address {
         /// The flag.
@@ -225,13 +226,13 @@ pub enum NodeError {
         /// What is wrong with it.
         why: String,
     },
-    /// Nobody said where others reach this node, and the machine does not tell.
+    /// No advertise address was given, and none can be detected.
     #[error(
         "cannot tell at which address others reach this machine: it has no default route and {}; \
          give --advertise-addr", choice(.found)
     )]
     NoAddress {
-        /// The addresses that it has.
+        /// The machine's addresses.
         found: Vec<String>,
     },
     /// An address cannot be listened on.
@@ -240,11 +241,11 @@ pub enum NodeError {
     /// The manager cannot start.
     #[error(transparent)]
     Manager(#[from] manager::StartError),
-    /// The manager ended by itself.
+    /// The manager failed.
     #[error("the manager of this node cannot continue: {0}")]
     ManagerFailed(String),
-    /// A write or sync of the manager's log failed. What is read back may not be on the disk until
-    /// the machine was started again.
+    /// A write or sync of the raft log failed. Until a reboot, the page cache may return data that
+    /// is not on the disk.
     #[error(
         "the manager of this node stopped for good: {0}; reboot the machine before it is started \
          again"
@@ -268,7 +269,7 @@ pub enum NodeError {
     /// The agent cannot start.
     #[error("the agent cannot start: {0}")]
     Agent(String),
-    /// A manager is to leave.
+    /// A manager tried to leave without `--force`.
     #[error(
         "cannot leave: this node is a manager of cluster {cluster}; demote it first with \
          `swarmctl node demote`, or give --force if it was removed already or its cluster is \
@@ -288,7 +289,7 @@ pub enum NodeError {
         /// Directory of the log.
         dir: String,
     },
-    /// A node that is to leave may have tasks that cannot be stopped.
+    /// The node cannot leave, because its tasks cannot be stopped.
     #[error(
         "cannot leave cluster {cluster}: its tasks may run on, {why}; see to that, or give --force \
          to leave them as they are"
@@ -296,7 +297,7 @@ pub enum NodeError {
     TasksLeft {
         /// The cluster.
         cluster: String,
-        /// What keeps them from being stopped.
+        /// The cause.
         why: String,
     },
     /// The node was not ready in time.

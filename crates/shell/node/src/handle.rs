@@ -1,4 +1,4 @@
-//! A running node as other servers of the same process use it.
+//! Access to a running node for other servers in the same process.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ use crate::observability::audit::AuditLayer;
 use crate::reader::Reader;
 use crate::supervisor::Bearing;
 
-/// What generated clients call a manager over without a socket.
+/// An in-process channel to the local manager, for generated gRPC clients.
 pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// The manager of this node.
@@ -59,7 +59,7 @@ impl LocalManager {
         }
     }
 
-    /// Its services as `peer` has them: behind the gate, and in the audit log.
+    /// Returns a channel whose calls are authorized and audited as coming from `peer`.
     pub fn channel(&self, peer: PeerInfo) -> LocalChannel {
         let as_peer = move |mut request: Request<Body>| {
             request.extensions_mut().insert(peer.clone());
@@ -68,7 +68,7 @@ impl LocalManager {
         LocalChannel::new(MapRequest::new(self.services.clone(), as_peer))
     }
 
-    /// Its cluster state as `peer` may read it. `masks` caches the masked states.
+    /// Returns a reader with the permissions of `peer`. `masks` caches the masked states.
     pub fn reader(&self, peer: &PeerInfo, masks: &Masks) -> Reader {
         let login = match peer {
             PeerInfo::User { login, .. } => Some(*login),
@@ -87,19 +87,19 @@ impl LocalManager {
         while cursor.seen() < version && cursor.next().await.is_some() {}
     }
 
-    /// The user whose valid credential this is.
+    /// Returns the user for a credential, if it is valid.
     pub fn authenticate(&self, login: Login) -> Option<Arc<User>> {
         let state = self.ledger.state();
         state.user_of(login, manager::clock::now()).cloned()
     }
 
-    /// As [`Self::authenticate`], as a message.
+    /// Like [`Self::authenticate`], but returns the protobuf summary.
     pub fn user(&self, login: Login) -> Option<UserSummary> {
         let user = self.authenticate(login)?;
         Some(control::access::users::summary(&user))
     }
 
-    /// Ends when a credential is no longer valid. Its expiry is checked once in each `period`.
+    /// Waits until a credential is no longer valid. Expiry is checked every `period`.
     pub async fn revoked(&self, login: Login, period: Duration) {
         let (_, mut cursor) = self.ledger.subscribe();
         while self.authenticate(login).is_some() {
@@ -116,7 +116,7 @@ impl LocalManager {
         control::ingress::console::published(&state).map(|console| console.host.clone())
     }
 
-    /// Waits until it is published.
+    /// Waits until the web console is published.
     pub async fn console_published(&self) {
         let (_, mut cursor) = self.ledger.subscribe();
         while self.console_host().is_none() {
@@ -127,20 +127,20 @@ impl LocalManager {
         }
     }
 
-    /// Whether it knows who leads.
+    /// Returns whether a leader is known.
     pub fn knows_leader(&self) -> bool {
         *self.leader.borrow() != Leader::Unknown
     }
 }
 
-/// Follows a node through its changes of role.
+/// A handle to a running node, which stays valid across role changes.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
     pub(crate) bearing: watch::Receiver<Option<Bearing>>,
-    /// Weak, since the next node of this process needs what these two hold.
+    /// These two are weak, because the next node in this process needs their resources.
     pub(crate) executor: Weak<dyn Executor>,
     pub(crate) plane: Weak<LazyPlane>,
     pub(crate) proxy_dir: PathBuf,
@@ -152,17 +152,17 @@ impl Handle {
         self.credentials.identity().node_id
     }
 
-    /// Where others reach it, `HOST:PORT`.
+    /// Returns the advertise address, as `HOST:PORT`.
     pub fn advertise_addr(&self) -> &str {
         &self.advertise_addr
     }
 
-    /// Its machine, once it has had a session.
+    /// Returns the node's description, once it has had a session.
     pub fn description(&self) -> Option<Arc<NodeDescription>> {
         self.facts.borrow().as_ref()?.node.description.clone()
     }
 
-    /// Id and address of the managers that its last session named.
+    /// Returns the IDs and addresses of the managers, as of the last session.
     pub fn managers(&self) -> Vec<(Option<NodeId>, String)> {
         let facts = self.facts.borrow();
         let peers = facts.iter().flat_map(|facts| &facts.managers);
@@ -171,13 +171,13 @@ impl Handle {
             .collect()
     }
 
-    /// Its manager, while it has one.
+    /// Returns the local manager, if one is running.
     pub fn manager(&self) -> Option<LocalManager> {
         Some(self.bearing.borrow().as_ref()?.local.clone())
     }
 
-    /// Waits until it has a manager, and also returns what is done when that has stopped. `None` if
-    /// the node has ended.
+    /// Waits for a local manager, and returns it with a future that completes when it stops.
+    /// Returns `None` if the node has stopped.
     pub async fn next_manager(&self) -> Option<(LocalManager, impl Future<Output = ()> + use<>)> {
         let mut bearing = self.bearing.clone();
         bearing.has_changed().ok()?;
@@ -187,27 +187,27 @@ impl Handle {
         Some((manager, async move { drop(bearing.changed().await) }))
     }
 
-    /// Listens for the requests that its proxy has for the web console.
+    /// Listens for web console requests from the ingress proxy.
     ///
     /// # Errors
-    /// If the socket cannot be made.
+    /// If the socket cannot be created.
     pub fn listen_for_console(&self) -> std::io::Result<tokio::net::UnixListener> {
         proxy::console::listen(&self.proxy_dir)
     }
 
-    /// The way for clients' requests to its Docker Engine, if it has reached one.
+    /// Returns the proxy to the node's Docker Engine, if it is connected to one.
     pub fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
         self.executor.upgrade()?.engine()?.proxy()
     }
 
-    /// The networks of the cluster that its containers are on.
+    /// Returns the cluster networks that the node's containers are attached to.
     pub fn networks(&self) -> Vec<Arc<Network>> {
         let attached = self.plane.upgrade().and_then(|plane| plane.attached());
         let directories = attached.iter().flat_map(|a| a.networks.values());
         directories.map(|found| found.network.clone()).collect()
     }
 
-    /// Done when the manager that it has now has stopped.
+    /// Returns a future that completes when the current local manager stops.
     pub fn manager_stopped(&self) -> impl Future<Output = ()> + use<> {
         let mut bearing = self.bearing.clone();
         let runs = bearing.borrow_and_update().is_some();

@@ -1,4 +1,4 @@
-//! The node's identity: its certificate and keys, and how it gets, stores and renews them.
+//! The node's identity: its certificate and keys, and how it obtains, stores and renews them.
 
 pub(crate) mod comeback;
 pub(crate) mod enroll;

@@ -14,13 +14,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::ContainerSpec;
 
-/// How often the leader looks for work without a change. A new leader begins within this time.
+/// The polling interval. A new leader starts copying within this time.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
-/// The pause after a failure doubles from [`CHECK_PERIOD`] to this: registries limit pulls.
+/// The delay after a failure. It grows large because registries rate-limit pulls.
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Chunks on their way from the engine to the disk.
+/// The number of chunks that are buffered between the engine and the disk.
 const CHUNKS_MAX: usize = 4;
 
 /// Keeps copies while the cluster's settings ask for them.

@@ -14,12 +14,12 @@ use types::image::{Blob, Manifest};
 use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::{BlobChunk, FindImageRequest, ImageBlob};
 
-/// How long a manager may be silent.
+/// How long a transfer may stall.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Client = ImageStoreClient<Channel>;
 
-/// The managers. Each call has a connection of its own, so that it does not delay heartbeats.
+/// Fetches images from the managers. Each call uses its own connection, to not delay heartbeats.
 pub(crate) struct Managers {
     node: NodeId,
     connect: Arc<dyn Connect>,
@@ -59,7 +59,8 @@ impl Managers {
         })
     }
 
-    /// This node's own manager first. Nodes begin with different others, to spread the load.
+    /// Orders the managers, the local one first. The rest are rotated by node ID to spread the
+    /// load.
     fn in_order(&self) -> Vec<Peer> {
         let facts = self.facts.borrow();
         let managers = facts.iter().flat_map(|facts| &facts.managers);
@@ -84,7 +85,7 @@ impl Managers {
         Ok(Client::new(channel))
     }
 
-    /// The answer of the first manager that gives one.
+    /// Returns the first successful response.
     async fn first<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, ExecError>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,

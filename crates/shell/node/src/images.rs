@@ -1,5 +1,5 @@
-//! Tells operators what the registry of an image says, as the engine of this machine hears it.
-//! Never pulls anything.
+//! Resolves an image's digest and platforms in its registry, through the local engine. It never
+//! pulls the image.
 
 use std::sync::{Arc, Weak};
 
@@ -11,12 +11,11 @@ use wire::swarm::v1 as pb;
 
 /// Serves `swarm.v1.Images`.
 pub(crate) struct Images {
-    /// Weak, since the next node of this process needs what the executor holds.
+    /// Weak, because the next node in this process needs the executor's resources.
     executor: Weak<dyn Executor>,
 }
 
 impl Images {
-    /// Asks through this executor.
     pub(crate) fn new(executor: &Arc<dyn Executor>) -> Self {
         Self {
             executor: Arc::downgrade(executor),

@@ -1,4 +1,4 @@
-//! Runs the node's ingress proxy beside its agent: gets its table, and reports on it.
+//! Runs the node's ingress proxy: watches its routing table, and reports its status.
 
 mod access_log;
 mod readiness;
@@ -23,7 +23,7 @@ use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 pub(crate) use self::tasks::Tasks;
 pub(crate) use self::traffic::{Total, Traffic};
 
-/// How often the proxy is checked, and a call to the managers is repeated.
+/// How often the proxy is checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Pause before managers that know no ingress are asked again.
@@ -36,7 +36,7 @@ const TABLE_BYTES_MAX: usize = 128 << 20;
 
 type Session = watch::Receiver<Option<Channel>>;
 
-/// What the leader has said. Until it says anything, a running proxy is left as it is.
+/// The leader's configuration for the proxy. Until one arrives, a running proxy is left unchanged.
 #[derive(Clone)]
 enum Told {
     Nothing,
@@ -49,7 +49,7 @@ pub(crate) fn dir(worker_dir: &Path) -> PathBuf {
     worker_dir.join("proxy")
 }
 
-/// A node that is reachable only from its own machine keeps its ingress there too.
+/// A node that listens only on loopback also binds its ingress to loopback.
 fn addresses(listen: SocketAddr) -> Addresses {
     let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
     Addresses {

@@ -1,6 +1,5 @@
-//! Leaving a cluster: its tasks end here, its networks are taken down, and only then the state
-//! directory forgets it, so that a leave which was cut off can be repeated. The node object stays
-//! until a manager removes it.
+//! Leaves a cluster. Tasks and networks are removed before the state directory is cleared, so an
+//! interrupted leave can be repeated. The node object remains until a manager removes it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,25 +17,25 @@ use crate::identity::key_files;
 use crate::recovery::repair;
 use crate::{absence, connect};
 
-/// What leaving has done.
+/// The result of leaving a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Left {
     /// The cluster that was left.
     pub cluster: String,
-    /// Whether there are other managers, which may still list it.
+    /// Whether there are other managers, which may still list this node.
     pub had_others: bool,
     /// Whether a replicated log was deleted.
     pub had_log: bool,
     /// Tasks that were stopped and removed.
     pub tasks_removed: usize,
-    /// Why tasks may run on, if `force` was given.
+    /// Why tasks may still be running, if `force` was given.
     pub tasks_left: Option<String>,
-    /// Why something else of the cluster stays on the machine.
+    /// Why other resources, such as networks, could not be removed.
     pub remains: Option<String>,
 }
 
-/// Makes a stopped node forget its cluster. A manager must be demoted first, or `force` given.
-/// `executor` is what ran its tasks, or why that cannot be used.
+/// Removes a stopped node from its cluster. A manager must be demoted first, unless `force` is set.
+/// `executor` is the node's executor, or the reason why it is unavailable.
 ///
 /// # Errors
 /// If the node runs, is a manager without `force`, belongs to no cluster, or its tasks cannot be
@@ -87,7 +86,7 @@ pub async fn leave(
     })
 }
 
-/// Those of the node, unless they are lost, locked or expired.
+/// Returns the node's credentials, unless they are lost, locked or expired.
 fn credentials(dir: &StateDir) -> Option<Arc<Credentials>> {
     let own = files::load(dir).ok()?.check(manager::clock::now()).ok()?;
     Credentials::new(own).ok()
@@ -113,8 +112,8 @@ async fn end(executor: &dyn Executor, task: TaskId) -> Result<(), String> {
     executor.remove(task).await.map_err(|e| e.to_string())
 }
 
-/// Removes what belongs to the cluster. The records of tasks that could not be stopped are kept:
-/// they are what such tasks are found by.
+/// Removes the cluster's files. If tasks could not be stopped, their records are kept so that they
+/// can be found later.
 fn forget(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeError> {
     let names = [
         ROOT_FILE,

@@ -1,9 +1,8 @@
-//! One supervisor for a machine: the agent always, the manager when the certificate says so.
+//! A node: it always runs the agent, and runs a manager while its certificate has that role.
 //!
-//! [`Node::start`] founds, joins or goes on with a cluster and returns when the node serves. From
-//! then on one task watches what the cluster says of this node: it renews the certificate when it
-//! is due or the role changes, starts and stops the manager as the role demands, and remembers
-//! where the managers are.
+//! [`Node::start`] creates, joins or resumes a cluster. A supervisor task then reconciles the node
+//! with the cluster: it renews the certificate when it is due or the role changes, starts and stops
+//! the manager, and saves the managers' addresses.
 
 mod absence;
 mod addresses;

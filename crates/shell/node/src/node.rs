@@ -1,4 +1,4 @@
-//! A node from its start to its end.
+//! Starts, wires up and stops a node.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -35,42 +35,42 @@ use crate::supervisor::{Bearing, Supervisor};
 use crate::waiting::{IF_MOVED, no_leader, no_session};
 use crate::{data_path, ingress};
 
-/// How long a new node may take to serve.
+/// How long a new node may take to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
 
-/// When a node that is not ready first says what it waits for: ten times what is usual.
+/// The delay before a node first reports that it is not ready: ten times the usual startup time.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
-/// How often it says so again.
+/// The interval between further reports.
 const NOTICE_PERIOD: Duration = Duration::from_secs(10);
 
-/// A node that serves.
+/// Describes a node that has become ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ready {
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster_id: ClusterId,
-    /// Itself.
+    /// The node ID.
     pub node_id: NodeId,
     /// Its role.
     pub role: NodeRole,
-    /// Where its manager is reached.
+    /// The advertise address.
     pub advertise_addr: String,
-    /// The other IPv4 addresses of the machine, where it chose that one by itself.
+    /// The machine's other IPv4 addresses, if the advertise address was detected.
     pub other_addrs: Vec<String>,
-    /// Join tokens (worker, manager), where this node leads a cluster it has just founded.
+    /// The worker and manager join tokens, if this node has just created the cluster.
     pub join_tokens: Option<(String, String)>,
-    /// The unlock key, where this node has just founded a cluster that locks its managers.
+    /// The unlock key, if this node has just created a cluster with autolock.
     pub unlock_key: Option<seal::Key>,
-    /// What was done, where this node has just restored a backup.
+    /// The summary of the restore, if this node has just restored a backup.
     pub restored: Option<Restored>,
 }
 
-/// What a running node is and does at the moment.
+/// The current status of a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// What its certificate says.
+    /// The identity in its certificate.
     pub identity: pki::Identity,
-    /// What keeps it from serving, if anything.
+    /// Why it is not ready, or `None` if it is.
     pub waiting_for: Option<String>,
 }
 
@@ -95,19 +95,19 @@ pub struct Node {
     restored: Option<Restored>,
 }
 
-/// What a start mode yields.
+/// The result of creating, joining, resuming or restoring a cluster.
 struct Beginning {
     credentials: NodeCredentials,
     origin: Option<Origin>,
     managers: Vec<Peer>,
-    /// The manager's port, taken before anything was made that would have to be undone.
+    /// The manager's port. It is bound first, so that a conflict leaves nothing to undo.
     port: Option<TcpListener>,
     restored: Option<Restored>,
 }
 
 fn already(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
     match repair::cluster(dir)? {
-        // One that was killed before it had a cluster may have left its keys.
+        // An interrupted `init` or `join` may have left its keys.
         None => key_files::discard(dir.vault()),
         Some(cluster) => Err(NodeError::AlreadyMember {
             action,
@@ -124,8 +124,8 @@ fn peer(addr: &str) -> Peer {
     }
 }
 
-/// Founds, joins or goes on with a cluster. What the node was told is stored before its directory
-/// belongs to the cluster: one that is killed in between would not find the managers again.
+/// Creates, joins, resumes or restores a cluster. The configuration is saved before the directory
+/// is bound to the cluster. Otherwise a crash in between would lose the managers' addresses.
 async fn begin(
     dir: &StateDir,
     config: &NodeConfig,
@@ -159,8 +159,8 @@ async fn begin(
             // A worker needs the port as soon as it is promoted.
             let port = addresses.bind()?;
             let credentials = enroll::first(addr, token, config.availability, None).await?;
-            // A founder that was killed may have left its root's key. A manager that has one and is
-            // not let in would found a cluster of its own.
+            // An interrupted `init` may have left a root key, with which a manager that fails to
+            // join would create its own cluster.
             found::finish(dir)?;
             memory.store(dir)?;
             files::store(dir, &credentials)?;
@@ -175,7 +175,8 @@ async fn begin(
                 restored: None,
             })
         }
-        // The supervisor stores what it was told: a node that has no room for that goes on.
+        // The supervisor saves the configuration later, so that a full disk does not prevent the
+        // start.
         &Start::Run {
             force_new_cluster,
             allow_second_cluster,
@@ -212,7 +213,7 @@ async fn restore(
     })
 }
 
-/// The stored credentials, or new ones where those are lost or have expired.
+/// Returns the stored credentials, or new ones if those are lost or expired.
 async fn credentials(
     dir: &StateDir,
     config: &NodeConfig,
@@ -273,9 +274,8 @@ async fn resume(
     })
 }
 
-/// The agent's database. Like a running agent, one that starts goes on without it where it cannot
-/// be used, for want of room most likely. What it holds is then soon out of date, and could start
-/// again what is long gone: it is removed.
+/// Opens the agent's database. If that fails, most likely on a full disk, the agent runs without
+/// it. The database is then deleted, because its stale contents could restart old tasks.
 fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
     let path = dir.worker().join("tasks.db");
     let error = match LocalDb::open(&path) {
@@ -303,7 +303,7 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
     Ok(None)
 }
 
-/// The state directory, and what a node that goes on remembers.
+/// Opens the state directory, and loads the saved state if the start mode uses it.
 fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
     if !matches!(config.start, Start::Run { .. }) {
         let dir = StateDir::open(&config.state_dir)?;
@@ -320,7 +320,7 @@ fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
     Ok((dir, memory))
 }
 
-/// Adds what a node is told with this start to what it remembers.
+/// Merges this start's configuration into the saved state.
 fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
     if let Some(addr) = config
         .given_managers()
@@ -365,7 +365,7 @@ fn amend(
     })
 }
 
-/// Starts the agent, or stops what the supervisor has begun.
+/// Starts the agent. On failure, stops everything that the supervisor has started.
 async fn start_agent(
     config: agent::Config,
     routed: &Arc<ingress::Tasks>,
@@ -381,10 +381,10 @@ async fn start_agent(
 }
 
 impl Node {
-    /// Starts a node; it serves once [`Node::ready`] returns.
+    /// Starts a node. Use [`Node::ready`] to wait until it is ready.
     ///
     /// # Errors
-    /// In one sentence: what was attempted, what is wrong, what to do.
+    /// If the configuration or the state directory is unusable, or joining the cluster fails.
     pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
         let (dir, mut memory) = open(&config)?;
         let addresses = Addresses::settle(&config, &memory)?;
@@ -393,7 +393,7 @@ impl Node {
         data_path::settle(&config, &addresses, &mut memory)?;
         note(&mut memory, &config, &addresses);
         let data_path = memory.data_path_addr.clone();
-        // Boxed, for the sake of those who wait for a whole node.
+        // Boxed to keep this future small.
         let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
         let credentials = Credentials::new(beginning.credentials)?;
         memory.node_id = credentials.identity().node_id.to_string();
@@ -456,13 +456,14 @@ impl Node {
         })
     }
 
-    /// Waits until the node serves: its agent has a session, its manager knows a leader and votes.
-    /// While that takes its time, it tells what it waits for, in the log and through `tell`. A node
-    /// that resumes waits as long as it takes: the others may be down, and its tasks go on. So does
-    /// a new manager as long as the log keeps coming.
+    /// Waits until the agent has a session and, on a manager, until it votes and knows a leader.
+    /// Meanwhile, it reports what it is waiting for in the log and through the callback.
+    ///
+    /// A resumed node waits indefinitely, because the others may be down while its tasks keep
+    /// running. A new manager waits for as long as its log makes progress.
     ///
     /// # Errors
-    /// If a new node takes too long, or the node ends before.
+    /// If a new node times out, or the node exits first.
     pub async fn ready(&mut self, mut tell: impl FnMut(&Status)) -> Result<Ready, NodeError> {
         let (bearing, state) = (self.bearing.clone(), self.state.clone());
         let served = served(bearing, state, self.credentials.clone());
@@ -505,7 +506,7 @@ impl Node {
         Some((tokens.worker.clone(), tokens.manager.clone()))
     }
 
-    /// What the node is and does now.
+    /// Returns the current status.
     pub fn status(&self) -> Status {
         Status {
             identity: pki::Identity::clone(&self.credentials.identity()),
@@ -513,7 +514,7 @@ impl Node {
         }
     }
 
-    /// What keeps the node from being ready.
+    /// Returns why the node is not ready.
     fn waiting_for(&self) -> Option<String> {
         if comeback::has_expired(&self.credentials.identity()) {
             return Some(format!(
@@ -551,17 +552,17 @@ impl Node {
         })
     }
 
-    /// The tables of this node's manager, while it has one.
+    /// Watches the local manager's store, which is `None` while no manager runs.
     pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
         self.tables.clone()
     }
 
-    /// The keys of its state directory, by which this process can start it again.
+    /// Returns the state directory's keys, with which this process can restart the node.
     pub fn vault(&self) -> &storage::Vault {
         &self.vault
     }
 
-    /// The node for other servers of this process.
+    /// Returns a handle for other servers in this process.
     pub fn handle(&self) -> Handle {
         Handle {
             credentials: self.credentials.clone(),
@@ -574,21 +575,21 @@ impl Node {
         }
     }
 
-    /// What a stand-in needs while this node is stopped.
+    /// Returns the state for a keep-alive process.
     ///
     /// # Errors
-    /// Why it would have nothing to do.
+    /// If no keep-alive process is needed.
     pub async fn handover(&self) -> Result<Handover, crate::NoHandover> {
         let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
         let tasks = self.processes.list().await;
         Handover::of(&self.credentials, executor, &self.plane, managers, &tasks)
     }
 
-    /// Has the managers mark this node as down because its machine shuts down, which takes its
-    /// tasks out of load balancing. Tries until a leader confirms it.
+    /// Asks the managers to mark this node as down before its machine shuts down, which takes its
+    /// tasks out of load balancing. Retries until a leader confirms it.
     ///
     /// # Errors
-    /// Why it is not announced.
+    /// If no manager is known, or the tasks should restart here with their data.
     pub async fn announce_shutdown(&self) -> Result<(), crate::Unannounced> {
         let (own, tasks) = (
             self.credentials.identity().node_id,
@@ -598,10 +599,10 @@ impl Node {
             .await
     }
 
-    /// Waits until the node ends by itself.
+    /// Waits until the node exits on its own.
     ///
     /// # Errors
-    /// Why it cannot go on.
+    /// Returns the error that stopped the node.
     pub async fn ended(&mut self) -> Result<(), NodeError> {
         flatten((&mut self.task).await)
     }
@@ -609,15 +610,15 @@ impl Node {
     /// Stops the node; its tasks keep running.
     ///
     /// # Errors
-    /// Why it could not go on, if it had ended before.
+    /// If the node had already failed.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.stop.cancel();
         flatten(self.task.await)
     }
 }
 
-/// Runs a server for as long as `work`, on a task of its own: it answers while that waits for a
-/// disk that hangs. Its port is free when this returns.
+/// Runs `server` until `work` completes. It has its own task, so it responds even while `work`
+/// blocks on a hung disk. Its port is released when this returns.
 async fn beside<T>(
     work: impl Future<Output = T>,
     server: impl Future<Output = Infallible> + Send + 'static,
@@ -629,8 +630,8 @@ async fn beside<T>(
     ended
 }
 
-/// Done once the node serves, as what it is by then: its manager may end or begin meanwhile. Never
-/// if the node ends before, which its task tells.
+/// Completes when the node is ready in its current role, which may change meanwhile. Never
+/// completes if the node exits first.
 async fn served(
     mut bearing: watch::Receiver<Option<Bearing>>,
     state: watch::Receiver<AgentState>,
@@ -652,7 +653,7 @@ async fn served(
     }
 }
 
-/// Done once the manager, if there is one, and the agent serve.
+/// Completes when the agent and the manager, if any, are ready.
 async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>) {
     let mut known = true;
     if let Some(Bearing {
@@ -662,7 +663,7 @@ async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>
     }) = manager
     {
         voter_progress.taken().await;
-        // What `wait_for` returns locks the value: it must not live on across the next wait.
+        // `wait_for` returns a lock guard, which must not be held across the next await.
         known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
     }
     let connected = |s: &AgentState| matches!(s, AgentState::Connected { .. });
@@ -672,7 +673,7 @@ async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>
     }
 }
 
-/// How long a node has been getting ready, and when it says so next.
+/// The readiness deadline, and the time of the next progress report.
 struct Patience {
     next: Instant,
     give_up: Instant,
@@ -689,7 +690,7 @@ impl Patience {
         }
     }
 
-    /// A moment for a notice has come. A log that keeps coming renews the patience.
+    /// Schedules the next report, and extends the deadline if the log has made progress.
     fn pass(&mut self, manager: Option<&Bearing>) {
         self.next = Instant::now() + NOTICE_PERIOD;
         let applied = manager.map_or(0, |manager| manager.voter_progress.applied());
@@ -720,7 +721,7 @@ mod tests {
     fn a_node_starts_without_a_database_that_cannot_be_opened_and_has_a_fresh_one_the_next_time() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = StateDir::open(temporary.path()).unwrap();
-        // A folder in the place of the file refuses to be opened, as a disk without room does.
+        // A directory in place of the file makes opening fail, as a full disk would.
         let path = dir.worker().join("tasks.db");
         std::fs::create_dir_all(path.join("db")).unwrap();
         assert!(database(&dir).unwrap().is_none());

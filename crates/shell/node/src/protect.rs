@@ -1,8 +1,8 @@
-//! A manager's state directory follows its tables: the format rises with the feature level, so that
-//! a program that is too old refuses it in words, and the keys are as the cluster asks.
+//! Reconciles a manager's encryption at rest and storage format with the cluster state. The format
+//! version follows the feature level, so that an older release fails with a clear error.
 //!
-//! A change of keys has three steps, each of which may be repeated after a crash: the vault takes
-//! the new key, all data is sealed with it, the vault gives up the old one.
+//! A key rotation has three idempotent steps: add the new key to the vault, re-encrypt all data,
+//! and remove the old key.
 
 use std::io;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::identity::key_files;
 
 const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
 
-/// Pause after a write that failed, for want of room most likely. It doubles up to a limit, since
-/// each try may copy much.
+/// The delay after a failed write, most likely on a full disk. It backs off, because each attempt
+/// may copy much data.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Keeps one state directory as its cluster wants it.
+/// Applies the cluster's encryption settings to one state directory.
 pub(crate) struct Protector {
     vault: Vault,
     ledger: Arc<Ledger>,
@@ -86,7 +86,8 @@ impl Protector {
         }
         let vault = self.vault.clone();
         blocking(move || {
-            // Only a lock is worth their loss: without one, whoever has the disk reads all of it.
+            // Delete retired logs only with autolock. Without it, anyone with the disk can read
+            // everything anyway.
             let retired = match vault.unlock_key() {
                 Some(_) => storage::retired_logs(vault.root())?,
                 None => Vec::new(),
@@ -103,7 +104,8 @@ impl Protector {
     }
 }
 
-/// The first step, and the node's own key with it.
+/// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
+/// key.
 fn take_on(vault: &Vault, state: &State, leads: bool) -> io::Result<()> {
     storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
     let before = vault.unlock_key();

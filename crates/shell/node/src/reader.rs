@@ -33,7 +33,7 @@ pub struct Commits {
     pub state: Arc<State>,
 }
 
-/// The commits to come, as a peer may see them.
+/// Future commits, as a peer may see them.
 pub struct Feed {
     reader: Reader,
     cursor: Cursor,
@@ -44,7 +44,7 @@ impl Reader {
         Principal::of(state, self.login, clock::now())
     }
 
-    /// This manager's state, however old it is.
+    /// Returns this manager's state, which may be stale.
     ///
     /// # Errors
     /// If the peer's credential is no longer valid.
@@ -52,7 +52,7 @@ impl Reader {
         self.mask(self.ledger.state())
     }
 
-    /// A state that was read for several peers, as this one may see it.
+    /// Masks a shared state for this peer.
     ///
     /// # Errors
     /// As [`Self::state`].
@@ -61,13 +61,13 @@ impl Reader {
         Ok(self.masks.visible(state, principal))
     }
 
-    /// The ledger itself, if nothing is hidden from the peer.
+    /// Returns the store itself, if nothing is hidden from the peer.
     pub fn unrestricted(&self) -> Option<Arc<Ledger>> {
         let principal = self.principal(&self.ledger.state()).ok()?;
         (principal == Principal::Unrestricted).then(|| self.ledger.clone())
     }
 
-    /// The commits that are still kept, if they are wanted, and the feed of those that follow.
+    /// Returns the retained commits if `wants_past` is set, and a feed of future commits.
     ///
     /// # Errors
     /// As [`Self::state`].
@@ -106,7 +106,7 @@ impl Feed {
     }
 }
 
-/// All commits up to a version that are still kept; the oldest is found by bisection.
+/// Returns all retained commits up to a version. The oldest is found by binary search.
 fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
     let (mut low, mut high, mut kept) = (0, upto, Vec::new());
     while low < high {

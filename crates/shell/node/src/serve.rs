@@ -1,4 +1,4 @@
-//! Serving: the control socket always, the manager's port while there is a manager.
+//! The node's gRPC servers: the control socket, and the TLS port while a manager runs.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -61,13 +61,13 @@ impl Serving {
         Self { stop, closer, task }
     }
 
-    /// Stops accepting, lets open calls end for a moment, then closes every connection. Afterwards
-    /// another server can have the address.
+    /// Stops accepting, gives open calls a grace period, and closes all connections. The address is
+    /// free when this returns.
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         if tokio::time::timeout(GRACE, &mut self.task).await.is_err() {
             self.closer.close();
-            // What does not end now ends with the process.
+            // A task that misses this deadline ends with the process.
             let _late = tokio::time::timeout(GRACE, self.task).await;
         }
         self.closer.freed().await;
@@ -77,7 +77,7 @@ impl Serving {
 /// Serves a manager on its port.
 ///
 /// # Errors
-/// If the port cannot be gone on with.
+/// If the bound port cannot be used.
 pub(crate) fn manager(
     manager: &Manager,
     credentials: Arc<Credentials>,
@@ -97,10 +97,10 @@ pub(crate) fn manager(
     ))
 }
 
-/// Serves a manager on the control socket, and what operators ask of its machine.
+/// Serves the manager and the node's local services on the control socket.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// If the socket cannot be created.
 pub(crate) async fn control(
     manager: &Manager,
     credentials: Arc<Credentials>,
@@ -125,16 +125,16 @@ pub(crate) async fn control(
     ))
 }
 
-/// What the control socket of a worker serves.
+/// Returns the services of a worker's control socket.
 pub(crate) fn doctor_routes(doctor: Doctor) -> Routes {
     Routes::default().with(DoctorServer::new(doctor))
 }
 
-/// Answers on the control socket of a node that is no manager: `swarmctl doctor` from `routes`, and
-/// everything else with where the managers are.
+/// Serves a worker's control socket. `routes` handles `swarmctl doctor`, and all other calls fail
+/// with the managers' addresses.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// If the socket cannot be created.
 pub(crate) async fn no_control(
     path: &Path,
     managers: watch::Receiver<Vec<String>>,
@@ -161,10 +161,10 @@ pub(crate) async fn no_control(
     ))
 }
 
-/// Answers on the control socket of a locked manager: it takes the key, and refuses all else.
+/// Serves a locked manager's control socket, which rejects every call except `Unlock`.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// If the socket cannot be created.
 pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
@@ -180,12 +180,12 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
     ))
 }
 
-/// Answers every call, but those of one method or service, with one refusal.
+/// Rejects all calls except those of one method or service.
 #[derive(Clone)]
 struct RefuseLayer {
     kind: wire::Refusal,
     text: Arc<dyn Fn() -> String + Send + Sync>,
-    /// How the paths begin that are served.
+    /// The path prefix of the calls that are served.
     except: &'static str,
 }
 

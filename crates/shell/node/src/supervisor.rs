@@ -1,4 +1,4 @@
-//! The supervisor: one task that makes the node follow what the cluster says of it.
+//! The supervisor, which reconciles the node's role, certificate and saved state with the cluster.
 
 mod lapse;
 mod moving;
@@ -37,14 +37,14 @@ use crate::protect::Protector;
 use crate::recovery::repair;
 use crate::serve::{self, Serving};
 
-/// Pause before something that failed is tried again.
+/// The delay before a retry.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Budget of a manager's end: the process has ten seconds in all.
+/// The manager's share of the ten seconds that the process has for shutting down.
 const MANAGER_STOP_MAX: Duration = Duration::from_secs(4);
 
-/// How long the tasks of a removed node may take to end: most have ended after their grace period
-/// of seconds, and an executor that does not answer is not waited for.
+/// How long a removed node waits for its tasks to stop. Most need seconds, but the executor may
+/// hang.
 const VACATE_MAX: Duration = Duration::from_secs(120);
 
 /// A manager with its servers.
@@ -53,20 +53,20 @@ struct Managing {
     port: Serving,
 }
 
-/// What tells whether a manager serves.
+/// The running local manager, and the signals for its readiness.
 #[derive(Clone)]
 pub(crate) struct Bearing {
-    /// The leader as far as it knows.
+    /// The current leader, as far as it is known.
     pub leader: watch::Receiver<transport::Leader>,
-    /// Its place among the voters.
+    /// The progress toward becoming a voter.
     pub voter_progress: VoterProgress,
-    /// The address of another manager that does not share its root.
+    /// The address of a peer that has a different root CA.
     pub other_root: watch::Receiver<Option<String>>,
-    /// The way to it from this process.
+    /// In-process access to the manager.
     pub local: LocalManager,
 }
 
-/// Everything the supervisor owns.
+/// The supervisor's state.
 pub(crate) struct Supervisor {
     pub(crate) dir: StateDir,
     pub(crate) config: Arc<NodeConfig>,
@@ -75,25 +75,25 @@ pub(crate) struct Supervisor {
     pub(crate) memory: Memory,
     managing: Option<Managing>,
     control: Option<Serving>,
-    /// Ends of servers and managers, which go on when whoever waits for them is told to stop.
+    /// Shutdowns of servers and managers. As tasks, they finish even if their waiter is cancelled.
     ending: JoinSet<()>,
     renewal: Renewal,
-    /// Whether the last attempt to follow the cluster failed.
+    /// Whether the last reconciliation failed.
     is_behind: bool,
-    /// Whether the last attempt to store what the node knows succeeded.
+    /// Whether the last attempt to save the node's state succeeded.
     is_kept: bool,
     manager_out: watch::Sender<Option<Arc<manager::ledger::Ledger>>>,
     bearing_out: watch::Sender<Option<Bearing>>,
-    /// Addresses of the managers, for whoever asks the control socket of a worker.
+    /// The managers' addresses, for the error messages of a worker's control socket.
     managers_out: watch::Sender<Vec<String>>,
     stored_tls: watch::Sender<Option<TlsInfo>>,
     clock: skew::Watch,
     discovery: Discovery,
-    /// Whether the machine had the advertised address at the last look.
+    /// Whether the machine had the advertised address at the last check.
     has_address: bool,
-    /// When clock and address are looked at next.
+    /// The time of the next clock and address check.
     look_at: Instant,
-    /// When what does not match the cluster's word is tried again.
+    /// The time of the next reconciliation retry.
     retry_at: Instant,
 }
 
@@ -112,7 +112,7 @@ enum Woken {
 }
 
 impl Supervisor {
-    /// A supervisor without a manager yet.
+    /// Creates a supervisor. It does not start a manager yet.
     pub(crate) fn new(
         dir: StateDir,
         config: Arc<NodeConfig>,
@@ -144,12 +144,12 @@ impl Supervisor {
         }
     }
 
-    /// The tables of this node's manager, while it has one.
+    /// Watches the local manager's store, which is `None` while no manager runs.
     pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
         self.manager_out.subscribe()
     }
 
-    /// What answers `swarmctl doctor`, in every role.
+    /// Returns the service for `swarmctl doctor`, which every role provides.
     pub(crate) fn doctor(&self) -> Doctor {
         Doctor {
             advertised: crate::data_path::advertised(&self.addresses)
@@ -161,21 +161,21 @@ impl Supervisor {
         }
     }
 
-    /// How this node's manager stands, while it has one.
+    /// Watches the local manager, which is `None` while none runs.
     pub(crate) fn bearing(&self) -> watch::Receiver<Option<Bearing>> {
         self.bearing_out.subscribe()
     }
 
-    /// Whom this node would trust and who would have signed its certificate after a restart. It
-    /// reports that: a rotation must not go on with what a full disk did not take.
+    /// Watches the root and issuer that are on disk. The node reports these instead of the ones in
+    /// use, so that a root rotation does not advance on credentials that a restart would lose.
     pub(crate) fn stored_tls(&self) -> watch::Receiver<Option<TlsInfo>> {
         self.stored_tls.subscribe()
     }
 
-    /// Runs until `stop`, or until the node cannot go on.
+    /// Runs until `stop` is cancelled or the node fails.
     ///
     /// # Errors
-    /// Why the node cannot go on.
+    /// Returns the error that stopped the node.
     pub(crate) async fn run(
         mut self,
         agent: Agent,
@@ -220,7 +220,7 @@ impl Supervisor {
                 Woken::RenewalDue | Woken::Facts | Woken::Retry => {}
             }
             let newest = facts.borrow().clone();
-            // Managers that do not answer must not hold up the end of the process.
+            // Unresponsive managers must not delay the shutdown.
             let followed = tokio::select! {
                 followed = self.follow(newest.as_ref(), &agent) => followed,
                 () = stop.cancelled() => break Ok(()),
@@ -237,7 +237,7 @@ impl Supervisor {
         result
     }
 
-    /// The cluster has no such node any more and runs its tasks elsewhere, so they end here.
+    /// Stops the tasks of a removed node, since the cluster now runs them elsewhere.
     async fn vacate(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
         tracing::warn!("this node was removed from its cluster; its tasks are stopped");
         let tasks_left = tokio::select! {
@@ -247,8 +247,8 @@ impl Supervisor {
         NodeError::Removed { tasks_left }
     }
 
-    /// Says so when the machine's clock was turned, and when that made it wrong. Nothing waits by
-    /// it, but certificates that this manager signs are dated by it.
+    /// Logs jumps of the wall clock and any resulting skew. Timers are unaffected, but the
+    /// certificates that this manager signs use that clock.
     async fn look_at_clock(&mut self) {
         let Some((expected, found)) = self.clock.look() else {
             return;
@@ -276,7 +276,7 @@ impl Supervisor {
             }
         };
         let wanted = self.wants_certificate(facts.borrow().as_ref());
-        // What fails before a renewal that is due must not be tried again without a pause.
+        // After a failed reconciliation, an overdue renewal must not cause a busy loop.
         let (renew_at, is_behind) = (self.renewal.at(wanted), self.is_behind);
         let is_astray = self.wants_manager(facts.borrow().as_ref()) != self.managing.is_some();
         tokio::select! {
@@ -298,20 +298,21 @@ impl Supervisor {
         self.credentials.identity().role
     }
 
-    /// Whether a manager should run: the certificate allows it and nobody asked for its end.
+    /// Returns whether a manager should run: the certificate has that role, and the node is not
+    /// demoted.
     fn wants_manager(&self, facts: Option<&SessionFacts>) -> bool {
         let demoted = facts.is_some_and(|f| f.node.spec.desired_role == NodeRole::Worker);
         self.role() == NodeRole::Manager && !demoted
     }
 
-    /// Makes role, trust and memory follow the facts.
+    /// Reconciles the role, the trusted roots and the saved state with the session.
     async fn follow(
         &mut self,
         facts: Option<&SessionFacts>,
         agent: &Agent,
     ) -> Result<(), NodeError> {
         if let Some(facts) = facts {
-            // A session means that the cluster's tables hold this node, and with it the root's key.
+            // A session proves that the cluster state exists, including the root key.
             manager::blocking(|| found::finish(&self.dir))?;
             self.remember(facts);
             if let Some(managing) = &self.managing {
@@ -322,8 +323,8 @@ impl Supervisor {
         if self.renewal.is_due(self.wants_certificate(facts)) {
             self.renew(agent).await;
         }
-        // A demotion may have been cut short before the log was gone. The certificate alone does
-        // not tell: a manager that has an old one needs its log.
+        // Finish an interrupted demotion. The certificate alone is not enough to decide, because a
+        // manager with an outdated certificate still needs its log.
         let is_worker = facts.is_some_and(|f| f.node.role == NodeRole::Worker);
         if is_worker && self.role() == NodeRole::Worker && self.managing.is_none() {
             files::remove_logs(&self.dir)?;
@@ -342,7 +343,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether the cluster wants this node to have another certificate than the one at hand.
+    /// Returns whether the cluster requests a new certificate, or the current one is invalid.
     fn wants_certificate(&self, facts: Option<&SessionFacts>) -> bool {
         let is_asked = |f: &SessionFacts| {
             f.node.certificate.state == IssuanceState::Rotate || f.node.role != self.role()
@@ -350,8 +351,8 @@ impl Supervisor {
         facts.is_some_and(is_asked) || self.has_lapsed()
     }
 
-    /// Stores credentials and memory as far as the disk does not hold them. The node serves without
-    /// that, so a full disk does not keep it from anything; it is tried again until it succeeds.
+    /// Saves the credentials and the node's state if they have changed. A failure, such as a full
+    /// disk, does not stop the node, and is retried periodically.
     fn keep(&mut self) {
         let current = self.credentials.current();
         let node = current.node();
@@ -410,11 +411,11 @@ impl Supervisor {
         [given, known].concat()
     }
 
-    /// The managers to ask for a certificate, one after the other.
+    /// Returns the managers to request a certificate from, in order.
     ///
-    /// This node's own is the first, and asked where it listens: the address that others reach it
-    /// at may be out of reach from here, and there may be no other manager. While it knows no
-    /// leader it could only keep the node waiting, and is the last.
+    /// The local manager comes first, or last while it knows no leader. It is dialed at its listen
+    /// address, because its advertise address may be unreachable from here and it may be the only
+    /// one.
     fn issuers(&self) -> Vec<String> {
         let mut issuers = self.other_managers();
         if let Some(managing) = &self.managing {
@@ -471,11 +472,11 @@ impl Supervisor {
         self.renewal = Renewal::plan(&self.credentials.identity());
     }
 
-    /// Starts the manager and its servers. The origin of the log follows from the disk where the
-    /// caller does not say.
+    /// Starts the manager and its servers. By default, `origin` is derived from the state
+    /// directory.
     ///
-    /// The port is taken first: without it nothing is begun, and whoever calls meanwhile waits for
-    /// the manager instead of being refused.
+    /// The port is bound first, so that a conflict starts nothing and early connections wait
+    /// instead of being refused.
     pub(crate) async fn start_manager(
         &mut self,
         origin: Option<Origin>,
@@ -514,7 +515,7 @@ impl Supervisor {
                 return Err(error);
             }
         };
-        // Before the next wait: a node that is told to stop meanwhile must find it.
+        // Store the manager before the next await, so that a cancelled start can still stop it.
         self.managing = Some(Managing { manager, port });
         if let Err(error) = self.serve_control().await {
             self.stop_manager().await;
@@ -524,7 +525,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Offers the manager to this machine and to this process.
+    /// Exposes the manager on the control socket and within this process.
     async fn serve_control(&mut self) -> Result<(), NodeError> {
         self.stop_control().await;
         let Some(Managing { manager, .. }) = &self.managing else {
@@ -550,8 +551,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// What the disk says of the log: whether it goes on, and whether the cluster was founded to
-    /// the end. A founder that never had a session founds again; nobody else was there.
+    /// Derives the log's origin from the state directory. If `init` never reached a session, the
+    /// cluster's creation is repeated. That is safe, because no other node has joined yet.
     fn origin(&self) -> Result<Origin, NodeError> {
         let current = self.credentials.current();
         let memory = &self.memory;
@@ -570,11 +571,11 @@ impl Supervisor {
         })
     }
 
-    /// Starts what the certificate at hand asks for, before there is a session. A manager that has
-    /// to join and is not let in is tried again when there is one, if it is still wanted.
+    /// Starts the components for the certificate's role, before there is a session. If a manager
+    /// fails to join, it is retried later, unless the node has been demoted.
     ///
     /// # Errors
-    /// Why the manager cannot start.
+    /// If the manager cannot start.
     pub(crate) async fn begin(
         &mut self,
         origin: Option<Origin>,
@@ -585,7 +586,8 @@ impl Supervisor {
             return self.serve_no_control().await;
         }
         match self.start_manager(origin, port).await {
-            // Demoted while it was down, or the others are down or busy: the agent finds out.
+            // The node was demoted while it was down, or its peers are unavailable. The session
+            // will tell.
             Err(NodeError::Manager(manager::StartError::Join(why))) => {
                 tracing::warn!(
                     why,
@@ -621,7 +623,7 @@ impl Supervisor {
         self.ended().await;
     }
 
-    /// Waits until all that was told to end has freed its ports and locks.
+    /// Waits until all stopping components have released their ports and locks.
     async fn ended(&mut self) {
         while self.ending.join_next().await.is_some() {}
     }
@@ -636,7 +638,7 @@ impl Supervisor {
     }
 }
 
-/// Waits until a manager says that this node was removed, or that another machine is this node.
+/// Waits until a manager reports that this node was removed or is a duplicate.
 async fn dismissed(state: &mut watch::Receiver<AgentState>) -> Woken {
     loop {
         if let AgentState::Connecting { last: Some(why) } = &*state.borrow_and_update() {

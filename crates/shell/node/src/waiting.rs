@@ -2,11 +2,11 @@
 
 use agent::SessionError;
 
-/// Advice for a node that reaches nobody.
+/// The hint for a node that reaches no manager.
 pub(crate) const IF_MOVED: &str =
     "if the managers have new addresses, name them with `swarmd run --manager`";
 
-/// The node's tasks go on: a peer that cannot be authenticated must not be able to stop them.
+/// The node's tasks keep running, because an unauthenticated peer must not be able to stop them.
 fn has_other_root(addr: &str) -> String {
     format!(
         "the manager at {addr} uses a different root CA than this node: the root was rotated after \
@@ -16,7 +16,7 @@ fn has_other_root(addr: &str) -> String {
     )
 }
 
-/// For a manager. `other_root` is the address of a manager that does not share its root.
+/// Explains why a manager has no leader. `other_root` is a peer that has a different root CA.
 pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
     let why = other_root.map(has_other_root).unwrap_or_else(|| {
         let locked = match is_locking {
@@ -28,7 +28,7 @@ pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
     format!("no leader is known: {why}")
 }
 
-/// For an agent.
+/// Explains why an agent has no session.
 pub(crate) fn no_session(error: &SessionError) -> String {
     match (error.other_root(), error) {
         (Some(addr), _) => has_other_root(addr),

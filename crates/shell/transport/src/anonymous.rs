@@ -1,8 +1,8 @@
-//! Calls of peers without a certificate: anybody who reaches the port may make them.
+//! Limits calls without a certificate, which anyone who reaches the port can make.
 //!
-//! They are few at a time, short and soon over. Request and answer are kept here until they are
-//! whole: a follower has one connection to the leader for all its agents, and nobody may hold a
-//! place on it by not ending the one, or room by not reading the other.
+//! Their concurrency, size and duration are bounded, and both the request and the response are
+//! fully buffered. A follower forwards all of its agents' calls over one connection, so an
+//! anonymous peer must not tie up a stream or the flow-control window by stalling.
 
 use std::time::Duration;
 
@@ -14,15 +14,14 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Calls under way at one time; others wait for their turn. One that is lawful takes milliseconds.
+/// The most concurrent calls. Further ones wait. A legitimate call takes milliseconds.
 const CALLS_MAX: usize = 64;
-/// A call is over by then, its turn included. Nodes that join, stock engines as well, ask for 5 s
-/// and then again.
+/// The timeout of a call, including its wait. Joining nodes and stock engines retry after 5 s.
 const CALL_MS_MAX: u64 = 10_000;
-/// Longest request, and longest answer. A request for a certificate and its answer have some 2 KiB.
+/// The size limit of requests and responses. Those for a certificate are about 2 KiB.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// Answers calls of peers without a certificate.
+/// Applies the limits to anonymous calls.
 #[derive(Debug)]
 pub(crate) struct AnonymousCalls {
     places: Semaphore,
@@ -38,7 +37,7 @@ impl Default for AnonymousCalls {
 }
 
 impl AnonymousCalls {
-    /// Has a call answered once all of it is here, and hands the answer on once all of that is.
+    /// Buffers the request, runs the handler, and buffers the response.
     pub(crate) async fn answer<F, E>(
         &self,
         request: Request<Body>,
@@ -48,7 +47,7 @@ impl AnonymousCalls {
         F: Future<Output = Result<Response<Body>, E>>,
     {
         let answered = async {
-            // Nobody closes the semaphore.
+            // The semaphore is never closed.
             let _place = self.places.acquire().await;
             let (head, body) = request.into_parts();
             let body = match whole(body).await {
@@ -78,7 +77,7 @@ fn late() -> Status {
 }
 
 async fn whole(body: Body) -> Result<Body, Status> {
-    // An answer of headers alone must stay one: that is how errors are told.
+    // A headers-only response must stay that way, because gRPC reports errors in that form.
     if body.is_end_stream() {
         return Ok(body);
     }
@@ -107,7 +106,7 @@ mod tests {
 
     type Answer = Result<Response<Body>, Infallible>;
 
-    /// A body that sends this and then nothing, without an end.
+    /// Returns a body that sends `data` and then hangs.
     fn unfinished(data: &'static [u8]) -> Body {
         let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(Bytes::from_static(data))));
         Body::new(StreamBody::new(frames.chain(tokio_stream::pending())))

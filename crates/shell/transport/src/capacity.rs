@@ -1,8 +1,8 @@
-//! How many connections a listener keeps, so that the network never takes the descriptors that the
-//! raft log and the control socket need.
+//! Limits a listener's connections, to reserve file descriptors for the raft log and the control
+//! socket.
 //!
-//! Peers without a certificate make room for everybody else. Workers are turned away when there is
-//! none, and go to another manager. Managers are always let in: the quorum depends on them.
+//! At the limit, anonymous connections are evicted first. Then workers are rejected, and try a
+//! different manager. Managers are always accepted, because the quorum depends on them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,14 +14,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use types::NodeRole;
 
-/// Descriptors that stay free of connections at least: what an idle manager has open, and a few.
+/// The minimum number of reserved descriptors: slightly more than an idle manager uses.
 const RESERVE_MIN: usize = 32;
-/// Connections without a certificate at most, however many descriptors there are.
+/// The most anonymous connections, regardless of the descriptor limit.
 const ANONYMOUS_MAX: usize = 1_024;
-/// Least time between two warnings of a shortage that lasts.
+/// The minimum interval between repeated warnings.
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
-/// The connections of one listener. Clones count together.
+/// Counts the connections of one listener. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Capacity {
     descriptors: usize,
@@ -41,11 +41,11 @@ struct Open {
 #[derive(Debug)]
 pub(crate) struct Permit {
     capacity: Capacity,
-    /// Of a connection without a certificate.
+    /// Set for an anonymous connection.
     serial: Option<u64>,
 }
 
-/// Keeps a shortage that lasts from filling the log.
+/// Rate-limits a repeated warning.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle(Option<Instant>);
 
@@ -61,7 +61,7 @@ impl Throttle {
 }
 
 impl Capacity {
-    /// By this process's limit of open files.
+    /// Derives the capacity from the process's limit of open files.
     pub(crate) fn of_process() -> Self {
         let soft = getrlimit(Resource::RLIMIT_NOFILE)
             .ok()
@@ -76,7 +76,7 @@ impl Capacity {
         }
     }
 
-    /// Descriptors for handshakes: half of the quarter that connections leave.
+    /// Returns the descriptor budget for handshakes: half of the reserved quarter.
     pub(crate) fn handshakes(&self) -> usize {
         self.descriptors / 8
     }
@@ -86,8 +86,8 @@ impl Capacity {
         self.descriptors.saturating_sub(reserve)
     }
 
-    /// Counts the connection of a node with this role, or of a peer without one, if there is room.
-    /// `close` is cancelled when it has to make room for another.
+    /// Admits a connection if there is capacity. `role` is `None` for an anonymous peer. `close` is
+    /// cancelled if the connection is evicted later.
     pub(crate) fn admit(
         &self,
         role: Option<NodeRole>,
@@ -145,8 +145,8 @@ impl Drop for Permit {
     }
 }
 
-/// Which has to make room: the first of the address that has most, so that no address pushes out
-/// the others.
+/// Chooses the entry to evict: the first from the address with the most entries, so that one
+/// address cannot displace the others.
 pub(crate) fn first_of_busiest(mut peers: impl Iterator<Item = IpAddr> + Clone) -> Option<usize> {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for peer in peers.clone() {

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustls_pki_types::UnixTime;
 use types::Timestamp;
 
-/// The present.
+/// Returns the current time.
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -13,7 +13,7 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::ZERO.plus(since)
 }
 
-/// The moment the TLS library took a handshake to happen at.
+/// Converts the time that the TLS library uses for a handshake.
 pub(crate) fn of_handshake(now: UnixTime) -> Timestamp {
     Timestamp::from_secs(now.as_secs())
 }

@@ -1,7 +1,7 @@
 //! A client's connection that sends the headers of a call together with its message.
 //!
-//! HTTP/2 gives a stream room for its body only as it writes the headers, so the body would follow
-//! in a TLS record and a packet of its own, which the server would have to acknowledge.
+//! The HTTP/2 library grants a stream send capacity only when it writes the headers. The body would
+//! therefore follow in a separate TLS record and packet, which the server must acknowledge.
 
 use std::io;
 use std::pin::Pin;
@@ -9,12 +9,13 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Of RFC 9113, 4.1 and 6.2.
+/// See RFC 9113, sections 4.1 and 6.2.
 const FRAME_HEADER_BYTES: usize = 9;
 const HEADERS: u8 = 1;
 const END_STREAM: u8 = 1;
 
-/// Lets other tasks run once before it writes headers that are alone. It waits for nothing.
+/// Yields once before it writes a lone HEADERS frame, so that the body can join it. It uses no
+/// timer.
 #[derive(Debug)]
 pub(crate) struct CoalescingIo<S> {
     inner: S,

@@ -1,4 +1,4 @@
-//! An accepted connection and who is at its other end.
+//! An accepted connection and the identity of its peer.
 
 use std::future::Future;
 use std::io;
@@ -22,38 +22,38 @@ use crate::credentials::Credentials;
 use crate::network::Stream;
 use crate::revocation::{self, Members};
 
-/// A peer has this long after its handshake to say something. Keep-alive probes begin only then.
+/// A peer must send data within this time after the handshake. Keep-alive pings start only then.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A peer without a certificate has this long from then on: joining takes two short calls.
+/// The lifetime of an anonymous connection after its first data. Joining takes two short calls.
 const ANONYMOUS_LIFE: Duration = Duration::from_secs(30);
 
-/// Who is at the other end; found in the extensions of every request.
+/// The peer of a connection. It is stored in the extensions of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerInfo {
-    /// Showed no certificate.
+    /// Presented no certificate.
     Anonymous {
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
-    /// Showed a certificate that was verified when the connection was made.
+    /// Presented a node certificate, which was verified during the handshake.
     Node {
-        /// What the certificate says.
+        /// The identity in the certificate.
         identity: Arc<Identity>,
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
     /// Presented a token or a certificate on the port for users.
     User {
-        /// Its digest. The gate decides whether it is valid.
+        /// The credential's digest, which the authorization layer validates.
         login: types::access::Login,
-        /// Whose it was when the call arrived, for the audit log.
+        /// The user's name when the call arrived, for the audit log.
         name: Option<Arc<str>>,
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
-    /// Came in through the local socket.
+    /// Connected through the local socket.
     Local {
-        /// The user of the process there, by the kernel's word.
+        /// The peer's user ID, as reported by the kernel.
         uid: Option<u32>,
     },
 }
@@ -64,21 +64,21 @@ pub struct Connection {
     io: Io,
     peer: PeerInfo,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// When it is closed, if that is settled.
+    /// When to close the connection, if it has a time limit.
     deadline: Option<Pin<Box<Sleep>>>,
     has_spoken: bool,
     _permit: Option<Permit>,
     _revocation: Option<AbortOnDropHandle<()>>,
 }
 
-/// Closes all connections of a listener, also those it has handed out.
+/// Closes all connections that a listener has accepted.
 ///
-/// A server that shuts down waits for its connections; streams that nobody ends would hold it up
-/// for ever. After its grace period it closes them with this.
+/// A graceful shutdown waits for open connections, so endless streams would block it. The server
+/// uses this after its grace period.
 #[derive(Clone, Debug, Default)]
 pub struct Closer {
     token: CancellationToken,
-    /// The task that accepts; it owns the listener.
+    /// The accept task, which owns the listener.
     pub(crate) accepting: TaskTracker,
 }
 
@@ -91,8 +91,8 @@ enum Io {
 // === impl PeerInfo ===
 
 impl PeerInfo {
-    /// Where it calls from; `None` on the local socket. A listener on `[::]` sees IPv4 addresses
-    /// inside of IPv6 ones: here they are what they are everywhere else.
+    /// Returns the remote address, or `None` on the local socket. IPv4-mapped addresses from a
+    /// listener on `[::]` are converted to IPv4.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         let mut addr = match self {
@@ -112,8 +112,7 @@ impl Closer {
         self.token.cancel();
     }
 
-    /// Waits until the listener has let go of its address, so that the next one can have it. The
-    /// server must have been told to stop.
+    /// Waits until the listener has released its address. The server must already be stopping.
     pub async fn freed(&self) {
         self.accepting.wait().await;
     }
@@ -127,7 +126,8 @@ impl Closer {
 // === impl Connection ===
 
 impl Connection {
-    /// A finished handshake; fails if the peer's certificate is no node's, or there is no room.
+    /// Wraps a TLS stream. Fails if the certificate is not a node's, or the listener is at
+    /// capacity.
     pub(crate) fn tls(
         stream: TlsStream<Stream>,
         addr: SocketAddr,
@@ -184,7 +184,7 @@ impl Connection {
         }
     }
 
-    /// Who is at the other end.
+    /// Returns the peer.
     #[must_use]
     pub fn peer(&self) -> &PeerInfo {
         &self.peer
@@ -252,7 +252,7 @@ impl AsyncWrite for Connection {
         }
     }
 
-    /// Else an HTTP server copies each body into a buffer of the connection, and keeps that.
+    /// Without vectored writes, the HTTP server copies each body into a buffer that it never frees.
     fn is_write_vectored(&self) -> bool {
         matches!(self.io, Io::Local(_))
     }

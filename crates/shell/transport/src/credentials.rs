@@ -1,4 +1,4 @@
-//! A node's credentials, shared by listeners and channels and replaceable while they work.
+//! A node's credentials, which listeners and channels share. They can be replaced while in use.
 //!
 //! Handshakes take the configuration current at their start. Sessions are never resumed: a resumed
 //! session would skip the check of the peer's certificate against the present roots and time.
@@ -21,7 +21,8 @@ use crate::clock;
 use crate::network::{Network, NetworkChoice};
 use crate::verify::{AnyServer, ClientVerifier, ServerVerifier};
 
-/// Application protocol of every connection; grpc-go clients refuse a server that does not say so.
+/// The ALPN protocol of every connection. grpc-go clients reject a server that does not negotiate
+/// it.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 
 /// Shared credentials of a node.
@@ -32,7 +33,7 @@ pub struct Credentials {
     network: NetworkChoice,
 }
 
-/// Credentials at one moment.
+/// One generation of credentials.
 #[derive(Debug)]
 pub struct Snapshot {
     node: NodeCredentials,
@@ -41,10 +42,10 @@ pub struct Snapshot {
     pub(crate) client: Arc<ClientConfig>,
 }
 
-/// Why credentials cannot be taken into use; the ones before stay.
+/// Why credentials were rejected. The previous ones remain in use.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
-    /// Files and present do not fit.
+    /// The files do not match each other or are not currently valid.
     #[error(transparent)]
     Check(#[from] CredentialsError),
     /// The TLS library refuses them.
@@ -55,7 +56,7 @@ pub enum ReplaceError {
 // === impl Credentials ===
 
 impl Credentials {
-    /// Takes checked credentials into use.
+    /// Builds the TLS configurations for verified credentials.
     ///
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library does not support the kind of key.
@@ -63,8 +64,7 @@ impl Credentials {
         Self::over(None, node)
     }
 
-    /// As [`Credentials::new`], for a node of a simulated network: its listeners and dialers are on
-    /// that.
+    /// Like [`Credentials::new`], but listeners and dialers use a simulated network.
     ///
     /// # Errors
     /// As [`Credentials::new`].
@@ -84,18 +84,18 @@ impl Credentials {
         }))
     }
 
-    /// The network on which the credentials are shown.
+    /// Returns the network for listeners and dialers.
     pub(crate) fn network(&self) -> NetworkChoice {
         self.network.clone()
     }
 
-    /// Takes new credentials into use for every handshake from now on. Connections that exist stay,
-    /// unless they were accepted with a certificate of a root that is gone.
+    /// Uses new credentials for all future handshakes. Existing connections stay open, unless their
+    /// peer's root is no longer trusted.
     ///
     /// # Errors
     /// As [`Credentials::new`]; then nothing changes.
     pub fn replace(&self, node: NodeCredentials) -> Result<(), ReplaceError> {
-        // The send lock keeps two replacements from taking one number.
+        // The sender's lock gives concurrent replacements distinct generations.
         let mut result = Ok(());
         self.generation
             .send_if_modified(|generation| match Snapshot::new(node, *generation + 1) {
@@ -112,10 +112,10 @@ impl Credentials {
         result
     }
 
-    /// Trusts other roots from now on, if the node's own certificate leads to one of them.
+    /// Replaces the trusted roots. The node's own certificate must chain to one of them.
     ///
     /// # Errors
-    /// [`ReplaceError::Check`] if it does not, or the bytes are no roots; then nothing changes.
+    /// [`ReplaceError::Check`] if it does not, or the PEM is invalid. Nothing changes then.
     pub fn replace_roots(&self, roots_pem: &[u8]) -> Result<(), ReplaceError> {
         let current = self.current();
         let NodeCredentials { chain, key, .. } = &current.node;
@@ -123,19 +123,19 @@ impl Credentials {
         self.replace(node)
     }
 
-    /// What handshakes use now.
+    /// Returns the current credentials.
     #[must_use]
     pub fn current(&self) -> Arc<Snapshot> {
         self.current.load_full()
     }
 
-    /// Who this node is, by its current certificate.
+    /// Returns the identity in the current certificate.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.current.load().node.identity.clone()
     }
 
-    /// A count that grows with every replacement, to wait for one.
+    /// Watches the generation, which increases with every replacement.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.generation.subscribe()
@@ -162,7 +162,7 @@ impl Snapshot {
         &self.node
     }
 
-    /// How often credentials were replaced before.
+    /// Returns the number of earlier replacements.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
@@ -203,7 +203,7 @@ fn client_config(node: &NodeCredentials) -> Result<ClientConfig, ReplaceError> {
     Ok(h2_without_resumption(config))
 }
 
-/// Trusts the given roots and shows no certificate: for the first certificate request.
+/// Trusts `roots` and presents no certificate. Used for the first certificate request.
 pub(crate) fn joining_config(roots: RootBundle) -> Result<ClientConfig, ReplaceError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(rustls::DEFAULT_VERSIONS)
@@ -214,7 +214,7 @@ pub(crate) fn joining_config(roots: RootBundle) -> Result<ClientConfig, ReplaceE
     Ok(h2_without_resumption(config))
 }
 
-/// Trusts anybody: for the download of the root, whose digest is checked afterwards.
+/// Trusts any server. Used to download the root, whose digest is verified afterwards.
 pub(crate) fn trusting_config() -> Result<ClientConfig, ReplaceError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(rustls::DEFAULT_VERSIONS)

@@ -1,4 +1,4 @@
-//! Why a manager could not be reached, in one sentence each.
+//! Errors from connecting to a manager.
 
 use std::error::Error;
 use std::io;
@@ -7,137 +7,137 @@ use pki::renewal::{ClockProblem, validity_problem};
 use rustls::{AlertDescription, CertificateError};
 use types::{NodeId, Timestamp};
 
-/// Why no channel could be made.
+/// Why a connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
-    /// Not an address.
+    /// The address is invalid.
     #[error("\"{addr}\" is not an address of the form HOST:PORT")]
     BadAddress {
-        /// As given.
+        /// The dialed address.
         addr: String,
     },
-    /// The name has no address.
+    /// The host name does not resolve.
     #[error("cannot reach {addr}: the host name is not known")]
     UnknownHost {
-        /// As given.
+        /// The dialed address.
         addr: String,
     },
-    /// A machine answered that nobody listens.
+    /// The connection was refused.
     #[error("cannot reach {addr}: connection refused; is swarmd running there, on this port?")]
     Refused {
-        /// Where.
+        /// The dialed address.
         addr: String,
     },
-    /// Nobody answered.
+    /// The host is unreachable.
     #[error("cannot reach {addr}: {reason}; check the address, the network and firewalls")]
     Unreachable {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// The system's word.
+        /// The I/O error.
         reason: String,
     },
-    /// It does not speak TLS with HTTP/2.
+    /// The server does not speak HTTP/2 over TLS.
     #[error("{addr} does not answer like a manager of a cluster: {reason}; check address and port")]
     NotAManager {
-        /// Where.
+        /// The dialed address.
         addr: String,
         /// What it did instead.
         reason: String,
     },
-    /// It took the connection and did not go on in time.
+    /// The TLS handshake timed out.
     #[error(
         "{addr} does not answer like a manager of a cluster: it did not finish a TLS handshake \
          within {secs} s; check address and port, and whether it is overloaded"
     )]
     Slow {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// How long it was given.
+        /// The timeout.
         secs: u64,
     },
-    /// Its certificate is of another root.
+    /// The server's certificate has a different root.
     #[error(
         "{addr} belongs to another cluster, or to one whose root certificate was replaced: its \
          certificate was not issued by the root certificate this node trusts"
     )]
     OtherCluster {
-        /// Where.
+        /// The dialed address.
         addr: String,
     },
-    /// Its certificate is a worker's.
+    /// The server has a worker certificate.
     #[error("{addr} is a node of this cluster, but not a manager; use the address of a manager")]
     NotInThatRole {
-        /// Where.
+        /// The dialed address.
         addr: String,
     },
     /// Another node has the address now.
     #[error("{addr} is node {found}, expected was node {expected}")]
     OtherNode {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// Who should be there.
+        /// The expected node.
         expected: NodeId,
-        /// Who is there.
+        /// The node that answered.
         found: NodeId,
     },
     /// The manager's certificate is not valid now.
     #[error("cannot trust {addr}: {problem}")]
     Clock {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// Which way, and by how much if it is known.
+        /// The direction of the error, and its size if known.
         problem: ClockOff,
     },
     /// The manager refuses this node's certificate.
     #[error("{addr} refuses this node's certificate: {because}")]
     CertificateRefused {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// Why, by its alert.
+        /// The reason, derived from the TLS alert.
         because: RefusedBecause,
     },
     /// The local socket cannot be opened.
     #[error("cannot reach the local socket {path}: {reason}")]
     LocalSocket {
-        /// Which.
+        /// The socket's path.
         path: String,
-        /// What to do.
+        /// The cause, with a hint.
         reason: String,
     },
     /// Anything else.
     #[error("cannot connect to {addr}: {reason}")]
     Other {
-        /// Where.
+        /// The dialed address.
         addr: String,
-        /// The library's words.
+        /// The underlying error.
         reason: String,
     },
 }
 
-/// A certificate is used outside its validity.
+/// A certificate is outside its validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockOff {
-    /// The span is known.
+    /// By a known amount.
     #[error("its {0}")]
     By(#[from] ClockProblem),
-    /// Only that it has not begun.
+    /// It is not valid yet, by an unknown amount.
     #[error("its certificate is not valid yet; synchronise the clocks of both machines")]
     NotYetValid,
-    /// Only that it has ended.
+    /// It has expired, by an unknown amount.
     #[error("its certificate has expired, or the clock of one of the two machines is off")]
     Expired,
 }
 
-/// What a manager objects to in a node's certificate.
+/// Why a manager rejected a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RefusedBecause {
-    /// By its clock.
+    /// It is outside its validity period according to the manager's clock.
     #[error(
         "it has expired or is not valid yet by that manager's clock; synchronise the clocks, or \
          join again if it has expired"
     )]
     NotValidNow,
-    /// It trusts other roots.
+    /// The manager trusts different roots.
     #[error("it was not issued by that cluster's root certificate; join that cluster first")]
     UnknownAuthority,
     /// Anything else.
@@ -145,7 +145,7 @@ pub enum RefusedBecause {
     NotANode,
 }
 
-/// The reason of a failed call, if it is that no connection could be made.
+/// Finds the dial error among the sources of a failed call, if there is one.
 #[must_use]
 pub fn explain<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a DialError> {
     let mut next = Some(error);
@@ -161,8 +161,8 @@ pub fn explain<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a DialError> {
 // === impl DialError ===
 
 impl DialError {
-    /// Whether a manager answered, and it and this node do not trust the same root. Which of the
-    /// two notices that depends on how many rotations lie between them.
+    /// Returns whether the manager and this node trust different roots. Which side detects that
+    /// depends on how many rotations separate them.
     #[must_use]
     pub fn is_other_root(&self) -> bool {
         matches!(

@@ -25,28 +25,28 @@ use crate::dial_error::{DialError, explain};
 use crate::network::{self, Network, NetworkChoice};
 use crate::prefixed_io::{FirstWords, PrefixedIo};
 
-/// A name none of whose machines answers by then counts as unreachable.
+/// The TCP connect timeout, for all addresses of a name together.
 const CONNECT_MS_MAX: u64 = 3_000;
-/// A handshake, including the server's first words, takes at most this long.
+/// The timeout of the TLS handshake and the server's HTTP/2 preface.
 const HANDSHAKE_MS_MAX: u64 = 3_000;
-/// An open connection is probed this often, also when idle: a peer that lost power is noticed
-/// within this and [`KEEP_ALIVE_TIMEOUT_MS`], a half-open connection never lives on.
+/// The ping interval, also on idle connections. A half-open connection is detected within this time
+/// plus [`KEEP_ALIVE_TIMEOUT_MS`].
 const KEEP_ALIVE_MS: u64 = 2_000;
-/// A probe without an answer for this long ends the connection.
+/// The ping timeout, after which the connection is closed.
 const KEEP_ALIVE_TIMEOUT_MS: u64 = 3_000;
-/// Bytes in flight on one connection; it is shared by all streams, which have less each.
+/// The flow-control window of a connection, which all of its streams share.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// Bytes in flight on one stream: a reader that stalls holds back this much and no more.
+/// The flow-control window of a stream, and so the most that a stalled reader can tie up.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// Largest frame that a peer may send. Each frame costs a system call, so HTTP/2's default of
 /// 16 KiB slows down the transfer of volumes and images. Probes wait behind a frame, so on a slow
 /// link one must take well under [`KEEP_ALIVE_TIMEOUT_MS`].
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 * 1024;
-/// Calls whose readers may stall that one connection is used for: together they cannot fill its
-/// window, so none holds up another.
+/// The most calls with slow readers that may share a connection. Together they cannot fill its
+/// window, so they do not block each other.
 pub const STALLING_CALLS_MAX: u32 = CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTES / 2;
 
-/// Opens channels with one kind of trust.
+/// Opens channels to managers.
 #[derive(Clone, Debug)]
 pub struct Dialer {
     trust: Trust,
@@ -55,11 +55,11 @@ pub struct Dialer {
 
 #[derive(Clone, Debug)]
 enum Trust {
-    /// Shows the node's certificate, expects a manager.
+    /// Presents the node's certificate, and requires a manager's.
     Member(Arc<Credentials>),
-    /// Shows nothing, expects the authority's name.
+    /// Presents no certificate, and requires one with the CA's name.
     Joining(Arc<ClientConfig>),
-    /// Shows nothing, expects nothing.
+    /// Presents no certificate, and accepts any.
     Anybody(Arc<ClientConfig>),
 }
 
@@ -70,7 +70,7 @@ type Opening = Pin<Box<dyn Future<Output = Result<Io, DialError>> + Send>>;
 // === impl Dialer ===
 
 impl Dialer {
-    /// For every call after joining: shows the node's current certificate and expects a manager.
+    /// Creates a dialer that presents the node's current certificate and requires a manager's.
     #[must_use]
     pub fn member(credentials: Arc<Credentials>) -> Self {
         Self {
@@ -79,7 +79,7 @@ impl Dialer {
         }
     }
 
-    /// For the first certificate: shows none, expects a manager of the given roots.
+    /// Creates a dialer for the first certificate request. It requires a manager under `roots`.
     ///
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
@@ -90,8 +90,8 @@ impl Dialer {
         })
     }
 
-    /// Only for the download of the root certificate: whoever answers is believed. The caller must
-    /// check the digest of what it gets against its join token before it sends anything secret.
+    /// Creates a dialer that trusts any server, for downloading the root certificate. The caller
+    /// must verify the root against its join token before it sends anything secret.
     ///
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
@@ -102,23 +102,23 @@ impl Dialer {
         })
     }
 
-    /// The same on another network: nodes without credentials cannot take it from them.
+    /// Selects a simulated network, for dialers that have no credentials to take it from.
     #[must_use]
     pub fn on(self, network: Option<Arc<dyn Network>>) -> Self {
         let network = network;
         Self { network, ..self }
     }
 
-    /// A channel to the manager at `HOST:PORT`, connected. It reconnects by itself when it breaks,
-    /// with the credentials current then.
+    /// Connects to the manager at `HOST:PORT`. The channel reconnects automatically, with the
+    /// latest credentials.
     ///
     /// # Errors
-    /// [`DialError`] in one sentence.
+    /// If the connection or the handshake fails.
     pub async fn connect(&self, addr: &str) -> Result<Channel, DialError> {
         self.channel(addr, None).await
     }
 
-    /// As [`Dialer::connect`], but the manager must be this node.
+    /// Like [`Dialer::connect`], but the manager must be the node `node_id`.
     ///
     /// # Errors
     /// [`DialError`], [`DialError::OtherNode`] if another node has the address.
@@ -126,7 +126,8 @@ impl Dialer {
         self.channel(addr, Some(node_id)).await
     }
 
-    /// A channel that connects at its first call; [`explain`] finds the reason in a failed one.
+    /// Returns a channel that connects on first use. [`explain`] extracts the dial error from a
+    /// failed call.
     ///
     /// # Errors
     /// [`DialError::BadAddress`].
@@ -170,7 +171,7 @@ impl Dialer {
         })
     }
 
-    /// One connection: TCP, TLS, the server's first words.
+    /// Opens one connection: TCP, TLS, and the server's HTTP/2 preface.
     async fn open(&self, addr: &str, expected: Option<NodeId>) -> Result<Stream, DialError> {
         let tcp = tcp(&self.network, addr).await?;
         let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
@@ -193,7 +194,8 @@ impl Trust {
         }
     }
 
-    /// The name the server's certificate must carry; without verification it is only sent along.
+    /// Returns the name that the server's certificate must have. Without verification, it is only
+    /// the SNI.
     fn server_name(&self) -> &'static str {
         match self {
             Self::Member(_) => MANAGER_OU,
@@ -202,10 +204,10 @@ impl Trust {
     }
 }
 
-/// A channel through a local socket, connected.
+/// Connects to a local socket.
 ///
 /// # Errors
-/// [`DialError::LocalSocket`] with what to do.
+/// [`DialError::LocalSocket`], with a hint.
 pub async fn connect_local(path: &Path) -> Result<Channel, DialError> {
     let owned: PathBuf = path.to_owned();
     let connector = tower::service_fn(move |_: http::Uri| {
@@ -256,7 +258,7 @@ fn endpoint(addr: &str) -> Result<Endpoint, DialError> {
     if uri.port_u16().is_none_or(|port| port == 0) || !authority_only {
         return Err(bad());
     }
-    // The connector speaks TLS itself; the origin only says so to the server.
+    // The connector handles TLS. The origin only sets the scheme and authority of requests.
     let origin = http::Uri::from_static("https://swarm-manager");
     Ok(with_settings(Endpoint::from(uri)).origin(origin))
 }
@@ -271,8 +273,8 @@ fn with_settings(endpoint: Endpoint) -> Endpoint {
         .max_frame_size(FRAME_BYTES_MAX)
 }
 
-/// Connects to the first of the addresses that answers. Each gets its share of the time that is
-/// left, so that a dead one does not hide those behind it.
+/// Tries each resolved address in order. Each gets an equal share of the remaining time, so that a
+/// dead one does not block the others.
 async fn tcp(network: &NetworkChoice, addr: &str) -> Result<network::Stream, DialError> {
     let deadline = Instant::now() + Duration::from_millis(CONNECT_MS_MAX);
     let unknown = || DialError::UnknownHost {
@@ -289,7 +291,7 @@ async fn tcp(network: &NetworkChoice, addr: &str) -> Result<network::Stream, Dia
         let share = deadline.saturating_duration_since(Instant::now()) / left;
         match timeout(share, network::Stream::connect(network, *candidate)).await {
             Ok(Ok(stream)) => {
-                // Only costs latency if the system refuses it.
+                // A failure only adds latency.
                 drop(stream.set_nodelay());
                 return Ok(stream);
             }
@@ -351,7 +353,7 @@ mod tests {
     use super::*;
     use crate::network::{Accepts, Soon, Wire};
 
-    /// A name with two addresses; at the first of them is a machine without power.
+    /// Resolves a name to two addresses. The first never responds.
     #[derive(Debug)]
     struct HalfDark;
 

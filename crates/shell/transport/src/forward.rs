@@ -1,10 +1,9 @@
-//! Passing calls on to the leader, whatever they are: the HTTP/2 request travels through as it is,
-//! bodies are streamed both ways and trailers kept.
+//! Forwards calls to the leader as opaque HTTP/2 requests, with streamed bodies and trailers.
 //!
-//! A leader that loses power says nothing: its connection looks alive for seconds. So a call in
-//! flight is given up the moment another leader, or a newer term of the same one, is known; and the
-//! connection is forgotten. A call that changes nothing is then sent to the next leader. One that
-//! does is not: it may have been carried out, and only its caller can know what to do.
+//! After a power failure, the connection to a leader appears healthy for seconds. Calls in flight
+//! are therefore abandoned, and the connection is dropped, as soon as a different leader or a newer
+//! term is known. Reads are retried on the next leader. Writes are not, because they may have been
+//! applied, and only the caller can decide what to do.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,27 +27,25 @@ use crate::metadata;
 use crate::replay_body::ReplayBody;
 use crate::until_over::{Over, UntilOver};
 
-/// A call waits this long for a leader that can be reached; then it is answered `Unavailable`.
-/// People were promised an answer within five seconds, so that a vote may pass in between.
+/// How long a call waits for a reachable leader before it fails with `Unavailable`. This allows for
+/// an election, and keeps the documented response time of five seconds.
 const LEADER_WAIT_MS: u64 = 4_500;
-/// Pause before the same leader is dialled or asked again.
+/// The delay before the same leader is tried again.
 const REDIAL_MS: u64 = 200;
-/// A call that was sent to a leader that fell silent at the end of its caller's patience still gets
-/// this long to reach the next one.
+/// A retried call gets at least this long to reach the next leader, even near its deadline.
 const NEXT_LEADER_WAIT_MS: u64 = 1_000;
-/// A call that was passed on to this manager as the leader waits this long while this manager takes
-/// another one for it: its own news may be a moment older than those of whoever passed it on.
+/// How long a forwarded call waits here while this manager knows a different leader. The forwarding
+/// manager may have slightly newer information.
 const OTHER_LEADER_WAIT_MS: u64 = 500;
-/// A leader that gave leadership away, or was voted out, answers what it was sent at once, and
-/// knows best what became of it. Its answer is waited for this long; from one without power comes
-/// none.
+/// How long to wait for a deposed leader's response. If it is still running, it responds at once
+/// and knows the outcome best.
 const LAST_WORDS_MS: u64 = 250;
-/// A leader that was not heard of for this long is given up, although no other is known: far longer
-/// than a vote takes, and short enough that its callers have their answer within five seconds.
+/// Calls in flight are abandoned after this long without any leader. It is far longer than an
+/// election, and short enough to respond within five seconds.
 const SILENCE_MS: u64 = 2_000;
-/// What the caller of a change is told that was sent and not answered.
+/// The warning for a write whose outcome is unknown.
 const DOUBT: &str = "what it changes may or may not have been done: look, and try again";
-/// Calls that carry what tasks print, much of it and for readers of any speed; and uploads.
+/// Calls that carry bulk data and may have slow readers.
 const LOGS: [&str; 6] = [
     "/swarm.v1.Backups/Transfer",
     "/docker.swarmkit.v1.LogBroker/PublishLogs",
@@ -58,23 +55,23 @@ const LOGS: [&str; 6] = [
     "/swarm.v1.ImageStore/Upload",
 ];
 
-/// What a manager knows of its cluster; implemented by whoever owns consensus and store.
+/// A manager's view of its cluster, for authorization and forwarding.
 pub trait ClusterView: Send + Sync + 'static {
     /// The cluster that callers must belong to.
     fn cluster_id(&self) -> ClusterId;
 
-    /// What the tables say of a node.
+    /// Returns a node's membership and role according to the cluster state.
     fn standing(&self, node_id: NodeId) -> Standing;
 
-    /// The role of the user whose valid credential this is.
+    /// Returns the user's role for a credential, if it is valid.
     fn role(&self, _login: Login) -> Option<Role> {
         None
     }
 
-    /// Changes whenever the standing of any node or user may have.
+    /// Watches a counter that changes whenever the access of a node or user may have changed.
     fn standings(&self) -> watch::Receiver<u64>;
 
-    /// The leader as far as this manager knows, and every change of it.
+    /// Watches the current leader, as far as this manager knows.
     fn leader(&self) -> watch::Receiver<Leader>;
 }
 
@@ -100,10 +97,10 @@ impl<V: ClusterView> ClusterView for Arc<V> {
     }
 }
 
-/// Who leads.
+/// The current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leader {
-    /// Nobody that this manager knows of.
+    /// No leader is known.
     #[default]
     Unknown,
     /// This manager, and it is ready to answer calls.
@@ -112,32 +109,32 @@ pub enum Leader {
     Elsewhere(LeaderAddress),
 }
 
-/// Another manager that leads.
+/// A remote leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderAddress {
-    /// Who.
+    /// The node ID.
     pub node_id: NodeId,
-    /// Where, as `HOST:PORT`.
+    /// The address, as `HOST:PORT`.
     pub addr: String,
-    /// Since which election: what was sent to the leader of an older term will not be answered.
+    /// The raft term. Calls to the leader of an older term will not be answered.
     pub term: u64,
 }
 
-/// A call that goes on to the leader.
+/// A call to forward to the leader.
 pub(crate) struct Passed {
     pub(crate) request: Request<Body>,
-    /// Whose call it is; `None` if it is this node's own.
+    /// The original caller, or `None` if it is this node.
     pub(crate) caller: Option<Forwarded>,
     pub(crate) remote_addr: Option<SocketAddr>,
-    /// Whether it changes nothing and may be sent to a second leader.
+    /// Whether the call is read-only, and so may be retried on the next leader.
     pub(crate) repeatable: bool,
 }
 
-/// What becomes of a call that goes on to the leader.
+/// The result of forwarding a call.
 pub(crate) enum Forwarding {
-    /// This manager has become the leader: the call as it came, to be answered here.
+    /// This manager has become the leader, and must serve the unchanged request itself.
     Here(Request<Body>),
-    /// The answer.
+    /// The leader's response.
     Answer(Response<Body>),
 }
 
@@ -155,40 +152,40 @@ pub(crate) struct Forwarder {
     credentials: Arc<Credentials>,
     dialer: Dialer,
     calls: LeaderChannel,
-    /// For what tasks print. Whoever reads it may stop in the middle, and what is unread takes room
-    /// on its connection that heartbeats would have to wait for.
+    /// A separate connection for bulk data. A stalled reader ties up flow-control capacity, which
+    /// would block heartbeats.
     logs: LeaderChannel,
 }
 
-/// The channel to the leader that some of the calls share.
+/// A shared channel to the leader.
 #[derive(Debug, Default)]
 struct LeaderChannel {
     cached: Mutex<Option<Cached>>,
-    /// Calls after which the next connection is opened; the old one ends with its last call.
+    /// A new connection is opened after this many calls. The old one closes with its last call.
     calls_max: Option<u32>,
 }
 
 #[derive(Debug)]
 struct Cached {
     leader: LeaderAddress,
-    /// Of the credentials it was connected with.
+    /// The generation of the credentials that opened the channel.
     generation: u64,
     channel: Channel,
     calls: u32,
 }
 
-/// What becomes of one attempt.
+/// The result of one forwarding attempt.
 enum Attempt {
     /// The leader answered.
     Answered(Response<Body>),
-    /// It did not; what its caller is told if that was the last attempt.
+    /// The call was lost. The caller gets this status if there is no retry.
     Lost(Status),
 }
 
 // === impl Forwarder ===
 
 impl Forwarder {
-    /// A forwarder that shows this node's certificate to leaders.
+    /// Creates a forwarder that presents this node's certificate.
     #[must_use]
     pub(crate) fn new(credentials: Arc<Credentials>) -> Self {
         let dialer = Dialer::member(credentials.clone());
@@ -203,7 +200,7 @@ impl Forwarder {
         }
     }
 
-    /// Waits for a leader that can be reached, passes a call on and hands its answer back.
+    /// Waits for a reachable leader, forwards a call, and returns the response.
     pub(crate) async fn pass(
         &self,
         passed: Passed,
@@ -270,7 +267,7 @@ impl Forwarder {
                             Ok(Err(error)) => failed = Some(error),
                             Err(_) => return Err(no_leader(failed.as_ref())),
                         },
-                        // Dialling a machine without power takes seconds.
+                        // Dialing a dead machine takes seconds.
                         () = leads_no_more(leader.clone(), &address) => continue,
                     }
                     deadline.min(Instant::now() + Duration::from_millis(REDIAL_MS))
@@ -348,8 +345,8 @@ async fn attempt(
     }
 }
 
-/// Lets the next call dial anew. If the leader is dead that call then waits for the next
-/// leader; failing it at once would make agents back off for longer than a vote takes.
+/// Drops the cached channel. If the leader is dead, the next call then waits for its successor.
+/// Failing that call at once would make agents back off for longer than an election takes.
 async fn forget(lane: &LeaderChannel, leader: &LeaderAddress) {
     let mut cached = lane.cached.lock().await;
     if cached.as_ref().is_some_and(|c| c.leader == *leader) {
@@ -357,8 +354,7 @@ async fn forget(lane: &LeaderChannel, leader: &LeaderAddress) {
     }
 }
 
-/// Waits until this manager leads, for a call that was passed on to it as the leader. It may have
-/// won the vote and not serve yet.
+/// Holds a forwarded call until this manager leads. It may be elected but not ready yet.
 pub(crate) async fn once_leading(mut leader: watch::Receiver<Leader>) -> Result<(), Denied> {
     let start = Instant::now();
     loop {
@@ -374,13 +370,12 @@ pub(crate) async fn once_leading(mut leader: watch::Receiver<Leader>) -> Result<
     }
 }
 
-/// Whether the answer says that its sender does not lead. Nothing was done then.
+/// Returns whether the receiver rejected the call, without effect, because it is not the leader.
 fn turned_away(answer: &Response<Body>) -> bool {
     answer.headers().contains_key(metadata::NOT_LEADING)
 }
 
-/// Waits until the leader is known to be another than `to`, but not for long: it may be about to
-/// serve.
+/// Waits briefly for a leader other than `to`, which may itself be about to become ready.
 async fn wait_for_another(leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     tokio::select! {
         () = leads_no_more(leader, to) => {}
@@ -388,21 +383,21 @@ async fn wait_for_another(leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     }
 }
 
-/// Ends when `to` is not the last leader that is known of.
+/// Completes when a leader other than `to` is known.
 async fn leads_no_more(mut leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     let moved = |now: &Leader| match now {
         Leader::Elsewhere(now) => now != to,
         Leader::Here => true,
-        // A vote is under way; the old leader may win it.
+        // An election is in progress, and the old leader may win it.
         Leader::Unknown => false,
     };
     if leader.wait_for(moved).await.is_err() {
-        // Nobody follows leadership any more: the answer decides.
+        // Leadership is no longer tracked, so only the response can end the call.
         std::future::pending::<()>().await;
     }
 }
 
-/// Ends when there has been no leader for longer than a vote takes.
+/// Completes when no leader has been known for longer than an election takes.
 async fn silent(mut leader: watch::Receiver<Leader>) {
     loop {
         let lost = leader.wait_for(|now| *now == Leader::Unknown).await.is_ok();
@@ -411,14 +406,14 @@ async fn silent(mut leader: watch::Receiver<Leader>) {
         }
         let found = async { leader.wait_for(|now| *now != Leader::Unknown).await.is_ok() };
         tokio::select! {
-            // Otherwise this manager is ending: nobody is found any more.
+            // `false` means that this manager is stopping, so let the timer expire.
             true = found => {}
             () = sleep(Duration::from_millis(SILENCE_MS)) => return,
         }
     }
 }
 
-/// Ends when a call that `to` was sent will not be answered, with what its caller is told.
+/// Completes with the caller's error once no response from `to` can be expected.
 async fn deposed(leader: watch::Receiver<Leader>, to: LeaderAddress) -> Status {
     let replaced = async {
         leads_no_more(leader.clone(), &to).await;
@@ -443,7 +438,7 @@ async fn send(
     let ready = channel.ready().await.map_err(|error| not_sent(&error))?;
     let answer = ready.call(request).await;
     answer.map_err(|error| match explain(&error) {
-        // The leader may have taken it and died, and whoever repeats a change may have it twice.
+        // The leader may have applied the write before it died, so a retry could apply it twice.
         None if !repeatable => Status::unavailable(format!(
             "the connection to the leader broke during the call; {DOUBT}"
         )),

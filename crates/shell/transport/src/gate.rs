@@ -1,12 +1,11 @@
-//! The gate in front of all services of a manager.
+//! The authorization layer in front of all services of a manager.
 //!
-//! For every call, in this order: who is at the other end of the connection; whom it speaks for, if
-//! it is a manager; may it; where is it answered. Services behind the gate find the [`Caller`] in
-//! the request's extensions and never look at certificates or forwarding metadata.
+//! For each call, it identifies the peer and, for a forwarded call, the original caller. It then
+//! checks the policy, and serves the call locally or forwards it. Services find the [`Caller`] in
+//! the request's extensions, and never see certificates or forwarding metadata.
 //!
-//! What a node may have follows its standing in the tables while it is being answered: streams to a
-//! node that is removed or demoted end. So do streams that only the leader sends, whoever reads
-//! them, when this manager has lost leadership: nothing may come on them any more.
+//! Authorization continues during a call: streams end when their node is removed or demoted.
+//! Leader-only streams also end when this manager loses leadership, since they would stay silent.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -39,23 +38,23 @@ use crate::login::on_behalf_of;
 use crate::metadata;
 use crate::until_over::{Over, UntilOver};
 
-/// A manager that leads no more has this long to lead again, or to end its streams in its own
-/// words: longer than a vote takes.
+/// The time for a deposed leader to be re-elected, or for its services to end their streams with
+/// their own status. It is longer than an election.
 const DEPOSED_MS: u64 = 2_000;
 
-/// How often the open calls of a user are decided again, because a credential may have expired.
+/// How often a user's open calls are authorized again, because the credential may have expired.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
 
-/// On whose behalf a call is answered; in the extensions of every request behind the gate.
+/// The authenticated caller. It is stored in the extensions of every authorized request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// How it is known.
+    /// The kind of caller.
     pub kind: CallerKind,
-    /// Which node it is; `None` without a certificate. On the local socket: this node.
+    /// The calling node, or `None` without a certificate. On the local socket, it is this node.
     pub subject: Option<Subject>,
-    /// The manager that passed the call on.
+    /// The manager that forwarded the call.
     pub forwarded_by: Option<NodeId>,
-    /// Where it called from; `None` on a local socket.
+    /// The caller's address, or `None` on a local socket.
     pub remote_addr: Option<SocketAddr>,
 }
 
@@ -65,7 +64,7 @@ pub struct GateLayer<V> {
     shared: Arc<Shared<V>>,
 }
 
-/// One server's gate.
+/// Authorizes and routes the calls of one server.
 #[derive(Clone, Debug)]
 pub struct Gate<S, V> {
     inner: S,
@@ -80,7 +79,7 @@ struct Shared<V> {
     view: V,
 }
 
-/// Who asks for what.
+/// The inputs of an authorization decision.
 #[derive(Clone, Debug)]
 struct Asked {
     method: &'static str,
@@ -90,11 +89,11 @@ struct Asked {
     remote_addr: Option<SocketAddr>,
 }
 
-/// A call that may go on.
+/// An authorized call.
 struct Admitted {
     asked: Asked,
     decision: Decision,
-    /// Changes when the decision may.
+    /// Signals that the decision may have changed.
     standings: watch::Receiver<u64>,
 }
 
@@ -104,7 +103,7 @@ impl Caller {
     /// The caller of a request.
     ///
     /// # Errors
-    /// An internal error if the server has no gate.
+    /// An internal error if the server has no authorization layer.
     pub fn of<T>(request: &tonic::Request<T>) -> Result<&Self, Status> {
         let missing = || Status::internal("the server has no gate in front of its services");
         request.extensions().get::<Self>().ok_or_else(missing)
@@ -127,7 +126,7 @@ impl Caller {
         matches!(self.kind, CallerKind::User(role) if role < Role::Admin)
     }
 
-    /// The identity to pass along; a local caller is this node itself.
+    /// Returns the identity to forward. A local caller needs none, because it acts as this node.
     fn forwarded(&self) -> Option<Forwarded> {
         match (self.kind, self.subject) {
             (CallerKind::LocalSocket, _) => None,
@@ -140,8 +139,8 @@ impl Caller {
 // === impl GateLayer ===
 
 impl<V: ClusterView> GateLayer<V> {
-    /// A gate for the node with these credentials in the cluster that `view` shows. Clones share
-    /// the connection to the leader.
+    /// Creates the layer for the node with these credentials. Clones share the connection to the
+    /// leader.
     #[must_use]
     pub fn new(credentials: Arc<Credentials>, view: V) -> Self {
         let forwarder = Forwarder::new(credentials.clone());
@@ -189,7 +188,7 @@ where
             Ok(admitted) => admitted,
             Err(status) => return Box::pin(async move { Ok(status.into_http()) }),
         };
-        // The clone that was polled ready answers; the fresh one waits for its turn.
+        // Use the instance that was polled ready, and keep a clone for the next call.
         let fresh = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, fresh);
         let shared = self.shared.clone();
@@ -205,7 +204,7 @@ where
 
 type Answer<S> = Result<Response<Body>, <S as Service<Request<Body>>>::Error>;
 
-/// Has a call answered where it is to be.
+/// Serves a call locally or forwards it.
 fn route<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
@@ -230,7 +229,7 @@ where
     }
 }
 
-/// Answers a call, for as long as its caller may have the answer and this manager may give it.
+/// Serves a call until it completes, the caller loses access, or required leadership is lost.
 async fn answer<S, V>(
     shared: Arc<Shared<V>>,
     mut inner: S,
@@ -268,7 +267,7 @@ where
     }
 }
 
-/// Answers a call although it was meant for another manager: this one leads now.
+/// Authorizes a call again and serves it, after this manager has become the leader.
 async fn answer_anew<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
@@ -288,7 +287,7 @@ where
     }
 }
 
-/// Passes a call on to the leader, whoever that is in the end.
+/// Forwards a call to the leader, or serves it if this manager is elected meanwhile.
 async fn pass<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
@@ -314,7 +313,7 @@ where
     }
 }
 
-/// Ends when the caller of a call may not have its answer any more, and says why.
+/// Completes with an error status when the caller loses access.
 async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> Status {
     let Admitted {
         asked,
@@ -328,7 +327,7 @@ async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> 
             () = async { sleep(EXPIRY_PERIOD).await }, if expires => Ok(()),
         };
         if changed.is_err() {
-            // This manager is ending, and its answers with it.
+            // The manager is stopping, which ends its streams anyway.
             return std::future::pending().await;
         }
         if let Err(denied) = shared.decide(asked.clone()) {
@@ -337,12 +336,12 @@ async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> 
     }
 }
 
-/// Ends when this manager has lost leadership, with what is said then to whoever still reads.
+/// Completes with an error status when this manager has lost leadership.
 async fn deposed(mut leader: watch::Receiver<Leader>) -> Status {
     loop {
         let lost = leader.wait_for(|now| *now != Leader::Here).await.is_ok();
         if !lost {
-            // This manager is ending, and its answers with it.
+            // The manager is stopping, which ends its streams anyway.
             return std::future::pending().await;
         }
         let again = async { leader.wait_for(|now| *now == Leader::Here).await.is_ok() };
@@ -358,7 +357,7 @@ async fn deposed(mut leader: watch::Receiver<Leader>) -> Status {
     }
 }
 
-/// What a manager that passed a call on is told by one that does not lead.
+/// Returns the response to a forwarded call when this manager is not the leader.
 fn turned_away(denied: &Denied) -> Response<Body> {
     let mut answer = status(denied).into_http();
     let yes = http::HeaderValue::from_static("true");
@@ -400,7 +399,7 @@ impl Admitted {
 // === impl Shared ===
 
 impl<V: ClusterView> Shared<V> {
-    /// Decides a call; its forwarding metadata is gone afterwards.
+    /// Authorizes a call, and strips its forwarding metadata.
     fn admit(&self, request: &mut Request<Body>) -> Result<Admitted, Status> {
         let received = metadata::take(request.headers_mut());
         let info = request
@@ -418,7 +417,7 @@ impl<V: ClusterView> Shared<V> {
         } else {
             info.addr()
         };
-        // A method without a row has no name of its own.
+        // Only methods in the policy table have a static name.
         let path = request.uri().path();
         let method = policy::row(path).map(|row| row.method).ok_or_else(|| {
             let method = path.to_owned();
@@ -469,7 +468,7 @@ impl<V: ClusterView> Shared<V> {
     }
 }
 
-/// The view as `policy` wants it, with leadership read once per call.
+/// Adapts the view for `policy`, with leadership read once per call.
 struct GateFacts<'a, V> {
     view: &'a V,
     leads: bool,
@@ -627,7 +626,7 @@ mod tests {
     #[tokio::test]
     async fn a_local_reader_is_told_when_the_manager_that_answers_it_leads_no_more() {
         let view = Arc::new(Led(watch::Sender::new(Leader::Here)));
-        // One message, and then nothing that would end it.
+        // Sends one message, and then hangs.
         let says_little = tower::service_fn(|_: Request<Body>| async {
             let frames =
                 tokio_stream::once(Ok::<_, Status>(hyper::body::Frame::data("news".into())));

@@ -1,4 +1,4 @@
-//! TLS handshakes under way: a peer that does not finish its own keeps nobody else out.
+//! Limits concurrent TLS handshakes, so that stalled peers cannot lock others out.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -10,15 +10,14 @@ use tracing::debug;
 
 use crate::capacity::first_of_busiest;
 
-/// Handshakes under way at one time. Each holds a socket and some 50 KiB; a thousand nodes that
-/// reconnect at once pass in a few rounds, and silent peers cannot take more than this.
+/// The most concurrent handshakes. Each holds a socket and about 50 KiB. A thousand nodes that
+/// reconnect at once pass in a few rounds.
 const HANDSHAKES_MAX: usize = 256;
-/// A handshake is given this long before it has to make room for another one: several times what
-/// all of them take two busy cores, or a slow manager would begin them all and finish none. Our own
-/// dialers wait for 3 s.
+/// A handshake cannot be evicted before this time. It is several times what a full set takes on two
+/// busy cores. Otherwise a slow manager would start them all and finish none. Dialers wait for 3 s.
 const UNDISTURBED_MS: u64 = 1_500;
 
-/// All of a listener; they end with it.
+/// The pending handshakes of a listener. Dropping it aborts them.
 #[derive(Debug)]
 pub(crate) struct Handshakes {
     max: usize,
@@ -37,7 +36,7 @@ struct Handshake {
 // === impl Handshakes ===
 
 impl Handshakes {
-    /// Handshakes that may hold so many descriptors.
+    /// Creates a set that uses at most `descriptors` file descriptors.
     pub(crate) fn new(descriptors: usize) -> Self {
         Self {
             max: descriptors.clamp(1, HANDSHAKES_MAX),
@@ -57,7 +56,7 @@ impl Handshakes {
         self.under_way.push_back(Handshake { from, since, task });
     }
 
-    /// Waits until one more may begin: for one to end, or for one that has had its time.
+    /// Waits until another handshake may begin, because one has finished or can be evicted.
     pub(crate) async fn make_room(&mut self) {
         loop {
             while self.tasks.try_join_next().is_some() {}
@@ -75,7 +74,7 @@ impl Handshakes {
         }
     }
 
-    /// Which has to make room, and from when on.
+    /// Returns the next handshake to evict, and the earliest time for that.
     fn next_to_go(&self) -> (usize, Instant) {
         let next = first_of_busiest(self.under_way.iter().map(|one| one.from)).unwrap_or_default();
         let undisturbed = Duration::from_millis(UNDISTURBED_MS);

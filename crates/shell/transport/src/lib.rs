@@ -1,14 +1,12 @@
-//! TLS between nodes: listeners, channels, and the gate every call passes.
+//! Mutual TLS between nodes: listeners, channels and the authorization layer.
 //!
-//! - [`Credentials`] holds a node's key, chain and roots; replacing them affects every handshake
-//!   from then on and needs no restart.
-//! - [`Listener`] and [`LocalListener`] accept connections and attach to each who is at its other
-//!   end.
-//! - [`Dialer`] opens HTTP/2 channels and says in one sentence why it could not.
-//! - [`Gate`] wraps all services of a manager: it finds out who calls, asks `policy`, attaches the
-//!   [`Caller`] to the request or passes the call on to the leader.
+//! - [`Credentials`] holds a node's key, chain and roots. They can be replaced without a restart.
+//! - [`Listener`] and [`LocalListener`] accept connections and identify their peers.
+//! - [`Dialer`] opens HTTP/2 channels, with descriptive errors.
+//! - [`Gate`] wraps all services of a manager. It checks each call with `policy`, and then attaches
+//!   the [`Caller`] to the request or forwards the call to the leader.
 //!
-//! Nothing here knows a single message: calls travel through as HTTP/2 requests.
+//! This crate decodes no messages. It handles calls as opaque HTTP/2 requests.
 
 mod anonymous;
 mod capacity;
@@ -49,5 +47,6 @@ pub use policy::Standing;
 pub use routes::Routes;
 pub use server::{local_server_builder, server_builder};
 
-/// Metadata of a session: a number that tells two machines with one certificate apart.
+/// The session metadata key for a fingerprint that distinguishes machines with the same
+/// certificate.
 pub const MACHINE_KEY: &str = "swarm-machine";

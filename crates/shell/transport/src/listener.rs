@@ -23,12 +23,12 @@ use crate::handshakes::Handshakes;
 use crate::network::{Port, Stream};
 use crate::revocation::Members;
 
-/// A peer that has not finished its handshake by then is dropped.
+/// The TLS handshake timeout.
 const HANDSHAKE_MS_MAX: u64 = 5_000;
 /// Connections that are ready but not yet taken by the server. The server takes them at once, so a
 /// few are enough.
 const READY_MAX: usize = 16;
-/// Pause after the system refuses to accept, for example out of file descriptors.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY_MS: u64 = 100;
 
 /// A bound TCP port that speaks TLS with the node's current credentials.
@@ -40,7 +40,7 @@ pub struct Listener {
     addr: SocketAddr,
 }
 
-/// Connections that are ready; dropping it closes the port, which [`Closer::freed`] waits for.
+/// A stream of accepted connections. Dropping it closes the port; see [`Closer::freed`].
 #[derive(Debug)]
 pub struct Incoming {
     ready: mpsc::Receiver<Connection>,
@@ -51,7 +51,7 @@ pub struct Incoming {
 /// Why an address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process has it.
+    /// Another process is using the port.
     #[error(
         "cannot listen on {addr}: the port is in use by another process; stop it or choose another \
          address"
@@ -60,7 +60,7 @@ pub enum BindError {
         /// The address.
         addr: String,
     },
-    /// No such address here.
+    /// This machine does not have the address.
     #[error("cannot listen on {addr}: this machine has no such address")]
     NoSuchAddress {
         /// The address.
@@ -74,12 +74,12 @@ pub enum BindError {
         /// The path.
         addr: String,
     },
-    /// Anything else the system says.
+    /// Any other I/O error.
     #[error("cannot listen on {addr}: {source}")]
     System {
         /// The address.
         addr: String,
-        /// The system's word.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -87,7 +87,7 @@ pub enum BindError {
 // === impl BindError ===
 
 impl BindError {
-    /// The error of an address that could not be bound.
+    /// Classifies the I/O error from binding `addr`.
     #[must_use]
     pub fn new(addr: String, source: io::Error) -> Self {
         match source.kind() {
@@ -104,7 +104,7 @@ impl Listener {
     /// Binds an address; port 0 takes a free one.
     ///
     /// # Errors
-    /// [`BindError`] in one sentence.
+    /// If the address is in use or unavailable.
     pub async fn bind(addr: SocketAddr, credentials: Arc<Credentials>) -> Result<Self, BindError> {
         let failed = |source| BindError::new(addr.to_string(), source);
         let tcp = Port::bind(&credentials.network(), addr)
@@ -113,11 +113,10 @@ impl Listener {
         Self::on(tcp, credentials).map_err(failed)
     }
 
-    /// Takes over a port that was bound before there were credentials. Who connected meanwhile is
-    /// served.
+    /// Adopts a port that was bound before the credentials existed, with its pending connections.
     ///
     /// # Errors
-    /// [`BindError`] if the system refuses to go on with it.
+    /// If the socket cannot be registered with the runtime.
     pub fn over(
         bound: std::net::TcpListener,
         credentials: Arc<Credentials>,
@@ -141,7 +140,7 @@ impl Listener {
         })
     }
 
-    /// Has it close the connections of nodes that are removed from this cluster.
+    /// Makes the listener close the connections of nodes that are removed from the cluster.
     #[must_use]
     pub fn of_cluster(self, view: impl ClusterView) -> Self {
         let members = Members(Some(Arc::new(view)));
@@ -219,7 +218,7 @@ async fn handshake(
 // === impl Incoming ===
 
 impl Incoming {
-    /// Runs an accept loop that ends with the result.
+    /// Spawns an accept loop, which runs until the returned stream is dropped.
     pub(crate) fn start<F>(accept: impl FnOnce(mpsc::Sender<Connection>, Closer) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

@@ -1,4 +1,5 @@
-//! The local control socket. Whoever can open it acts as the node: the file system protects it.
+//! The local control socket. Anyone who can open it acts as the node, so file permissions protect
+//! it.
 
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -17,7 +18,7 @@ use crate::listener::{BindError, Incoming};
 const DIRECTORY_MODE: u32 = 0o700;
 /// Mode of the socket itself.
 const SOCKET_MODE: u32 = 0o600;
-/// Pause after the system refuses to accept.
+/// The delay after `accept` fails.
 const ACCEPT_RETRY_MS: u64 = 100;
 
 /// A bound unix socket. Its file goes away when the listener does.
@@ -37,11 +38,10 @@ struct SocketFile {
 // === impl LocalListener ===
 
 impl LocalListener {
-    /// Binds a path. Missing directories are made with mode 0700; a socket that nobody answers is
-    /// replaced.
+    /// Binds a path, and replaces a stale socket. Missing directories are created with mode 0700.
     ///
     /// # Errors
-    /// [`BindError::Answered`] if a process serves the socket, or what the system says.
+    /// [`BindError::Answered`] if a process serves the socket, or an I/O error.
     pub async fn bind(path: &Path) -> Result<Self, BindError> {
         let shown = path.display().to_string();
         let failed = |source| BindError::new(shown.clone(), source);
@@ -71,7 +71,7 @@ impl LocalListener {
         })
     }
 
-    /// Accepts on a socket whose file is somebody else's, and stays.
+    /// Adopts an existing socket. Its file is not removed on drop.
     #[must_use]
     pub fn over(unix: UnixListener) -> Self {
         Self { unix, file: None }

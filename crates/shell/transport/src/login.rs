@@ -1,6 +1,6 @@
-//! The user whose call is being answered.
+//! The user of the current call.
 //!
-//! It is not in the request, so that the code that reads and writes the cluster state finds it
+//! It is a task-local value, so that the code that reads and writes the cluster state finds it
 //! whichever service calls that code.
 
 use tonic::Status;
@@ -18,7 +18,7 @@ pub(crate) fn on_behalf_of<F: Future>(
     LOGIN.scope(login, work)
 }
 
-/// Runs work that a manager does by itself, and that no role limits.
+/// Runs a manager's internal work, which no user role restricts.
 pub fn as_manager<F: Future>(work: F) -> impl Future<Output = F::Output> {
     on_behalf_of(None, work)
 }
@@ -26,7 +26,7 @@ pub fn as_manager<F: Future>(work: F) -> impl Future<Output = F::Output> {
 /// The credential of the calling user; `None` if the caller is known not to be a user.
 ///
 /// # Errors
-/// If the caller is unknown, as in a task that a service has spawned or in the body of its answer.
+/// If the caller is unknown, as in a task that a service has spawned or in a response stream.
 pub fn current_login() -> Result<Option<Login>, Status> {
     let unknown = |_| Status::internal("the manager does not know on whose behalf it acts");
     LOGIN.try_with(|login| *login).map_err(unknown)

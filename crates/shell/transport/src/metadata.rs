@@ -1,11 +1,11 @@
-//! The metadata a follower sends along when it passes a call on, with SwarmKit's names and meaning.
+//! The metadata that a follower adds to a forwarded call, compatible with SwarmKit's.
 //!
 //! | key | value |
 //! |---|---|
-//! | `forwarded_cert` | `true` when a caller's identity is passed along |
+//! | `forwarded_cert` | `true` if a caller's identity is forwarded |
 //! | `forwarded_cert_cn`, `_org`, `_ou` | its certificate's names; empty without a certificate |
-//! | `remote_addr` | where the caller called from |
-//! | `redirect` | one value per hop: who passed it on |
+//! | `remote_addr` | the caller's address |
+//! | `redirect` | the forwarding manager; one value per hop |
 //!
 //! Reading always removes all of it: services never see metadata that a caller could have forged.
 
@@ -23,31 +23,31 @@ const UNIT: &str = "forwarded_cert_ou";
 const REMOTE_ADDR: &str = "remote_addr";
 const REDIRECT: &str = "redirect";
 
-/// The unit of a user, whose name is the digest of a credential. A manager that knows no users
-/// cannot read it, and refuses the call.
+/// The OU of a forwarded user, whose CN is the credential's digest. A release without users cannot
+/// parse it, and rejects the call.
 const USER_UNIT: &str = "swarm-user";
 
-/// In the answer of a manager that was passed a call and does not lead. Nothing was done.
+/// Marks the response of a manager that rejected a forwarded call because it is not the leader.
 pub(crate) const NOT_LEADING: &str = "swarm-not-leading";
 
 /// All keys of forwarding metadata.
 pub const KEYS: [&str; 6] = [CERT, NAME, ORGANISATION, UNIT, REMOTE_ADDR, REDIRECT];
 
-/// What arrived with a call.
+/// The parsed forwarding metadata of a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Received {
-    /// The identity passed along; `Err` if it cannot be read.
+    /// The forwarded identity, or `Err` if it is malformed.
     pub(crate) forwarded: Option<Result<Forwarded, Unreadable>>,
     pub(crate) remote_addr: Option<SocketAddr>,
     pub(crate) hops: usize,
 }
 
-/// Forwarding metadata that is not a node's identity.
+/// A forwarded identity is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("forwarded identity cannot be read: {0} is missing, repeated or malformed")]
 pub(crate) struct Unreadable(&'static str);
 
-/// Whether a call says that a manager passed it on.
+/// Returns whether a call claims to be forwarded by a manager.
 #[must_use]
 pub fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(REDIRECT)
@@ -55,7 +55,7 @@ pub fn is_forwarded(headers: &HeaderMap) -> bool {
 
 /// Takes all forwarding metadata out of a call's headers.
 pub(crate) fn take(headers: &mut HeaderMap) -> Received {
-    // Most calls have none, and a look at their few names costs less than a search for each key.
+    // Most calls have none, and scanning their few headers is cheaper than looking up each key.
     if !headers.keys().any(|name| KEYS.contains(&name.as_str())) {
         return Received::default();
     }
@@ -70,9 +70,9 @@ pub(crate) fn take(headers: &mut HeaderMap) -> Received {
     received
 }
 
-/// Adds what the leader has to know about a call that is passed on.
+/// Adds the forwarding metadata to a call.
 ///
-/// A caller on the local socket is this node itself: nothing but the hop is added.
+/// A caller on the local socket acts as this node, so only the hop is added.
 pub(crate) fn add(
     headers: &mut HeaderMap,
     caller: Option<Forwarded>,
@@ -126,7 +126,7 @@ fn parsed<T: FromStr>(headers: &HeaderMap, key: &'static str) -> Result<T, Unrea
         .ok_or(Unreadable(key))
 }
 
-/// The value of a key that is there exactly once and is text.
+/// Returns a key's value if it occurs exactly once and is text.
 fn text<'a>(headers: &'a HeaderMap, key: &'static str) -> Option<&'a str> {
     let mut values = headers.get_all(key).iter();
     match (values.next(), values.next()) {

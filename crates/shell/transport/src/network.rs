@@ -1,7 +1,7 @@
-//! The network under TLS: that of the system, or another one that a simulation brings along.
+//! The network below TLS: the system's, or a simulated one.
 //!
-//! Everything above it, from handshakes to forwarding, is the same on both. The system's is an
-//! ordinary socket without a detour. Local sockets are always the system's.
+//! All code above it, from handshakes to forwarding, is the same for both. The system's sockets are
+//! used without dynamic dispatch. Unix sockets are never simulated.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What a [`Network`] answers with, once it has happened.
+/// The future of an operation on a [`Network`].
 pub type Soon<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A connection of a simulated network.
@@ -21,28 +21,28 @@ pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
-/// A network that is not the system's.
+/// A simulated network.
 pub trait Network: std::fmt::Debug + Send + Sync {
-    /// The addresses that `HOST:PORT` stands for.
+    /// Resolves `HOST:PORT`.
     fn lookup(&self, addr: &str) -> io::Result<Vec<SocketAddr>>;
 
-    /// Connects to one of them.
+    /// Connects to an address.
     fn connect(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Wire>>;
 
     /// Binds an address of this machine.
     fn listen(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Accepts>>;
 }
 
-/// A bound address of a simulated network.
+/// A listener on a simulated network.
 pub trait Accepts: Send + Sync {
     /// The address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
-    /// The next connection, and where it comes from.
+    /// Accepts a connection, and returns it with its remote address.
     fn accept(&self) -> Soon<'_, (Box<dyn Wire>, SocketAddr)>;
 }
 
-/// Whichever network a node is on; `None` is the system's.
+/// A node's network. `None` selects the system's.
 pub(crate) type NetworkChoice = Option<Arc<dyn Network>>;
 
 /// A connection.
@@ -57,7 +57,7 @@ pub(crate) enum Port {
     Simulated(Box<dyn Accepts>),
 }
 
-/// The addresses that `HOST:PORT` stands for.
+/// Resolves `HOST:PORT`.
 pub(crate) async fn lookup(network: &NetworkChoice, addr: &str) -> io::Result<Vec<SocketAddr>> {
     match network {
         None => Ok(tokio::net::lookup_host(addr).await?.collect()),

@@ -1,8 +1,8 @@
-//! A stream whose first bytes were read ahead of its user.
+//! A stream that can peek at the server's HTTP/2 preface.
 //!
-//! In TLS 1.3 a client is done before the server has looked at its certificate, and an HTTP/2
-//! server speaks first. Waiting for those first bytes turns a refused certificate, or a peer that
-//! speaks something else, into an error of connecting instead of a broken first call.
+//! In TLS 1.3, a client finishes its handshake before the server has verified its certificate.
+//! Waiting for the preface turns a rejected certificate or a wrong protocol into a dial error,
+//! instead of a failure of the first call.
 
 use std::io;
 use std::pin::Pin;
@@ -16,14 +16,14 @@ const FRAME_HEADER_BYTES: usize = 9;
 /// Kind of the frame every HTTP/2 server sends first.
 const SETTINGS: u8 = 4;
 
-/// A stream with bytes to be read before its own.
+/// A stream that replays the bytes that were peeked at.
 #[derive(Debug)]
 pub(crate) struct PrefixedIo<S> {
     first: Bytes,
     stream: S,
 }
 
-/// What came first.
+/// What the server sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstWords {
     /// The beginning of HTTP/2.
@@ -35,7 +35,7 @@ pub(crate) enum FirstWords {
 }
 
 impl<S> PrefixedIo<S> {
-    /// Nothing read ahead.
+    /// Wraps a stream.
     pub(crate) fn nothing(stream: S) -> Self {
         Self {
             first: Bytes::new(),

@@ -1,6 +1,6 @@
-//! A request that can be sent again, because all of its body is kept.
+//! Buffers a request body, so that the request can be retried.
 //!
-//! Only short bodies are: that of a question has some hundred bytes.
+//! Only short bodies are buffered. A read request has a few hundred bytes.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,16 +13,16 @@ use hyper::body::{Body as HttpBody, Frame};
 use tonic::Status;
 use tonic::body::Body;
 
-/// Longest body that is kept.
+/// The size limit of a buffered body.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
-/// A request that travels once, or as often as needed.
+/// A request that can be sent once, or repeatedly.
 pub(crate) enum ReplayBody {
     Once(Request<Body>),
     Again(Parts, VecDeque<Bytes>),
 }
 
-/// A body of which a part was read already.
+/// A partly or fully buffered body.
 struct Read {
     first: VecDeque<Bytes>,
     rest: Option<Body>,
@@ -31,10 +31,10 @@ struct Read {
 // === impl ReplayBody ===
 
 impl ReplayBody {
-    /// Reads the body of a request, to keep it; a long one, or one with trailers, travels once.
+    /// Buffers a request's body. A request with a long body or with trailers can be sent only once.
     ///
     /// # Errors
-    /// What broke the caller's stream.
+    /// If reading the body fails.
     pub(crate) async fn keep(request: Request<Body>) -> Result<Self, Status> {
         let (parts, mut body) = request.into_parts();
         let (mut kept, mut bytes) = (VecDeque::new(), 0);
@@ -54,7 +54,7 @@ impl ReplayBody {
         Ok(Self::Again(parts, kept))
     }
 
-    /// The request to send now, and what can be sent later if that comes to nothing.
+    /// Returns the request to send now, and a copy for a retry if possible.
     pub(crate) fn split(self) -> (Request<Body>, Option<Self>) {
         match self {
             Self::Once(request) => (request, None),
@@ -67,7 +67,7 @@ impl ReplayBody {
         }
     }
 
-    /// The request, to be answered here.
+    /// Returns the request, for serving it locally.
     pub(crate) fn into_request(self) -> Request<Body> {
         self.split().0
     }

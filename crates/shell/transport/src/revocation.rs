@@ -14,8 +14,8 @@ use crate::clock;
 use crate::credentials::Credentials;
 use crate::forward::ClusterView;
 
-/// Time for the calls that are under way, among them those that tell of the new root or of the
-/// removal. Nodes that have a new certificate then reconnect with it.
+/// The grace period for open calls, which include those that announce the new root or the removal.
+/// Nodes that have a new certificate then reconnect with it.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Tells a listener which nodes were removed, if it serves a cluster.
@@ -28,7 +28,7 @@ impl std::fmt::Debug for Members {
     }
 }
 
-/// Cancels `close` once the certificate of a node has stopped counting.
+/// Cancels `close` when a node's certificate is no longer accepted.
 pub(crate) async fn watch(
     (credentials, members): (Arc<Credentials>, Members),
     (node, chain): (NodeId, Vec<CertificateDer<'static>>),
@@ -75,6 +75,6 @@ fn is_revoked(credentials: &Credentials, chain: &[CertificateDer<'_>]) -> bool {
     let current = credentials.current();
     let roots = &current.node().roots;
     let verified = roots.verify(leaf, intermediates, clock::now(), Usage::Client);
-    // An expired certificate starts no call, and its streams must outlast a renewal of this node.
+    // Ignore expiry: it blocks new calls, but open streams must survive this node's own renewal.
     verified.is_err_and(|error| !matches!(error, ChainError::Clock(_)))
 }

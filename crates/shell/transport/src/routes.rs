@@ -1,4 +1,4 @@
-//! The services of a server, found by the name that a call's path begins with.
+//! Routes calls to services by the first segment of their path.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers with the code of its number.
+    /// Responds with the status code `CODE`.
     #[derive(Clone)]
     struct Fixed<const CODE: i32>;
 

@@ -6,17 +6,17 @@ use tonic::transport::Server;
 
 use crate::dialer::{CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, STREAM_WINDOW_BYTES};
 
-/// An idle client is probed this often; one that lost power is noticed and its streams end.
+/// The ping interval for idle clients. It detects dead peers, so that their streams end.
 const KEEP_ALIVE_MS: u64 = 5_000;
-/// A probe without an answer for this long ends the connection.
+/// The ping timeout, after which the connection is closed.
 const KEEP_ALIVE_TIMEOUT_MS: u64 = 5_000;
-/// Calls at one time on one connection. A follower passes all its workers' long-lived streams
-/// (five each) on over one connection, so this bounds a follower at some 6,500 workers.
+/// The most concurrent calls per connection. A follower forwards five long-lived streams per worker
+/// over one connection, so this limits it to about 6,500 workers.
 const STREAMS_MAX: u32 = 32_768;
 /// Bytes of headers in one request; forwarding metadata and trace headers have well below 2 KiB.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 
-/// A server with the settings all of them share; add the gate and the services to it.
+/// Returns a server builder with the common settings. Add the authorization layer and the services.
 #[must_use]
 pub fn server_builder() -> Server {
     Server::builder()
@@ -29,8 +29,8 @@ pub fn server_builder() -> Server {
         .max_frame_size(FRAME_BYTES_MAX)
 }
 
-/// The same for callers on this machine. They cannot lose power, and one that is stopped for a
-/// while goes on later.
+/// Returns a builder for local sockets, without pings. Local connections cannot be half-open, and a
+/// suspended client may resume later.
 #[must_use]
 pub fn local_server_builder() -> Server {
     server_builder().http2_keepalive_interval(None)

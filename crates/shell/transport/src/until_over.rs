@@ -1,8 +1,8 @@
-//! The body of an answer that ends before its stream does: because the leader that sends it was
-//! deposed or fell silent, or because the caller may not have it any more.
+//! A response body that can be ended early with a status: when the leader is deposed or lost, or
+//! when the caller loses access.
 //!
-//! It ends with a status. A stream would otherwise hang on a leader that lost power until its
-//! connection is given up, and a demoted manager would go on watching.
+//! Otherwise a stream from a dead leader would hang until its connection times out, and a demoted
+//! manager could keep watching.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,20 +14,20 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-/// Ends when the answer is over, with what its receiver is told.
+/// Completes with the status that ends the response.
 pub(crate) type Over = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 pub(crate) struct UntilOver {
     inner: Body,
     over: Over,
     broken: fn(Status) -> Status,
-    /// Whether what has arrived already is still handed on.
+    /// Whether frames that have already arrived are still delivered.
     drains: bool,
     ended: bool,
 }
 
 impl UntilOver {
-    /// The answer of a leader, until that is deposed; what has arrived by then is handed on.
+    /// Wraps a leader's response. Frames that arrived before it was deposed are still delivered.
     pub(crate) fn deposed(inner: Body, over: Over) -> Self {
         let broken = |why: Status| {
             let why = why.message();
@@ -44,7 +44,7 @@ impl UntilOver {
         }
     }
 
-    /// The answer to a caller, until that may not have it any more; nothing is handed on then.
+    /// Wraps a response that ends at once, without further frames, when the caller loses access.
     pub(crate) fn refused(inner: Body, over: Over) -> Self {
         Self {
             inner,

@@ -1,7 +1,7 @@
 //! Certificate checks inside TLS handshakes: `pki` decides, the TLS library checks signatures.
 //!
-//! A peer whose certificate leads to a root but does not read as a node's is refused here, so that
-//! no code behind a connection ever meets a certificate without an identity.
+//! A certificate that chains to a root but has no node identity is rejected here, so that later
+//! code never has to handle one.
 
 use pki::chain::{ChainError, RootBundle, Usage};
 use pki::renewal::ClockProblem;
@@ -20,19 +20,19 @@ use std::time::Duration;
 use crate::clock;
 use crate::credentials::provider;
 
-/// Checks clients: no certificate, or a node's.
+/// Accepts clients with a node certificate or with none.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     roots: RootBundle,
 }
 
-/// Checks servers: a node's certificate that carries the expected name.
+/// Accepts servers whose node certificate has the expected name.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     roots: RootBundle,
 }
 
-/// Checks only that the server holds the key of whatever certificate it shows.
+/// Accepts any server that has the key of the certificate that it presents.
 #[derive(Debug)]
 pub(crate) struct AnyServer;
 
@@ -48,7 +48,7 @@ impl ServerVerifier {
     }
 }
 
-/// The TLS library's word for a refusal; it decides which alert the peer gets.
+/// Converts a verification error to the TLS error that selects the peer's alert.
 fn refusal(error: ChainError, now: UnixTime) -> Error {
     let seconds = now.as_secs();
     let moment = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -102,12 +102,12 @@ macro_rules! handshake_signatures {
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        // Nodes that are about to join have none.
+        // Joining nodes have no certificate yet.
         false
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // No hints: clients then show the certificate they have, whichever root it is from.
+        // Without hints, clients present their certificate whichever root issued it.
         &[]
     }
 

@@ -1,4 +1,4 @@
-//! Authorities on loopback that are down, silent, or answer with something else.
+//! Tests against external CAs on loopback that time out or return invalid responses.
 
 use pki::csr::CheckedCsr;
 use pki::{CertificateOrder, Csr, RootCa, Serial};
@@ -32,7 +32,7 @@ fn acceptor(root: &RootCa) -> TlsAcceptor {
     Arc::new(config.with_single_cert(chain, key.into()).unwrap()).into()
 }
 
-/// An authority that answers one request with this body, or never without one.
+/// Starts a CA that answers one request with `body`. With `None`, it never answers.
 async fn authority(root: &RootCa, body: Option<Value>) -> ExternalCa {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, acceptor) = (

@@ -1,4 +1,4 @@
-//! Tests of the ledger with a log that commits when told to.
+//! Tests of the replicated store, with a log that commits on demand.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const FIRST: Leadership = Leadership { term: 1, epoch: 0 };
 #[derive(Default)]
 struct HeldLog(Mutex<VecDeque<Held>>);
 
-/// A proposal with its term, and how to tell its outcome.
+/// A proposal's term, and the sender for its outcome.
 type Held = (u64, oneshot::Sender<Result<(), ProposeFailure>>);
 
 impl Log for Arc<HeldLog> {
@@ -89,7 +89,7 @@ async fn a_writer_waits_while_too_much_is_in_flight() {
     drop(held);
 }
 
-/// A transaction of as many bytes as its descriptions have.
+/// Encodes a transaction as one byte for each byte of its descriptions.
 fn sized(tx: &Transaction) -> Bytes {
     let size = |action: &Action| match action {
         Action::Create(store::Object::Extension(e)) => e.description.len(),
@@ -179,7 +179,7 @@ async fn a_follower_refuses_to_write() {
     assert!(matches!(result, Err(WriteError::NotLeader)));
 }
 
-/// Writes in the background, with confirmation by `confirmed`.
+/// Spawns a write. `confirmed` is the result of its leadership check.
 fn writing(
     ledger: &Arc<Ledger>,
     name: &'static str,
@@ -367,7 +367,7 @@ fn a_reader_that_keeps_up_is_never_told_that_it_fell_behind() {
     });
 }
 
-/// A ledger and its machine's clock, which starts at `START` and is as far ahead as it says.
+/// Returns a store whose wall clock starts at `START`, and the clock's offset in seconds.
 fn with_clock() -> (Arc<Ledger>, Arc<AtomicU64>) {
     let ahead = Arc::new(AtomicU64::new(0));
     let (clock, set) = (Steady::at(START), ahead.clone());
@@ -399,7 +399,7 @@ async fn a_clock_that_is_set_wrong_for_a_moment_is_not_followed() {
     assert!(tokio::time::timeout(hour, &mut behind).await.is_ok());
 }
 
-/// Has a ledger apply transactions that make so many objects, and one that removes them.
+/// Applies one transaction that creates `count` objects, and one that removes them.
 fn make_and_remove(ledger: &Ledger, count: usize) {
     let mut made = Draft::new(&ledger.state(), Timestamp::ZERO);
     (0..count).for_each(|_| create(&mut made, "").unwrap());

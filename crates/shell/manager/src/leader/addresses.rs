@@ -1,8 +1,7 @@
-//! Addresses of managers follow what each of them says of its own.
+//! Records address changes of managers in the raft membership.
 //!
-//! A manager that came back at another address tells it with every call to the others, under its
-//! own certificate. They answer it there at once; the leader records it in the log, from which
-//! agents and operators have it.
+//! A manager sends its current address with every authenticated raft call. Its peers use that
+//! address at once. The leader also writes it to the log, from which agents and operators get it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +17,10 @@ use tokio::sync::watch;
 use super::controller::{Controller, Next};
 use crate::services::membership::is_reachable;
 
-/// How often the members are compared with what they say: they change without a commit.
+/// The polling interval. Members change without a commit.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Members whose record differs from what they say, this one among them.
+/// Returns the members, including this one, whose recorded address differs from the advertised one.
 fn outdated(
     members: &BTreeMap<RaftId, Member>,
     (own_id, own): (RaftId, &str),
@@ -60,7 +59,7 @@ impl Controller for AddressRecorder {
             let (node, addr) = (member.node_id.clone(), member.addr.clone());
             match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
-                // Another change of the members may be in flight.
+                // Another membership change may be in flight.
                 Err(error) => {
                     tracing::debug!(node, addr, %error, "an address is not recorded yet");
                     next = Next::RETRY;

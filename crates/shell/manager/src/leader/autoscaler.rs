@@ -1,4 +1,4 @@
-//! Carries out what [`autoscale::Controller`] decides.
+//! Applies the decisions of [`autoscale::Controller`].
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Autoscaler {
         }
     }
 
-    /// An order that the log does not take is decided again.
+    /// If the write fails, the next pass decides again.
     async fn carry_out(&self, ledger: &Ledger, order: Order) {
         let edit = |draft: &mut Draft| {
             let step = order.step(draft.state()).ok_or(())?;
@@ -54,7 +54,7 @@ impl Controller for Autoscaler {
     const NAME: &'static str = "autoscaler";
 
     async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
-        // The first service to watch gets one period to be measured.
+        // After an idle period, collect measurements for one period first.
         if std::mem::take(&mut self.is_idle) {
             return Next::after(PERIOD);
         }

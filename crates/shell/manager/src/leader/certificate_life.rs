@@ -1,5 +1,4 @@
-//! Applies a shortened life of certificates to those that are issued already: their nodes are
-//! asked to renew them.
+//! Asks nodes to renew their certificates after the certificate expiry setting is shortened.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +10,15 @@ use types::NodeId;
 
 use super::controller::{Controller, Next};
 
-/// Pause after each node, so that they do not all ask at once.
+/// The delay after each node, so that they do not all renew at once.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Follows the setting for the life of certificates.
+/// Applies the certificate expiry setting to existing certificates.
 #[derive(Default)]
 pub(super) struct CertificateLife(Shortening);
 
 impl CertificateLife {
-    /// The next node to ask. It stays the next one until it was asked.
+    /// Returns the next node that must renew, without advancing past it.
     async fn next_node(&mut self, state: &State) -> Option<NodeId> {
         loop {
             if let (id, true) = self.0.peek(state)? {

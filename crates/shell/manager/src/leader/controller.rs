@@ -1,7 +1,7 @@
-//! Controllers: the loops of a leader that compare the cluster with what it should be, and act.
+//! Controllers: the leader's reconciliation loops.
 //!
-//! A controller does one pass and says when the next is due. [`drive`] owns the loop, the feed of
-//! changes and the retry policy. What a pass does is decided by a pure function of another crate.
+//! A controller runs one pass and returns when the next is due. [`drive`] owns the loop, the change
+//! feed and the retry policy. The decisions are pure functions in other crates.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use manager_store::ledger::{Cursor, Ledger};
 use store::{Change, State};
 use tokio::time::sleep;
 
-/// Pause after a failed pass. It doubles with each further failure in a row.
+/// The delay after a failed pass. It doubles with each consecutive failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// One job of the leader. It lives for one leadership, and may be dropped at any point.
+/// A reconciliation loop. It lives for one leadership, and may be dropped at any await point.
 pub(crate) trait Controller: Send + 'static {
-    /// Names it as the reason if it ends a leadership.
+    /// The name that is logged if the controller exits and so ends the leadership.
     const NAME: &'static str;
 
     /// Pause before the first pass.
@@ -73,13 +73,13 @@ impl Next {
         Self::with(Timer::After(pause))
     }
 
-    /// Or when such a change is committed, also during the pass.
+    /// Also runs the next pass when a matching change commits, including one during this pass.
     pub(crate) fn or_change(self, matters: fn(&Change) -> bool) -> Self {
         let matters = Some(matters);
         Self { matters, ..self }
     }
 
-    /// Changes count only after this pause, so that a burst of them causes few passes.
+    /// Delays the reaction to changes, so that a burst of them causes few passes.
     pub(crate) fn debounced(self, debounce: Duration) -> Self {
         Self { debounce, ..self }
     }
@@ -90,7 +90,7 @@ pub(crate) async fn drive<C: Controller>(mut controller: C, ledger: Arc<Ledger>)
     elapsed(Some(C::START_DELAY)).await;
     let mut backoff = RETRY_PAUSE_MIN;
     loop {
-        // The pass takes the state along: an old one must not be kept alive while nothing happens.
+        // The pass consumes the state, so that an idle controller does not retain an old one.
         let (state, cursor) = ledger.subscribe();
         let next = controller.reconcile(&ledger, state).await;
         let pause = pause(next.timer, &mut backoff);

@@ -1,4 +1,4 @@
-//! Carries out what [`control::down_nodes`] decides.
+//! Removes the nodes that [`control::down_nodes`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Controller for DownNodeRemoval {
         let now = manager_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
-            // What was not written is due again.
+            // The next pass retries a failed write.
             if let Ok(true) = ledger.write(remove).await {
                 let name = state.node_name(id);
                 tracing::info!(node = %id, name, "removed a node that was down");

@@ -1,4 +1,4 @@
-//! Makes voters of learners that have caught up. One that never does keeps none from voting.
+//! Promotes learners to voters when they have caught up. A slow learner does not block the others.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use super::controller::{Controller, Next};
 
-/// How often learners are tried for votes, while there are any. A new manager is ready only when
-/// it votes, which is to take less than 200 ms in all.
+/// The polling interval while learners exist. A new manager is ready only once it votes, which
+/// should take less than 200 ms in total.
 const LEARNERS_PERIOD: Duration = Duration::from_millis(20);
 
 /// Promotes learners.
@@ -44,7 +44,7 @@ impl Controller for LearnerPromotion {
             return Next::IDLE;
         }
         for id in learners {
-            // Once: a refusal is answered at once, and the next round asks again.
+            // Do not wait for the learner. The next pass tries again.
             match self.handle.promote_when_caught_up(id, Duration::ZERO).await {
                 Ok(_) => tracing::info!(member = id.get(), "a new manager votes"),
                 Err(error) => tracing::trace!(%error, "a learner cannot vote yet"),
@@ -55,7 +55,7 @@ impl Controller for LearnerPromotion {
 
     async fn woken(&mut self) {
         let has_learners = |s: &Arc<Status>| !s.membership.learners.is_empty();
-        // An error means that the replica has ended, which ends the leadership.
+        // An error means that the raft node has stopped, which ends the leadership.
         if !self.is_idle || self.status.wait_for(has_learners).await.is_err() {
             pending().await
         }

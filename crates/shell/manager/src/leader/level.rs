@@ -1,4 +1,4 @@
-//! Carries out what [`leadership::level`] decides.
+//! Raises the cluster's feature level according to [`leadership::level`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Controller for FeatureLevel {
             return Next::IDLE;
         }
         let raise = |draft: &mut Draft| -> Result<_, ControlError> {
-            // Asked while the head is held: see `leadership::level`.
+            // Read the members under the head's lock. See `leadership::level`.
             let mut members = support(&*self.quorum);
             // A report is seconds old, and its member may have been stopped since.
             for (support, member) in members.iter_mut().zip(self.quorum.members()) {
@@ -48,7 +48,7 @@ impl Controller for FeatureLevel {
                 .look(draft.state(), &members, draft.state().time());
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
-        // What was not written is due again, here or under the next leader.
+        // The next pass or the next leader retries a failed write.
         if let Ok(Some(_)) = ledger.write(raise).await {
             let level = ledger.state().feature_level();
             tracing::info!(level, "the feature level of the cluster has risen");

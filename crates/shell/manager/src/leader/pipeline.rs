@@ -11,13 +11,13 @@ use manager_store::ledger::{Head, Leadership, Ledger, Proposal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// After a pass that found nothing to do, the next one waits so long. Many small writes then share
-/// one, and none of them has to wake this thread.
+/// The minimum delay after an idle pass. Many small writes then share one pass, and do not each
+/// wake this thread.
 const IDLE_PAUSE: Duration = Duration::from_millis(3);
 
-/// Runs the stages until the leadership is over. A pass may take long: give it a thread of its own.
+/// Runs the stages until the leadership ends. A pass may take long, so use a dedicated thread.
 ///
-/// `proposals` takes what was proposed, so that a refused one is noticed.
+/// All proposals are sent to `proposals`, whose receiver must await them to detect refusals.
 pub async fn run(
     ledger: &Ledger,
     leadership: Leadership,
@@ -52,7 +52,7 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Waits until something changed that was not seen yet, or the next pass is due.
+    /// Waits until the head advances or the next pass is due.
     async fn rest(&mut self) {
         let due = self.pipeline.next_pass(self.clock.now());
         let due = due.map(|at| self.clock.instant(at));
@@ -67,7 +67,7 @@ impl Driver<'_> {
         }
     }
 
-    /// `None` when the leadership is over.
+    /// Returns `None` if the leadership has ended.
     fn catch_up(&mut self) -> Option<()> {
         let head = self
             .ledger
@@ -77,8 +77,8 @@ impl Driver<'_> {
         Some(())
     }
 
-    /// Runs every stage once, and says whether any had something to do. `None` when the leadership
-    /// is over.
+    /// Runs every stage once, and returns whether any planned a step. Returns `None` if the
+    /// leadership has ended.
     async fn pass(&mut self) -> Option<bool> {
         let mut has_planned = false;
         self.catch_up()?;
@@ -116,7 +116,7 @@ mod tests {
     use manager_store::ledger::Log;
 
     const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
-    /// When the stage below wants to look again after its first look.
+    /// The delay after which the test stage requests a second pass.
     const LATER: Duration = Duration::from_secs(60);
 
     /// A log that keeps everything in flight.
@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    /// Counts its looks, and wants one more after a while.
+    /// A stage that counts its passes, and requests one more after `LATER`.
     struct Counting(Arc<AtomicUsize>);
 
     impl Stage for Counting {

@@ -1,4 +1,4 @@
-//! The role manager: carries out what [`leadership::roles`] asks for.
+//! The role manager, which promotes and demotes nodes according to [`leadership::roles`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use types::{NodeId, NodeRole};
 
 use super::controller::{Controller, Next};
 
-/// How often roles are looked at although no node changed: the members change without a commit.
+/// The polling interval. Raft members change without a commit.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Makes the roles of nodes and the members of the log follow the desired roles.
+/// Reconciles node roles and raft membership with the desired roles.
 pub(super) struct RoleManager {
     pub(super) quorum: Arc<dyn Quorum>,
     pub(super) own: NodeId,
@@ -37,7 +37,7 @@ impl Controller for RoleManager {
             }
         }
         match moved {
-            // What was done may lead to the next step, and leaving the log is no change of a node.
+            // Another step may be due now, and removing a raft member triggers no node change.
             true => Next::NOW,
             false => next.or_change(|change| change.kind() == store::Kind::Node),
         }
@@ -135,7 +135,7 @@ mod tests {
         );
     }
 
-    /// A log that commits whatever is waited for.
+    /// A log that commits each proposal when it is awaited.
     #[derive(Clone, Default)]
     struct Committing(Arc<OnceLock<Weak<Ledger>>>);
 

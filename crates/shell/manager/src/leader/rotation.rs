@@ -1,4 +1,4 @@
-//! Carries out what [`pki::rotation`] asks for, while the root is being replaced.
+//! Drives a root CA rotation according to [`pki::rotation`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use types::Timestamp;
 
 use super::controller::{Controller, Next};
 
-/// Time between two steps. A step that the log did not take is made again later.
+/// The interval between steps. A step whose write failed is repeated later.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// Advances a rotation of the root.

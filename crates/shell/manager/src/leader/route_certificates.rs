@@ -1,4 +1,5 @@
-//! Carries out the steps that `control::ingress::certificates` asks for, on the leader.
+//! The leader's controller for route certificates. The rules are in
+//! `control::ingress::certificates`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,16 +23,16 @@ use types::{SecretBytes, Timestamp};
 
 use super::controller::{Controller, Next};
 
-/// Hosts that are worked on at a time.
+/// The most hosts that are processed concurrently.
 const HOSTS_IN_FLIGHT_MAX: usize = 8;
 
-/// The wall clock may jump, so no timer is longer.
+/// The longest timer, because the wall clock may jump.
 const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Time for a new route or account to reach all proxies before the CA asks one of them.
 const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
-/// Least pause between two passes that changes cause.
+/// Debounces passes that are triggered by changes.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Gets and renews the certificates of routes.
@@ -40,7 +41,7 @@ pub(super) struct RouteCertificates {
     registration: Arc<Mutex<()>>,
     /// The hosts that have a job.
     busy: BTreeSet<String>,
-    /// Each ends with its host. They run while the controller waits.
+    /// Each job returns its host. Jobs run between passes.
     jobs: FuturesUnordered<BoxFuture<'static, String>>,
 }
 
@@ -190,7 +191,7 @@ impl Job {
         self.ledger.write(write).await.map_err(unstored)
     }
 
-    /// The ingress as it is committed now.
+    /// Returns the latest committed ingress.
     fn current(&self) -> Arc<Ingress> {
         self.ledger
             .state()

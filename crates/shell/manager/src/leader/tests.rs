@@ -1,4 +1,4 @@
-//! Tests of leaderships over a replica that is alone.
+//! Tests of the leader's lifecycle with a single raft node.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,7 +24,7 @@ use types::{Annotations, Entropy, Extension, ExtensionId, Meta, NodeRole, Timest
 use super::*;
 use control::certificate::new_node;
 
-/// Everything that is waited for happens within this, or the test fails.
+/// The timeout of every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const START: Timestamp = Timestamp(1_700_000_000_000_000_000);
@@ -42,7 +42,7 @@ impl Peers for Nobody {
     fn greet(&self, _: RaftId) {}
 }
 
-/// Tasks in place of threads, so that all go by the test's clock.
+/// Spawns tasks instead of threads, so that everything uses the test's clock.
 #[derive(Debug)]
 struct Tasks;
 
@@ -53,7 +53,7 @@ impl Threads for Tasks {
     }
 }
 
-/// Keeps what is in the log from being applied.
+/// Blocks the application of log entries.
 #[derive(Default)]
 struct Barrier(Mutex<bool>, Condvar);
 
@@ -90,7 +90,7 @@ impl StateMachine for Held {
     }
 }
 
-/// Tables with one manager.
+/// Returns a cluster state with one manager.
 fn tables(own: NodeId) -> State {
     let certificate = Certificate::default();
     let node = new_node(own, NodeRole::Manager, Availability::Active, certificate, 0);
@@ -105,11 +105,11 @@ fn tables(own: NodeId) -> State {
     state
 }
 
-/// A manager that is alone and leads.
+/// The only manager of a cluster.
 struct Alone {
     ledger: Arc<Ledger>,
     barrier: Arc<Barrier>,
-    /// What the machine's clock is ahead of what it was, in seconds.
+    /// The wall clock's offset, in seconds.
     ahead: Arc<AtomicU64>,
     ready: watch::Receiver<bool>,
     stop: CancellationToken,
@@ -180,7 +180,7 @@ impl Alone {
         }
     }
 
-    /// Waits until it leads, or until it does not.
+    /// Waits until the manager's readiness as the leader equals `wanted`.
     async fn leaderships(&mut self, wanted: bool) {
         let leaderships = self.ready.wait_for(|ready| *ready == wanted);
         let waited = tokio::time::timeout(PATIENCE, leaderships).await;

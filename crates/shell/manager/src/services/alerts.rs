@@ -1,4 +1,4 @@
-//! Serves `swarm.v1.Alerts`, and tells webhooks when the list of problems changes.
+//! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 
 mod post;
 
@@ -27,13 +27,13 @@ use self::post::Url;
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrRefuse;
 
-/// How often the leader looks for problems, and tries a failed delivery again.
+/// How often the leader checks for problems and retries failed deliveries.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Most problems in an answer or a report.
+/// The most problems in a response or a notification.
 const PROBLEMS_MAX: usize = 1_000;
 
-/// Most characters of a report's text. Discord takes 2,000.
+/// The length limit of a notification's text. Discord allows 2,000 characters.
 const TEXT_CHARS_MAX: usize = 1_900;
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -71,7 +71,7 @@ impl Alerts {
         let mut problems = Vec::new();
         for member in &mut members {
             let report = reports.get(&member.raft_id);
-            // Only the leader hears of everybody through the log; the others ask.
+            // Only the leader tracks all members through raft. Followers rely on polling.
             member.reachable |= !leads && report.is_some();
             let own = report.iter().flat_map(|report| &report.problems);
             problems.extend(own.map(|problem| (member.node_id, problem.clone())));
@@ -91,7 +91,7 @@ impl Alerts {
         })
     }
 
-    /// What has happened to tasks since this manager started.
+    /// Returns the task counters since this manager started.
     pub fn counted(&self) -> Counters {
         self.counters().clone()
     }
@@ -121,7 +121,7 @@ impl Alerts {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the webhooks whenever this manager leads, until it is dropped.
+    /// Notifies the webhooks while this manager is the leader, until the future is dropped.
     pub(crate) async fn notify(self) {
         let mut pending = BTreeMap::<WebhookId, Pending>::new();
         loop {
@@ -175,7 +175,7 @@ async fn send(webhook: &Webhook, body: &Value) -> Result<(), String> {
     url_of(webhook)?.post(body.to_string()).await
 }
 
-/// Chat services read markup and mentions in a text, and names are chosen by users.
+/// Neutralizes markup and mentions, which chat services would interpret in user-chosen names.
 fn inert(text: &str) -> String {
     let plain = |c| match c {
         '<' | '[' => '(',
@@ -187,7 +187,7 @@ fn inert(text: &str) -> String {
     text.chars().map(plain).collect()
 }
 
-/// The body that takes a receiver from the problems `before` to those `after`.
+/// Builds the notification for a change from the problems `before` to the problems `after`.
 fn report(
     state: &State,
     before: &BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! Serves `swarm.v1.Backups`. The rules are in `control::backup`.
+//! Serves `swarm.v1.Backups`: backups, restores and moves of volumes. The rules are in
+//! `control::backup`.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ async fn tell(
         |change: &Change| matches!(change, Change::Operation(d) if d.latest().involves(node));
     loop {
         let orders = backup::orders(&state, node);
-        // Old tables must not be kept alive.
+        // Do not retain an old state while waiting.
         drop(state);
         if out.send(Ok(orders)).await.is_err() {
             return;
@@ -148,7 +149,7 @@ impl pb::backups_server::Backups for BackupsApi {
         request: Request<pb::WatchOperationsRequest>,
     ) -> Reply<Self::WatchStream> {
         let node = Caller::of(&request)?.node_id()?;
-        // A node undoes what it is not told of, so the first list must not be an old one.
+        // A node undoes operations that are not listed, so the first list must not be stale.
         self.control.read().await?;
         let (out, stream) = mpsc::channel(1);
         tokio::spawn(tell(node, self.ledger.subscribe(), out));

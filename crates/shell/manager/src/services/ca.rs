@@ -1,4 +1,4 @@
-//! SwarmKit's services of the certificate authority, and what [`authority`] needs of a manager.
+//! Serves SwarmKit's `CA` and `NodeCA`, and connects [`authority`] to the replicated store.
 
 use std::sync::Arc;
 
@@ -30,8 +30,7 @@ pub struct CaApi {
 }
 
 impl CaApi {
-    /// Serves from a manager's tables; `root_pem` answers joiners before the tables hold the
-    /// cluster object.
+    /// Creates the service. `root_pem` is served until the cluster object exists.
     pub fn new(
         authority: Authority<LedgerHost>,
         root_pem: Arc<[u8]>,
@@ -48,7 +47,7 @@ impl CaApi {
     }
 }
 
-/// The ledger, as the certificate authority uses it.
+/// Adapts the replicated store for the CA.
 pub struct LedgerHost(pub Arc<Ledger>);
 
 impl Host for LedgerHost {

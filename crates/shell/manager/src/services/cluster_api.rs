@@ -1,4 +1,5 @@
-//! What SwarmKit's API lacks: status of the managers, paged lists, progress, explanations.
+//! Serves `swarm.v1.Cluster`, which adds manager status, paged lists, progress and scheduling
+//! explanations to SwarmKit's API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,14 +33,14 @@ use control::standalone;
 /// Messages waiting for a slow reader.
 const QUEUE: usize = 4;
 
-/// Shortest time between two progress messages: people read no faster.
+/// The minimum interval between progress messages. Users cannot read faster.
 const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// After a change of the service or of a node, progress takes a look at every task. With this much
-/// more time for each, that is about a tenth of a processor, however large the service is.
+/// A change of the service or of a node forces a recount of all tasks. This delay per task limits
+/// that work to about 10% of a CPU, whatever the size of the service.
 const PROGRESS_PERIOD_PER_TASK: Duration = Duration::from_micros(10);
 
-/// Time between two messages about a removal, but for the last.
+/// The interval between progress messages of a removal. The last one is sent at once.
 const REMOVAL_PERIOD: Duration = Duration::from_millis(300);
 
 /// Serves `swarm.v1.Cluster`.
@@ -52,7 +53,7 @@ pub struct ClusterApi {
 }
 
 impl ClusterApi {
-    /// Serves for the manager on `node_id`.
+    /// Creates the service for the manager on `node_id`.
     pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
         let control = ControlApi::new(ledger.clone(), quorum.clone());
         Self {
@@ -74,7 +75,7 @@ fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb
     let reachability = match (member.reachable, by_leader) {
         (true, _) => Reachability::Reachable,
         (false, true) => Reachability::Unreachable,
-        // Only the leader hears of everybody.
+        // Only the leader tracks all members.
         (false, false) => Reachability::Unspecified,
     };
     let node = state.nodes().get(member.node_id);
@@ -110,7 +111,7 @@ async fn watch_service(
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
         let is_last = phase == Phase::Removed || (settled && until_settled);
         if out.capacity() == 0 {
-            // A client that does not read must not keep these tables in memory.
+            // A stalled client must not keep an old state in memory.
             (progress, state) = (Progress::new(id), Arc::default());
         }
         if out.send(Ok(message)).await.is_err() || is_last {
@@ -118,7 +119,7 @@ async fn watch_service(
         }
         let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
         loop {
-            // The tables come with the first of their commits.
+            // The state may be newer than the commits that have been read so far.
             let is_abreast = cursor.seen() == state.version();
             if is_abreast {
                 progress.keep_up(&state);
@@ -423,7 +424,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             planned.map_err(|e| Status::internal(format!("the planning ended: {e}")))?;
         let moves = u32::try_from(reply.moves.len()).unwrap_or(u32::MAX);
         if !request.plan_only && moves > 0 {
-            // Dated by the draft: the pipeline compares it with the time of the leadership.
+            // Use the draft's time, which the pipeline compares with the leadership's clock.
             let ask = |draft: &mut Draft| {
                 let now = draft.state().time();
                 rebalance::ask(draft, asked, moves, now)
@@ -439,7 +440,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
 mod tests {
     use super::*;
 
-    /// Five voters of whom the first leads, as one of them sees them.
+    /// Returns five voters. The first is the leader.
     fn members(reachable: [bool; 5]) -> Vec<Member> {
         let member = |(i, reachable): (usize, bool)| Member {
             raft_id: i as u64 + 1,

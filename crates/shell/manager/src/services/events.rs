@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
-/// Commits that follow one another this closely are read at once.
+/// Commits within this interval are processed as one batch.
 const COALESCING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Most values in a filter.
@@ -53,7 +53,7 @@ impl EventsApi {
     }
 }
 
-/// The first version from `seen` on after which the feed has all commits.
+/// Returns the lowest version, at least `seen`, after which the feed has all commits.
 fn oldest_kept(feed: &store::History, seen: u64) -> u64 {
     let (mut low, mut high) = (seen, feed.version());
     while low < high {

@@ -1,7 +1,7 @@
-//! Brings commands that operators run in tasks to the nodes that have them, and back what they say.
+//! The exec broker, which relays commands to the nodes that run the tasks, and their output back.
 //!
-//! The operator's stream and the node's are joined here. When one of them breaks, so does the
-//! other, and the node ends the command.
+//! It joins the client's stream to the node's. If one breaks, the other is closed, and the node
+//! terminates the command.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,24 +24,24 @@ use wire::swarm::v1::exec_output::Output;
 use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrRefuse;
 
-/// Pieces of input or output on their way.
+/// The number of buffered input or output chunks.
 const QUEUE: usize = 32;
 
-/// Offers waiting for a node to take them. A node takes them at once or is gone.
+/// The number of queued offers per node. A connected node takes them at once.
 const OFFERS_QUEUE: usize = 256;
 
-/// How long a node may take to begin with a command.
+/// How long a node may take to accept a command.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 type Inputs = mpsc::Receiver<Result<pb::ExecInput, Status>>;
 type Outputs = mpsc::Sender<Result<pb::ExecOutput, Status>>;
 
-/// A command that a node was told of and did not take yet.
+/// A command that was offered to a node and is not accepted yet.
 struct Offered {
     node: NodeId,
     inputs: Inputs,
     outputs: Outputs,
-    /// Cancelled when either stream ends: the other must not go on alone.
+    /// Cancelled when either stream ends, to close the other.
     over: CancellationToken,
 }
 
@@ -59,7 +59,7 @@ pub struct ExecBroker {
 }
 
 impl ExecBroker {
-    /// A broker that no node listens to.
+    /// Creates a broker with no connected nodes.
     pub fn new(ledger: Arc<Ledger>) -> Self {
         Self {
             ledger,
@@ -71,7 +71,7 @@ impl ExecBroker {
         self.parties.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Tells a node of a command.
+    /// Offers a command to its node, and returns the offer's ID.
     fn offer(&self, offered: Offered) -> Result<String, Status> {
         let node = offered.node;
         let id = fresh_id();
@@ -89,7 +89,7 @@ impl ExecBroker {
         Ok(id)
     }
 
-    /// Carries what an operator says to the node, until either has no more.
+    /// Relays the client's input to the node until either side closes.
     async fn carry(
         self,
         id: String,
@@ -130,7 +130,7 @@ impl ExecBroker {
     }
 }
 
-/// The node that a first message is for. A command needs a task that runs, a request does not.
+/// Returns the target node of a first message. Only a command requires a running task.
 fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
     let (id, must_run) = match &first.input {
         Some(Input::Command(command)) if command.words.is_empty() => {
@@ -161,7 +161,7 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
     })
 }
 
-/// Carries what a node says of a command to the operator.
+/// Relays the node's output to the client.
 async fn relay(mut said: Streaming<pb::ExecOutput>, outputs: Outputs, over: CancellationToken) {
     let _ends_both = over.clone().drop_guard();
     loop {

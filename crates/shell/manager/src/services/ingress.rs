@@ -21,7 +21,7 @@ use wire::swarm::v1 as pb;
 use crate::services::control_api::ControlApi;
 use crate::services::scaling::{Scaling, ScalingApi};
 
-/// Changes that follow one another this closely are sent as one table.
+/// Changes within this interval are sent as one routing table.
 const COALESCING_PAUSE: Duration = Duration::from_millis(50);
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -43,7 +43,7 @@ impl IngressApi {
         }
     }
 
-    /// The service that takes the figures which this one shows.
+    /// Returns the service that receives the traffic statistics for the route list.
     pub(crate) fn scaling_api(&self) -> ScalingApi {
         let Self {
             control,
@@ -64,7 +64,7 @@ fn encoded(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
     json.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Sends a node its table whenever that has changed.
+/// Sends a node its routing table after every change.
 async fn tell(
     node: NodeId,
     (mut state, mut cursor): (Arc<State>, Cursor),
@@ -75,7 +75,7 @@ async fn tell(
         let routed = state.enabled_ingress().map(|_| table::routed(&state));
         let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
         let json = aside(rows, || encoded(&state, node));
-        // Old tables must not be kept alive.
+        // Do not retain an old state while waiting.
         drop(state);
         if sent.as_ref() != json.as_ref().ok() {
             sent = json.as_ref().ok().cloned();

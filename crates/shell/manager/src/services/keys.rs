@@ -1,5 +1,5 @@
-//! Hands out the unlock key: to operators, and to a manager that joins, so that it stores nothing
-//! in clear before its tables tell it not to.
+//! Provides the unlock key to operators and to joining managers. A joining manager needs it to
+//! encrypt its disk before it has replicated the cluster state.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use wire::api;
 
 const PROTECTION_METADATA: &str = "swarm-protection-bin";
 
-/// How long an answer waits for this manager's own disk, and how often it looks.
+/// How long `GetUnlockKey` waits for this manager to store a new key.
 const STORED_MAX: Duration = Duration::from_secs(3);
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
-/// Adds to the answer to a join how the disks are protected.
+/// Adds the settings for encryption at rest to a join response.
 pub(crate) fn hand_on(state: &State, answer: &mut MetadataMap) {
     if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
         let mut value = MetadataValue::from_bytes(&protection.encode());
@@ -26,14 +26,14 @@ pub(crate) fn hand_on(state: &State, answer: &mut MetadataMap) {
     }
 }
 
-/// Protects this disk as the answer to a join says.
+/// Applies the encryption settings of a join response to the local vault.
 pub(crate) fn take_over(answer: &MetadataMap, vault: &Vault) -> std::io::Result<()> {
     let told = answer.get_bin(PROTECTION_METADATA);
     let told = told.and_then(|value| Protection::decode(&value.to_bytes().ok()?));
     told.map_or(Ok(()), |protection| vault.adopt(&protection))
 }
 
-/// The key that a client has chosen for its update of the cluster, if it has.
+/// Returns the unlock key that the client sent with a cluster update, if any.
 pub(crate) fn chosen(request: &MetadataMap) -> Result<Option<Key>, Status> {
     let read = |value: &MetadataValue<_>| {
         let key = value.to_bytes().ok().and_then(|key| Key::from_slice(&key));
@@ -43,8 +43,8 @@ pub(crate) fn chosen(request: &MetadataMap) -> Result<Option<Key>, Status> {
     request.get_bin(CHOSEN_KEY_METADATA).map(read).transpose()
 }
 
-/// The unlock key, empty if there is none. A new one is shown once it opens this manager, which may
-/// be restarted the next moment; but it is never kept back, since others may need it by then.
+/// Returns the unlock key, or an empty one. Waits briefly until a new key unlocks this manager,
+/// which may be restarted right away. It never withholds the key, which other managers may need.
 pub(crate) async fn shown(state: &State, vault: &Vault) -> Response<api::GetUnlockKeyResponse> {
     let protection = state.cluster().and_then(|c| Protection::of(c));
     let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));

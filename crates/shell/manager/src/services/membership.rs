@@ -1,4 +1,4 @@
-//! Joining and leaving the replicated log, and the health check that goes with it.
+//! Serves SwarmKit's `RaftMembership` and `Health`, through which managers join and leave.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct MembershipApi {
 }
 
 impl MembershipApi {
-    /// Serves for a manager.
+    /// Creates the service.
     pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
         Self {
             ledger,
@@ -33,9 +33,10 @@ impl MembershipApi {
         }
     }
 
-    /// Whether a program that knows this level could read all that is in the log or on its way.
+    /// Checks that a manager that supports level `known` can read all entries, including those in
+    /// flight.
     async fn check_level(&self, known: u32) -> Result<(), Status> {
-        // A leader proposes no level that it does not know itself.
+        // A leader never proposes a level that it does not support.
         if known >= types::level::NEWEST {
             return Ok(());
         }
@@ -52,7 +53,7 @@ fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
     })
 }
 
-/// Whether others can dial it: a host and a port.
+/// Returns whether `addr` is a host and port that other managers could dial.
 pub(crate) fn is_reachable(addr: &str) -> bool {
     let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
@@ -62,7 +63,7 @@ pub(crate) fn is_reachable(addr: &str) -> bool {
     port.is_some_and(|port| port != 0) && !nowhere
 }
 
-/// An address that others can dial, with the host that the call came from where none is given.
+/// Validates an advertised address. An unspecified host is replaced with the caller's IP address.
 fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status> {
     let addr = with_host(addr, from);
     if !is_reachable(&addr) {
@@ -109,7 +110,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
             .join(node, addr)
             .await
             .map_err(Status::failed_precondition)?;
-        // The level may have risen before the newcomer was seen. It never learns its id then.
+        // The level may have risen during the join. The new member then never learns its raft ID.
         if let Err(refusal) = self.check_level(known).await {
             let _or_when_it_asks_again = self.quorum.remove(joined).await;
             return Err(refusal);
@@ -153,7 +154,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
     }
 }
 
-/// An address whose host is unspecified takes the host that the call came from.
+/// Replaces an unspecified host with the caller's IP address.
 fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
     let Ok(parsed) = addr.parse::<SocketAddr>() else {
         return addr.to_owned();

@@ -1,8 +1,7 @@
-//! Tells nodes who is on the networks that their tasks are on, and attaches their containers.
+//! Streams the endpoints of overlay networks to nodes, and attaches standalone containers.
 //!
-//! The leader does so: another manager may not know yet what tasks a node has, and a node that is
-//! told that it is on no network takes itself off. What a node cannot take in time is not kept for
-//! it: it is told how things are when it can.
+//! Only the leader serves this. A follower may not know a node's tasks yet, and a node leaves any
+//! network that is missing from its updates. A slow node receives the latest state, not a backlog.
 
 mod drain;
 
@@ -29,8 +28,8 @@ use crate::services::control_api::status::{OrRefuse, refusal};
 /// Messages waiting for a slow node.
 const QUEUE: usize = 4;
 
-/// Changes within this time are told together: kernels take a new rule in milliseconds, but each
-/// node with tasks on the network has to.
+/// Changes within this interval are sent together, because each update costs every node on the
+/// network a few milliseconds in the kernel.
 const PACE: Duration = Duration::from_millis(20);
 
 /// How long a call waits for the allocator, which takes milliseconds while there is a leader.
@@ -50,7 +49,7 @@ pub struct NetworksApi {
 }
 
 impl NetworksApi {
-    /// Serves what [`follow`] finds out.
+    /// Creates the service. [`follow`] keeps `registry` up to date.
     pub fn new(
         registry: watch::Receiver<Registry>,
         ledger: Arc<Ledger>,
@@ -64,7 +63,7 @@ impl NetworksApi {
         }
     }
 
-    /// Waits until the allocator has settled a record.
+    /// Waits until the allocator has assigned an address to an attachment, or has failed.
     async fn outcome(&self, task: TaskId) -> Option<Result<String, ControlError>> {
         let (mut state, mut cursor) = self.ledger.subscribe();
         let is_its = |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
@@ -77,11 +76,11 @@ impl NetworksApi {
     }
 }
 
-/// Keeps what is known of the networks up to date with a manager's tables, until told to stop.
+/// Updates the network registry from the committed feed, until `stop` is cancelled.
 pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: CancellationToken) {
     let (state, mut cursor) = ledger.subscribe();
     let mut registry = Registry::new(&state);
-    // Old tables must not be kept alive.
+    // Do not retain an old state while waiting.
     drop(state);
     out.send_replace(registry.clone());
     loop {
@@ -97,7 +96,7 @@ pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: Can
     }
 }
 
-/// Takes in everything that has happened; returns whether any of it mattered.
+/// Applies all pending updates, and returns whether the registry changed.
 fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> bool {
     let mut mattered = false;
     let mut next = Some(news);
@@ -119,7 +118,7 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
     mattered
 }
 
-/// Records what one node has been told.
+/// Records which registry versions were sent to one node.
 struct Listener {
     node: NodeId,
     confirms: bool,
@@ -152,7 +151,7 @@ async fn tell(
             more: true,
             ..pb::NetworkNews::from(&news)
         };
-        // The last one says only that nothing more follows.
+        // An empty message with the version ends the batch.
         let last = is_new.then(|| pb::NetworkNews {
             version: known.version(),
             ..<_>::default()

@@ -1,4 +1,4 @@
-//! Serves `swarm.v1.Scaling`, and holds the load figures that the autoscaler decides from.
+//! Serves `swarm.v1.Scaling`, and holds the autoscaler's load statistics.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,11 +18,11 @@ use crate::services::control_api::ControlApi;
 
 type Reply<T> = Result<Response<T>, Status>;
 
-/// What the present leadership knows about load.
+/// The load statistics of the current leadership.
 #[derive(Default)]
 pub struct Scaling {
     known: Mutex<Known>,
-    /// A request waits for a service that sleeps.
+    /// Notified when a request arrives for a service that is scaled to zero.
     called: Notify,
 }
 
@@ -51,26 +51,26 @@ impl Scaling {
         known.controller.of_route(service, route, known.clock.now())
     }
 
-    /// Forgets an earlier leadership. `clock` is the one that stamps the statuses of tasks.
+    /// Resets the statistics for a new leadership. `clock` must be the clock of task statuses.
     pub(crate) fn begin(&self, clock: Option<Steady>) {
         let mut known = self.known();
         *known = Known::default();
         known.clock = clock.unwrap_or(known.clock);
     }
 
-    /// What is to be changed now. `cpu` gives the CPU use of a task.
+    /// Returns the changes that are due. `cpu` returns the CPU usage of a task.
     pub(crate) fn plan(&self, state: &State, cpu: &dyn Fn(&Task) -> Option<u64>) -> Vec<Order> {
         let mut known = self.known();
         let now = known.clock.now();
         known.controller.plan(state, now, cpu)
     }
 
-    /// Notes that an order was carried out.
+    /// Records that a change was applied.
     pub(crate) fn confirm(&self, order: Order) {
         self.known().controller.confirm(order);
     }
 
-    /// Completes when a request waits for a service that sleeps.
+    /// Completes when a request arrives for a service that is scaled to zero.
     pub(crate) async fn called(&self) {
         self.called.notified().await;
     }

@@ -1,4 +1,4 @@
-//! Joins the streams of the two nodes of a move, so that workers need no port of their own.
+//! Relays the data of a volume move between its two nodes, so that workers need no open port.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 use types::OperationId;
 use wire::swarm::v1::TransferFrame;
 
-/// Frames on their way in each direction.
+/// The number of buffered frames in each direction.
 const QUEUE: usize = 4;
 
 pub(crate) type Frames = ReceiverStream<Result<TransferFrame, Status>>;
@@ -20,12 +20,12 @@ struct End {
     outgoing: mpsc::Sender<Result<TransferFrame, Status>>,
 }
 
-/// The node of each move that waits for the other one.
+/// For each move, the stream of the node that connected first.
 #[derive(Clone, Default)]
 pub(crate) struct Transfers(Arc<Mutex<BTreeMap<OperationId, End>>>);
 
 impl Transfers {
-    /// Returns what the other node sends. A newer stream of a node replaces one that still waits.
+    /// Returns the other node's frames. A node's new stream replaces its waiting one.
     pub(crate) fn join(
         &self,
         (id, is_source): (OperationId, bool),

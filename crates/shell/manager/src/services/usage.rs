@@ -11,7 +11,7 @@ use transport::Caller;
 use types::{NodeId, TaskId};
 use wire::swarm::v1 as pb;
 
-/// What the nodes have reported to this manager while it led. Clones share it.
+/// The resource usage that nodes reported to this manager as the leader. Clones share the data.
 #[derive(Clone)]
 pub struct UsageTable {
     known: Arc<Mutex<Usage>>,
@@ -28,7 +28,7 @@ impl Default for UsageTable {
 }
 
 impl UsageTable {
-    /// The latest figure of a task; `None` if it is unknown or out of date.
+    /// Returns a task's latest sample, unless it is missing or out of date.
     pub fn task(&self, node: NodeId, task: TaskId) -> Option<Reading> {
         self.known().task(self.start.elapsed(), node, task)
     }

@@ -1,4 +1,4 @@
-//! What the gate in front of a manager's services needs to know of the cluster.
+//! The view of the cluster that the authorization layer uses.
 
 use std::sync::Arc;
 
@@ -23,8 +23,7 @@ pub struct View {
 }
 
 impl View {
-    /// The view over a manager's tables, with the leader as [`follow_leader`] tells it and the
-    /// standings of nodes as [`follow_standings`] does.
+    /// Creates the view. [`follow_leader`] and [`follow_standings`] feed the two receivers.
     pub fn new(
         cluster_id: ClusterId,
         ledger: Arc<Ledger>,
@@ -71,8 +70,8 @@ impl ClusterView for View {
 
 fn leader(status: &Status, ready: bool) -> Leader {
     if status.role == Role::Leader {
-        // Without room on its disk a leader whom nobody can relieve does not lead: it takes no
-        // writes, says why, and goes on answering reads.
+        // A leader that has a full disk and no successor rejects writes with the reason, but
+        // continues to serve reads.
         let reads = status.disk == Disk::Full && status.ready_term == Some(status.term);
         return match ready || reads {
             true => Leader::Here,
@@ -90,7 +89,7 @@ fn leader(status: &Status, ready: bool) -> Leader {
     })
 }
 
-/// Keeps `leader` at what the replica and the leadership say, until told to stop.
+/// Publishes the current leader to `out`, until `stop` is cancelled.
 pub async fn follow_leader(
     mut status: watch::Receiver<Arc<Status>>,
     mut ready: watch::Receiver<bool>,
@@ -112,7 +111,7 @@ pub async fn follow_leader(
     }
 }
 
-/// Counts in `out` the changes of what nodes may do, until told to stop.
+/// Increments `out` whenever a node's or user's access may have changed, until `stop` is cancelled.
 pub async fn follow_standings(
     ledger: Arc<Ledger>,
     out: watch::Sender<u64>,

@@ -1,9 +1,8 @@
 //! The watch API: committed changes as a stream, from now on or from a version.
 //!
-//! The first message is empty and says that the watch stands; then there is one message for
-//! each transaction that has matching changes, or several if one would be too large: the last of
-//! them has the version. A watcher that falls behind is ended with `out of range` and has to list
-//! and watch again.
+//! The first message is empty and confirms the watch. Each transaction with matching changes then
+//! produces one message. A large one is split, and its last part carries the version. A watcher
+//! that falls behind gets `out of range`, and must list and watch again.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use wire::api;
 
 use crate::services::control_api::status::OrRefuse;
 
-/// Messages waiting for a watcher before it holds up its own cursor.
+/// The number of buffered messages per watcher.
 const WATCH_QUEUE: usize = 16;
 
 /// Serves watches.
@@ -27,7 +26,7 @@ pub struct WatchApi {
 }
 
 impl WatchApi {
-    /// Serves watches of a manager's tables.
+    /// Creates the service.
     pub fn new(ledger: Arc<Ledger>) -> Self {
         Self { ledger }
     }
@@ -35,8 +34,8 @@ impl WatchApi {
 
 type Sender = mpsc::Sender<Result<api::WatchMessage, Status>>;
 
-/// Sends what comes after version `after`. A watcher may have seen more elsewhere than this manager
-/// has yet.
+/// Sends the commits after version `after`, which may be ahead of this manager if the client
+/// watched a different one before.
 async fn relay(
     interest: Interest,
     mut cursor: Cursor,

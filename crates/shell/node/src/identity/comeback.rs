@@ -1,5 +1,5 @@
-//! A node whose certificate has expired gets a new one: from the leader, by proof of its key, or,
-//! if it is a manager and no leader answers, from the root in its own tables.
+//! Replaces an expired certificate. The leader issues a new one if the node proves that it has the
+//! key. If no leader responds, a manager signs its own with the root CA in its cluster state.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ use wire::swarm::v1::authority_client::AuthorityClient;
 use crate::error::NodeError;
 use crate::identity::{found, skew};
 
-/// How long managers have to answer: one without a leader says so after five seconds.
+/// The request timeout. A manager without a leader reports that after five seconds.
 const ASK_MAX: Duration = Duration::from_secs(7);
 
-/// Whether this machine's clock is past the end of a certificate.
+/// Returns whether a certificate has expired according to the local clock.
 pub(crate) fn has_expired(own: &pki::Identity) -> bool {
     clock::now() > own.not_after
 }
 
-/// New credentials from the leader; `None` if no manager reaches one.
+/// Requests new credentials from the leader. Returns `None` if no leader is reachable.
 ///
 /// # Errors
-/// If the cluster refuses this node, or the managers' clocks say that this one is wrong.
+/// If the cluster rejects this node, or the local clock disagrees with the managers'.
 pub(crate) async fn ask(
     own: &NodeCredentials,
     managers: Vec<String>,
@@ -46,7 +46,7 @@ pub(crate) async fn ask(
         csr: csr.pem().to_owned(),
     };
     let dialer = Dialer::first_certificate(own.roots.clone())?;
-    // All at once, since most may be gone. Whichever answer is taken is for the same key.
+    // Ask all managers concurrently, since most may be down. All responses are for the same key.
     let mut asked = JoinSet::new();
     for addr in managers {
         let (dialer, request) = (dialer.clone(), request.clone());
@@ -77,8 +77,8 @@ pub(crate) async fn ask(
     outcome
 }
 
-/// The credentials with which a node starts whose certificate has expired. A worker that reaches no
-/// leader starts with that one, and asks on: the managers may come up after it.
+/// Replaces an expired certificate at startup. A worker that reaches no leader starts with the
+/// expired one and keeps retrying, because the managers may start later.
 ///
 /// # Errors
 /// As [`ask`], or if a manager cannot sign for itself.
@@ -97,11 +97,11 @@ pub(crate) async fn at_start(
     }
 }
 
-/// A manager whose certificate has expired signs itself a new one: nobody else may be left to do
-/// so. What it is in the cluster is for the tables to say, as with any certificate.
+/// Lets a manager sign its own replacement certificate, since no other signer may be left. As with
+/// any certificate, the cluster state still determines the node's permissions.
 ///
 /// # Errors
-/// If its log cannot be read or nobody signs.
+/// If the log cannot be read or signing fails.
 pub(crate) async fn from_log(
     dir: &StateDir,
     own: NodeCredentials,

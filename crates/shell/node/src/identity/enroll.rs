@@ -1,4 +1,4 @@
-//! Getting certificates from the cluster: the first one for a token, later ones for the old one.
+//! Requests certificates: the first with a join token, and renewals with the current certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,23 +21,22 @@ use wire::api::node_ca_client::NodeCaClient;
 use crate::error::NodeError;
 use crate::identity::skew::Clocks;
 
-/// One RPC of the enrolment, as in SwarmKit.
+/// The timeout of each RPC, as in SwarmKit.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
-/// Rounds of asking whether the certificate is signed; it nearly always is at once.
+/// How often the certificate's status is polled. It is nearly always issued at once.
 const STATUS_ROUNDS_MAX: u32 = 6;
 
-/// How long a join is tried while the cluster is busy or has no leader.
+/// How long a join is retried while the cluster is busy or has no leader.
 const JOIN_PATIENCE: Duration = Duration::from_secs(120);
 
-/// The same while it is not known that a manager is at the address at all.
+/// How long it is retried before the address is known to be a manager's.
 const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The same while nothing listens there: the manager may be restarting, or the address wrong.
+/// How long it is retried while the port is closed. The manager may be restarting.
 const LISTENER_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Bounds of the pause before the second attempt, and before any. It is random below them, so that
-/// machines that came at once do not come back at once.
+/// The delays between attempts. The jitter spreads out machines that join at the same time.
 const PAUSE_MS: std::ops::Range<u64> = 500..5_000;
 
 fn identity(error: impl std::fmt::Display) -> NodeError {
@@ -77,8 +76,7 @@ async fn timely<T>(
     }
 }
 
-/// Repeats an attempt while it fails for a reason that may pass; `passes` says which failures to
-/// connect are such.
+/// Retries an operation after transient errors. `passes` selects the transient dial errors.
 async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
     patience: Duration,
     passes: fn(&DialError) -> bool,
@@ -102,7 +100,7 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
     }
 }
 
-/// Whether a manager that answered a moment ago is overloaded or being restarted.
+/// Returns whether a previously reachable manager appears overloaded or restarting.
 fn is_away(error: &DialError) -> bool {
     use DialError::{NotAManager, Other, Refused, Slow, Unreachable};
     matches!(
@@ -111,8 +109,8 @@ fn is_away(error: &DialError) -> bool {
     )
 }
 
-/// Downloads the cluster's root and checks it against the token before anything trusts it; also
-/// compares the clocks, before anything of this node is in the cluster.
+/// Downloads the root certificate and verifies it against the token. Also checks for clock skew,
+/// before the cluster has any record of this node.
 async fn download_root(
     addr: &str,
     token: &JoinToken,
@@ -142,11 +140,11 @@ async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, NodeError> {
     dialer.connect(addr).await.map_err(failed)
 }
 
-/// Joins with a token: returns the node's first credentials. The network is the system's unless
-/// another one is given.
+/// Joins with a token, and returns the node's first credentials. `network` replaces the system's
+/// network in simulations.
 ///
 /// # Errors
-/// In one sentence: the token, the address, the clock or the manager's refusal.
+/// If the token, the address or the clock is wrong, or the manager rejects the request.
 pub async fn first(
     addr: &str,
     token: &str,
@@ -169,17 +167,17 @@ pub async fn first(
         availability,
         ..Default::default()
     };
-    // One for all attempts: managers know a machine that asks again by it.
+    // All attempts use the same CSR, by which managers recognize a retry.
     let keys = Csr::generate().map_err(identity)?;
     let attempt =
         || async { obtain(addr, dial(&dialer, addr).await?, &roots, &keys, request).await };
     retry(JOIN_PATIENCE, is_away, attempt).await
 }
 
-/// Renews the certificate through a manager, with a dialer that shows the old one.
+/// Renews the certificate through a manager. `dialer` must present the current certificate.
 ///
 /// # Errors
-/// In one sentence.
+/// If the manager is unreachable or rejects the request.
 pub(crate) async fn renew(
     dialer: &Dialer,
     addr: &str,
@@ -238,7 +236,7 @@ async fn obtain(
     })
 }
 
-/// The chain, if the answer is for this request.
+/// Returns the chain if it was issued for `csr`.
 fn signed(
     addr: &str,
     reply: api::NodeCertificateStatusResponse,

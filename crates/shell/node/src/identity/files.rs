@@ -1,4 +1,4 @@
-//! The node's identity on disk: certificates, key, and the seed of a cluster that is being founded.
+//! The node's identity on disk: its certificates, its key and, during `init`, the root key.
 
 use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
@@ -15,16 +15,16 @@ use types::Timestamp;
 use crate::error::NodeError;
 use crate::identity::key_files;
 
-/// Key of the root certificate, kept only until the cluster's tables hold it.
+/// The root key, which is kept only until it is in the cluster state.
 pub(crate) const ROOT_KEY_FILE: &str = "swarm-root-ca.key";
 
-/// A new chain until its key is in place.
+/// Holds a new chain until its key is in place.
 pub(crate) const STAGED_CHAIN_FILE: &str = "swarm-node.crt.next";
 
-/// A state directory to go on with must be there: a mistyped one is not made.
+/// Checks that the state directory exists, so that a mistyped path is not created.
 ///
 /// # Errors
-/// If it is not.
+/// If it does not exist.
 pub(crate) fn must_exist(state_dir: &Path) -> Result<(), NodeError> {
     match state_dir.exists() {
         true => Ok(()),
@@ -34,7 +34,7 @@ pub(crate) fn must_exist(state_dir: &Path) -> Result<(), NodeError> {
     }
 }
 
-/// Reads a file that must be there.
+/// Reads a required file.
 ///
 /// # Errors
 /// If it is missing or cannot be read.
@@ -47,16 +47,17 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
     }
 }
 
-/// Writes a file so that it is there whole or not at all, with its mode from the start.
+/// Writes a file atomically. The file has its final mode from the start.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If the file cannot be written.
 pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeError> {
     let failed = |source| NodeError::File {
         file: path.display().to_string(),
         source,
     };
-    // A name of its own for each file: what is left of one must not lend its mode to another.
+    // Each file has its own temporary name, so that it never inherits the mode of another's
+    // leftover.
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let temporary = PathBuf::from(temporary);
@@ -68,7 +69,7 @@ pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeEr
     rename(&temporary, path)
 }
 
-/// Puts a file in the place of another, durably.
+/// Renames a file durably.
 fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
     let dir = to.parent().unwrap_or(Path::new("."));
     let renamed = fs::rename(from, to).and_then(|()| storage::sync_dir(dir));
@@ -78,12 +79,12 @@ fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
     })
 }
 
-/// Stores roots, chain and key. Two files cannot be replaced at once, so the new chain waits beside
-/// the old one until its key is there: whenever this is cut short, the key has its chain. What is
-/// there already is not written again.
+/// Stores the roots, the chain and the key, unless they are unchanged. Two files cannot be replaced
+/// atomically, so the new chain is staged until its key is written. After a crash at any point, the
+/// key has a matching chain.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If a file cannot be written.
 pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeError> {
     settle(dir)?;
     if read_with(dir, CHAIN_FILE).is_ok_and(|files| files.hold(node)) {
@@ -97,7 +98,7 @@ pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeEr
     rename(&at(STAGED_CHAIN_FILE), &at(CHAIN_FILE))
 }
 
-/// Ends a [`store`] that was cut short after the key was replaced.
+/// Completes a [`store`] that was interrupted after it replaced the key.
 fn settle(dir: &StateDir) -> Result<(), NodeError> {
     let staged = dir.certificates().join(STAGED_CHAIN_FILE);
     match read_with(dir, STAGED_CHAIN_FILE) {
@@ -107,17 +108,17 @@ fn settle(dir: &StateDir) -> Result<(), NodeError> {
     }
 }
 
-/// Whether anything of a raft member is in the directory.
+/// Returns whether the directory has any raft state.
 pub(crate) fn has_raft_state(dir: &StateDir) -> bool {
     let has_snapshots = fs::read_dir(dir.snapshots()).is_ok_and(|mut all| all.next().is_some());
     has_snapshots || dir.raft_log().exists() || dir.raft().join(MEMBER_FILE).exists()
 }
 
-/// Removes every log of a node whose manager has stopped for good: the one that it used, and with
-/// [`remove_retired_logs`] those that were set aside, and then their keys.
+/// Removes a former manager's current and retired raft logs, its stored images, and then its data
+/// keys.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If a file cannot be removed.
 pub(crate) fn remove_logs(dir: &StateDir) -> Result<(), NodeError> {
     if has_raft_state(dir) {
         dir.retire_raft()?;
@@ -137,11 +138,11 @@ pub(crate) fn image_dir(dir: &StateDir) -> std::path::PathBuf {
     dir.root().join("images")
 }
 
-/// Removes logs that were set aside. A worker must not keep what managers know: they hold the
-/// root's key and every secret. The other managers have all of it.
+/// Removes retired raft logs. A worker must not keep them, because they contain the root key and
+/// all secrets. The remaining managers have the same data.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If a file cannot be removed.
 pub(crate) fn remove_retired_logs(dir: &StateDir) -> Result<(), NodeError> {
     let failed = |path: &Path, source| NodeError::File {
         file: path.display().to_string(),
@@ -154,7 +155,7 @@ pub(crate) fn remove_retired_logs(dir: &StateDir) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// What the certificate files hold, unchecked.
+/// The unverified contents of the certificate files.
 pub(crate) struct StoredFiles {
     /// Roots, PEM.
     pub roots: Vec<u8>,
@@ -173,7 +174,7 @@ pub(crate) fn load(dir: &StateDir) -> Result<StoredFiles, NodeError> {
     read_with(dir, CHAIN_FILE)
 }
 
-/// Who the stored chain says this node is, whatever became of the other files.
+/// Returns the unverified identity in the stored chain, even if the other files are lost.
 pub(crate) fn claimed(dir: &StateDir) -> Option<Identity> {
     [CHAIN_FILE, STAGED_CHAIN_FILE]
         .into_iter()
@@ -194,10 +195,10 @@ fn read_with(dir: &StateDir, chain: &str) -> Result<StoredFiles, NodeError> {
 }
 
 impl StoredFiles {
-    /// Checks that the files fit each other and the present.
+    /// Verifies that the files match each other and are valid at `now`.
     ///
     /// # Errors
-    /// If they do not; an expired certificate among them.
+    /// If they do not match, or the certificate is outside its validity period.
     pub(crate) fn check(self, now: Timestamp) -> Result<NodeCredentials, NodeError> {
         let claimed = self.claimed();
         let checked = NodeCredentials::check(&self.roots, &self.chain, self.key, now);
@@ -209,18 +210,17 @@ impl StoredFiles {
         })
     }
 
-    /// The same for a certificate that may have expired: the moment of its own end stands in for
-    /// the present.
+    /// Like `check`, but accepts an expired certificate by verifying it as of its expiry time.
     ///
     /// # Errors
-    /// If the files do not fit each other.
+    /// If the files do not match, or the certificate is not valid yet.
     pub(crate) fn check_but_clock(self) -> Result<NodeCredentials, NodeError> {
         let end = self.claimed().map(|identity| identity.not_after);
         let now = manager::clock::now();
         self.check(end.map_or(now, |end| end.min(now)))
     }
 
-    /// Whether key and chain belong together, now or at another time.
+    /// Returns whether the key matches the chain, ignoring the validity period.
     fn is_pair(&self) -> bool {
         let Some(claimed) = self.claimed() else {
             return false;
@@ -230,20 +230,20 @@ impl StoredFiles {
         NodeCredentials::check(&self.roots, &self.chain, self.key.clone(), valid).is_ok()
     }
 
-    /// Whether they are those of these credentials.
+    /// Returns whether the files contain these credentials.
     fn hold(&self, node: &NodeCredentials) -> bool {
         self.roots == node.roots.pem()
             && self.chain == node.chain.pem()
             && self.key.expose() == node.key.expose()
     }
 
-    /// Who the chain says this node is, without checking it.
+    /// Returns the unverified identity in the chain.
     pub(crate) fn claimed(&self) -> Option<Identity> {
         NodeChain::parse(&self.chain).ok()?.claimed_identity().ok()
     }
 }
 
-/// A certificate whose time this is not, with both times.
+/// Returns the error for a certificate that is outside its validity period.
 fn out_of_time(claimed: &Identity, now: Timestamp) -> NodeError {
     let shown = crate::identity::skew::shown;
     match now < claimed.not_before {
@@ -266,7 +266,7 @@ mod tests {
 
     use super::*;
 
-    /// A node's certificates, one after the other, and its state directory with the first.
+    /// Returns three certificates of one node, and a state directory that holds the first.
     fn renewals() -> (tempfile::TempDir, StateDir, [NodeCredentials; 3]) {
         let now = manager::clock::now();
         let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).unwrap();
@@ -290,17 +290,17 @@ mod tests {
     fn a_renewal_that_is_cut_short_leaves_a_key_with_its_chain() {
         let (_temporary, dir, [first, second, third]) = renewals();
         let at = |name: &str| dir.certificates().join(name);
-        // The key cannot be written: cut before it.
+        // Interrupt the renewal before the key is written.
         let obstacle = at("swarm-node.key.new");
         fs::create_dir(&obstacle).unwrap();
         store(&dir, &second).unwrap_err();
         assert!(at(STAGED_CHAIN_FILE).exists());
         assert_eq!(loaded(&dir), first.chain.pem());
-        // Cut after it.
+        // Interrupt it after the key is written.
         fs::write(at(KEY_FILE), second.key.expose()).unwrap();
         let staged = fs::read(at(STAGED_CHAIN_FILE)).unwrap();
         assert_eq!(loaded(&dir), second.chain.pem());
-        // The next renewal is cut short while the one before still is.
+        // Interrupt the next renewal while the previous one is still incomplete.
         fs::write(at(CHAIN_FILE), first.chain.pem()).unwrap();
         fs::write(at(STAGED_CHAIN_FILE), staged).unwrap();
         store(&dir, &third).unwrap_err();

@@ -1,4 +1,4 @@
-//! Founding a cluster: the root, this node's certificate, and what the first leader plants.
+//! Creates the identity of a new cluster: its root CA, its seed and the first node's certificate.
 
 use authority::Signing;
 use manager::clock;
@@ -17,11 +17,11 @@ use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE};
 use crate::identity::key_files;
 
-/// A founder's credentials and the seed of its cluster.
+/// The first node's credentials and the seed of its cluster.
 pub struct Founded {
     /// Credentials of this node.
     pub node: NodeCredentials,
-    /// What the first leader plants.
+    /// The data from which the first leader creates the cluster.
     pub seed: Seed,
 }
 
@@ -29,10 +29,10 @@ fn failed(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
 }
 
-/// Makes a new cluster's root and this node's manager certificate, and stores them.
+/// Creates and stores a new cluster's root CA and this node's manager certificate.
 ///
 /// # Errors
-/// If the system gives no randomness or the file system refuses.
+/// If key generation fails or the files cannot be written.
 pub fn found(dir: &StateDir, availability: Availability) -> Result<Founded, NodeError> {
     let founded = generate(availability)?;
     key_files::write(dir.vault(), ROOT_KEY_FILE, founded.seed.root_key.expose())?;
@@ -41,7 +41,7 @@ pub fn found(dir: &StateDir, availability: Availability) -> Result<Founded, Node
     Ok(founded)
 }
 
-/// Makes a new cluster's root and a manager's certificate.
+/// Creates a new cluster's root CA and a manager certificate.
 pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError> {
     let now = clock::now();
     let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).map_err(failed)?;
@@ -65,10 +65,10 @@ pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError>
     Ok(Founded { node, seed })
 }
 
-/// A manager certificate signed by a root, and its key.
+/// Issues a manager certificate, and returns it with its key.
 ///
 /// # Errors
-/// If the signing library refuses.
+/// If signing fails.
 pub(crate) fn certificate(
     root: &RootCa,
     cluster_id: ClusterId,
@@ -89,11 +89,11 @@ pub(crate) fn certificate(
     Ok((chain, key))
 }
 
-/// Credentials that a manager signs for itself with the root's key in its tables, or asks the
-/// external authority for where they hold none.
+/// Issues a manager's own credentials with the root key in its cluster state, or through the
+/// external CA if the state has no key.
 ///
 /// # Errors
-/// If the tables hold no root, or nobody signs.
+/// If the state has no cluster object, or signing fails.
 pub(crate) async fn recertify(
     tables: &store::State,
     node: NodeId,
@@ -114,7 +114,7 @@ pub(crate) async fn recertify(
     Box::pin(signing.manager(node)).await.map_err(failed)
 }
 
-/// The seed of a founder, until the cluster's tables hold everything.
+/// Returns the seed of a cluster whose creation has not finished.
 ///
 /// # Errors
 /// If a file cannot be read.
@@ -143,15 +143,15 @@ pub(crate) fn unfinished(
     }))
 }
 
-/// Forgets the root's key: the cluster's tables hold it now.
+/// Deletes the root key's file. Call this once the key is in the cluster state.
 ///
 /// # Errors
-/// If the file system refuses.
+/// If the file cannot be removed.
 pub(crate) fn finish(dir: &StateDir) -> Result<(), NodeError> {
     let path = dir.certificates().join(ROOT_KEY_FILE);
-    // Or it could be sealed anew, and so be back.
+    // Without the lock, a concurrent re-encryption could recreate the file.
     let _turn = path.exists().then(|| dir.vault().turn());
-    // A disk that cannot be written refuses to remove even what is not there.
+    // On a read-only file system, even removing a missing file fails.
     if !path.exists() {
         return Ok(());
     }
@@ -169,8 +169,8 @@ mod tests {
     fn a_key_that_is_not_there_needs_no_removal() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = StateDir::open(temporary.path()).unwrap();
-        // Like a disk that is read-only, this refuses every removal, for another reason than that
-        // there is no such file.
+        // As on a read-only file system, every removal now fails with an error other than
+        // `NotFound`.
         std::fs::remove_dir(dir.certificates()).unwrap();
         std::fs::write(dir.certificates(), "").unwrap();
         finish(&dir).unwrap();

@@ -1,8 +1,7 @@
-//! Private keys in the certificate directory: PEM, which is sealed while the node is a manager of a
-//! cluster that locks its managers.
+//! The private key files. They are PEM, and are encrypted on managers if autolock is enabled.
 //!
-//! They are sealed with the data key, like the log. So a new unlock key changes one file, and no
-//! crash leaves two that need different ones.
+//! Like the log, they are encrypted with the data key. Rotating the unlock key therefore changes
+//! only one file, and a crash cannot leave two files that need different unlock keys.
 
 use std::path::Path;
 
@@ -13,10 +12,10 @@ use storage::{KEYS_FILE, Vault};
 use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE};
 
-/// What a sealed file begins with; a record follows.
+/// The prefix of an encrypted file. One sealed record follows.
 const MAGIC: &[u8] = b"swarmd sealed key\n";
 
-/// The key that they are to be sealed with.
+/// Returns the key that the files should be encrypted with, if any.
 fn sealing_key(vault: &Vault) -> Option<Key> {
     vault.unlock_key().and(vault.keys().current())
 }
@@ -40,7 +39,7 @@ fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
     files::write(path, KEY_MODE, &sealed)
 }
 
-/// Reads a key. A damaged file is returned as it is, and is then found to be no key.
+/// Reads a key. A damaged file is returned unchanged, and fails later when it is parsed.
 pub(crate) fn read(vault: &Vault, name: &str) -> Result<Vec<u8>, NodeError> {
     let _turn = vault.turn();
     let stored = files::read(&vault.root().join(DIRECTORY).join(name))?;
@@ -58,14 +57,14 @@ fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
         .ok()
 }
 
-/// Brings the files into the form that the vault asks for.
+/// Encrypts or decrypts the files to match the vault.
 pub(crate) fn reseal(vault: &Vault) -> Result<(), NodeError> {
     let _turn = vault.turn();
     convert(vault, sealing_key(vault))
 }
 
-/// Gives up the vault of a node that has no log any more: a worker starts without being unlocked.
-/// One that was never unlocked is left to `leave`.
+/// Decrypts the files and removes the vault after a demotion, since a worker starts without an
+/// unlock key. A vault that was never unlocked remains until `leave`.
 pub(crate) fn release(vault: &Vault) -> Result<(), NodeError> {
     if vault.keys().current().is_none() {
         return Ok(());
@@ -76,7 +75,7 @@ pub(crate) fn release(vault: &Vault) -> Result<(), NodeError> {
     discard(vault)
 }
 
-/// Removes the vault, with whatever it seals.
+/// Removes the vault, which makes everything that it encrypts unreadable.
 pub(crate) fn discard(vault: &Vault) -> Result<(), NodeError> {
     vault.remove().map_err(|source| failed(vault, source))
 }

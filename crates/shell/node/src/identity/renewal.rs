@@ -1,4 +1,4 @@
-//! When this node asks for its next certificate.
+//! Schedules certificate renewals.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use pki::Identity;
 use tokio::time::Instant;
 use types::Entropy;
 
-/// What the cluster wants is asked for again as after so many failures at most: 80 s. Each attempt
-/// may cost the cluster a certificate that this node cannot use.
+/// Caps the backoff at 80 s if the cluster has requested the renewal. Some backoff remains, because
+/// each attempt may issue a certificate that this node cannot use.
 const FAILURES_IF_WANTED_MAX: u32 = 5;
 
-/// The plan of the next renewal.
+/// The schedule of the next renewal.
 #[derive(Debug)]
 pub(crate) struct Renewal {
     at: Instant,
-    /// The same after a failure, if the cluster wants another certificate than the one at hand.
+    /// The earlier retry time that applies if the cluster has requested a renewal.
     at_if_wanted: Instant,
-    /// Attempts that failed, one after the other.
+    /// The number of consecutive failures.
     failures: u32,
 }
 
 impl Renewal {
-    /// The plan for a certificate that is good.
+    /// Schedules the regular renewal of a valid certificate.
     pub(crate) fn plan(identity: &Identity) -> Self {
         let random = SystemEntropy.next_u64();
         let at = pki::renew_at(identity.not_before, identity.not_after, random);
@@ -35,8 +35,8 @@ impl Renewal {
         }
     }
 
-    /// When it is time. `wanted` says whether the cluster wants another certificate than the one
-    /// at hand: that waits for 80 s after a failure at most, not until a long pause is over.
+    /// Returns the time of the next attempt. `wanted` means that the cluster has requested a
+    /// renewal, which caps the backoff.
     pub(crate) fn at(&self, wanted: bool) -> Instant {
         match wanted {
             true => self.at.min(self.at_if_wanted),
@@ -44,13 +44,12 @@ impl Renewal {
         }
     }
 
-    /// Whether a certificate is to be asked for now: it is time, or the cluster wants another than
-    /// the one at hand and no attempt has failed yet.
+    /// Returns whether to renew now. The first attempt of a requested renewal is due at once.
     pub(crate) fn is_due(&self, wanted: bool) -> bool {
         Instant::now() >= self.at(wanted) || (wanted && self.failures == 0)
     }
 
-    /// Plans the next attempt after one that failed, and returns the pause until then.
+    /// Records a failure, and returns the delay until the next attempt.
     pub(crate) fn failed(&mut self, identity: &Identity) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let left = identity.not_after.since(clock::now());
@@ -62,8 +61,8 @@ impl Renewal {
         pause
     }
 
-    /// Plans anew by a clock that was turned. What failed may have failed because of it, and is
-    /// tried again at once.
+    /// Reschedules after the wall clock has jumped. A failed renewal is retried at once, since the
+    /// clock may have been the cause.
     pub(crate) fn clock_turned(&mut self, identity: &Identity) {
         *self = match self.failures {
             0 => Self::plan(identity),

@@ -1,9 +1,9 @@
-//! Clocks that are too far from those of the managers.
+//! Detects clock skew between this node and the managers.
 //!
-//! Raft, heartbeats and delays go by time that passes, so a wrong clock harms none of them. It
-//! harms certificates: one that a manager signs with a wrong clock is refused elsewhere, and a
-//! node with a wrong clock refuses good ones. So a node compares its clock before it joins, a
-//! manager also when it starts again, and both say what is wrong instead of failing later.
+//! Raft, heartbeats and delays use monotonic time and are unaffected, but certificates are not. A
+//! manager with a wrong clock signs certificates that others reject, and a node with a wrong clock
+//! rejects valid ones. To fail early with a clear error, a node checks its clock before it joins,
+//! and a manager also checks at every start.
 
 use std::time::Duration;
 
@@ -18,44 +18,42 @@ use wire::api::ca_client::CaClient;
 
 use crate::error::NodeError;
 
-/// Farthest that two clocks may be apart: half of what certificates bear, so that the next step of
-/// either does not break anything.
+/// The maximum skew. It is half of what certificates tolerate, to leave a margin for later steps.
 pub(crate) const SKEW_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// How long a manager that starts asks the others for the time. Those that are down refuse at
-/// once; those that are cut off must not hold up the start.
+/// How long a starting manager waits for the others' time. Unreachable ones must not delay the
+/// start.
 const ASK_MAX: Duration = Duration::from_secs(1);
 
-/// Two clocks, read at one moment.
+/// Simultaneous readings of two clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clocks {
-    /// That of this machine.
+    /// The local time.
     pub own: Timestamp,
-    /// That of a manager.
+    /// The manager's time.
     pub other: Timestamp,
 }
 
-/// How two clocks differ too much, in words.
+/// The error for excessive clock skew.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the clock of this machine says {}, that of {who} {}: set the clock that is wrong (best by \
      NTP), then start again", shown(.clocks.own), shown(.clocks.other)
 )]
 pub struct Skew {
-    /// The two.
     clocks: Clocks,
-    /// Whose the other is.
+    /// Names the owner of the other clock.
     who: &'static str,
 }
 
-/// To the second.
+/// Formats a time to the second.
 pub(crate) fn shown(at: Timestamp) -> String {
     let text = at.to_string();
     text.split('.').next().unwrap_or_default().replace('T', " ") + " UTC"
 }
 
 impl Clocks {
-    /// From the answer of a manager; `None` if it does not tell its time.
+    /// Reads the manager's time from response metadata, if it is present.
     pub(crate) fn of(metadata: &MetadataMap) -> Option<Self> {
         let other = metadata.get(MANAGER_TIME_KEY)?.to_str().ok()?;
         Some(Self {
@@ -72,7 +70,7 @@ impl Clocks {
         self.other.since(self.own) > SKEW_MAX
     }
 
-    /// Whether a node with such a clock may join.
+    /// Checks that the skew is small enough for a node to join.
     ///
     /// # Errors
     /// If the clocks are too far apart.
@@ -85,8 +83,7 @@ impl Clocks {
     }
 }
 
-/// Whether this manager's clock is wrong, judged by the others': if most of those that answer say
-/// that it is ahead, or most that it is behind.
+/// Fails if the local clock is ahead of most responding managers, or behind most of them.
 fn judge(answers: &[Clocks]) -> Result<(), Skew> {
     let who = "most other managers";
     for off in [Clocks::is_ahead, Clocks::is_behind] {
@@ -101,12 +98,12 @@ fn judge(answers: &[Clocks]) -> Result<(), Skew> {
     Ok(())
 }
 
-/// Compares this manager's clock with those of the others, as far as they answer.
+/// Compares this manager's clock with those of the other managers that respond.
 ///
 /// # Errors
-/// If most of them say that it is wrong.
+/// If most of them agree that it is wrong.
 pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> {
-    // Certificates cannot be verified by a clock that may be wrong; the answer is only the time.
+    // Skip certificate verification, which needs a correct clock. Only the time is read.
     let dialer = Dialer::root_download()?;
     let mut asked = JoinSet::new();
     for addr in others {
@@ -125,31 +122,30 @@ pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> 
             answers.extend(answer.ok().flatten());
         }
     };
-    // Whoever has not answered by then is not counted.
+    // Late responses are ignored.
     drop(tokio::time::timeout(ASK_MAX, all).await);
     judge(&answers).map_err(NodeError::Clock)
 }
 
-/// How often the machine's clock is compared with the time that has passed.
+/// How often the wall clock is checked for jumps.
 pub(crate) const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// A step of the clock that is worth a word; NTP corrects less without one.
+/// Smaller jumps are routine NTP corrections, and are ignored.
 const STEP_MIN: Duration = Duration::from_secs(60);
 
-/// Notices when somebody turns the machine's clock.
+/// Detects jumps of the wall clock.
 #[derive(Debug)]
 pub(crate) struct Watch {
     expected: Steady,
 }
 
 impl Watch {
-    /// Watches from now on.
     pub(crate) fn start() -> Self {
         let expected = Steady::at(clock::now());
         Self { expected }
     }
 
-    /// What the clock should show and what it shows, if it was turned since the last look.
+    /// Returns the expected and the actual time if the clock has jumped since the last check.
     pub(crate) fn look(&mut self) -> Option<(Timestamp, Timestamp)> {
         let (expected, found) = (self.expected.now(), clock::now());
         let step = expected.since(found).max(found.since(expected));

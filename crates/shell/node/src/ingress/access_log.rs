@@ -1,14 +1,14 @@
-//! Writes the lines that the proxy hands over: it opens no file itself.
+//! Writes the access log for the proxy, which opens no files itself.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// At this size, the file replaces the one before it.
+/// The size at which the log is rotated.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Opens the file anew each time, so that other programs may move it away.
+/// Reopens the file for each call, so that external log rotation works.
 pub(super) fn append(dir: &Path, lines: &str) -> io::Result<()> {
     let path = dir.join("access.log");
     if fs::metadata(&path).is_ok_and(|file| file.len() >= FILE_BYTES_MAX) {

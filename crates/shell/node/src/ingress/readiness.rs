@@ -1,4 +1,4 @@
-//! Whether a task is ready for the requests of a route.
+//! The readiness probe of routed tasks.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,8 +15,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Connects to the route's port, and fetches its check if it has one. The error says what is
-/// awaited.
+/// Connects to the route's port, and requests its check path if it has one. The error describes
+/// what is not ready.
 pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> {
     let port = route.port;
     let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await;

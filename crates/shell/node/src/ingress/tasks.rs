@@ -20,7 +20,7 @@ const DRAIN_POLL_PERIOD: Duration = Duration::from_millis(100);
 pub(crate) struct Tasks {
     /// The directory of the proxies.
     pub(super) dir: PathBuf,
-    /// What they have counted.
+    /// The traffic statistics of the proxies.
     pub(crate) traffic: Arc<super::Traffic>,
     are_containers: bool,
     known: Mutex<Known>,
@@ -47,7 +47,7 @@ impl Tasks {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a process is still that of a container. Its ID and its address may have been reused.
+    /// Returns whether `pid` still belongs to the container. PIDs and IP addresses may be reused.
     fn runs(&self, container: &str, pid: i32) -> bool {
         let has = |file| {
             let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"));
@@ -63,7 +63,7 @@ impl Tasks {
         }
     }
 
-    /// The addresses of the table's tasks that run and do not drain.
+    /// Returns the addresses of the table's tasks that are running and not draining.
     pub(super) async fn addresses(&self, table: &Table) -> BTreeMap<String, IpAddr> {
         let mut found = BTreeMap::new();
         for (id, task) in &table.tasks {

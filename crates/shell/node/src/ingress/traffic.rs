@@ -1,4 +1,5 @@
-//! Takes the figures of the node's proxies, for the metrics, the access log and the leader.
+//! Collects traffic statistics from the node's proxies, for the metrics, the access log and the
+//! leader.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,13 +20,13 @@ use super::{Told, access_log};
 
 const TAKE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The same while a request would have to wake a service, or lines of the access log pile up.
+/// The interval while a service is scaled to zero or the access log is enabled.
 const QUICK_TAKE_PERIOD: Duration = Duration::from_millis(250);
 
 const REPORT_PERIOD: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Rows of each kind that wait for a leader. More would not fit into a message.
+/// The most unsent routes or tasks. More would not fit into a message.
 const UNSENT_MAX: usize = 20_000;
 
 /// A route's host and path, and the ID of its service.
@@ -35,11 +36,11 @@ type Key = (String, String);
 #[derive(Default)]
 pub(crate) struct Traffic {
     known: Mutex<Known>,
-    /// A request waits for a service that sleeps.
+    /// Notified when a request arrives for a service that is scaled to zero.
     called: Notify,
 }
 
-/// One route since the daemon started.
+/// The totals of one route since the daemon started.
 #[derive(Clone, Default)]
 pub(crate) struct Total {
     pub(crate) route: String,
@@ -57,12 +58,12 @@ struct Known {
     unsent: Option<Unsent>,
 }
 
-/// What the leader has yet to hear.
+/// Statistics that have not been reported to the leader yet.
 #[derive(Default)]
 struct Unsent {
     /// The counts of each route, and the sum of its mean open requests in thousandths.
     routes: BTreeMap<Key, (Counts, u64)>,
-    /// How often figures were taken.
+    /// The number of samples.
     takes: u64,
     tasks: BTreeMap<String, (u64, u64)>,
 }
@@ -146,7 +147,7 @@ impl From<Unsent> for pb::TrafficReport {
     }
 }
 
-/// Takes the figures, and writes their lines to the access log.
+/// Collects and resets the proxies' statistics, and writes their access log lines.
 fn take(dir: &Path) -> Vec<Figures> {
     let mut all = proxy::take_figures(dir);
     for figures in all.iter_mut().filter(|figures| !figures.log.is_empty()) {
@@ -168,7 +169,7 @@ impl Traffic {
         (known.totals.values().cloned().collect(), known.log_dropped)
     }
 
-    /// Takes figures for as long as this is an entry node.
+    /// Collects statistics while this is an entry node.
     pub(super) async fn collect(&self, dir: &Path, mut told: watch::Receiver<Told>) -> Infallible {
         loop {
             let table = match &*told.borrow_and_update() {
@@ -206,7 +207,7 @@ impl Traffic {
         }
     }
 
-    /// Reports also when nothing has happened: the leader does not take silence for idleness.
+    /// Also sends empty reports, because the leader does not treat a missing report as no traffic.
     pub(super) async fn report(&self, channel: Channel) -> Result<(), Status> {
         let mut client = ScalingClient::new(channel);
         loop {

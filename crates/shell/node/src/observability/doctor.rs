@@ -1,4 +1,5 @@
-//! Measures this node for `swarmctl doctor`. It needs no leader, and judges nothing.
+//! Collects this node's diagnostics for `swarmctl doctor`, which evaluates them. No leader is
+//! needed.
 
 mod engine;
 mod machine;
@@ -116,7 +117,7 @@ impl Doctor {
     }
 }
 
-/// Those of the ingress proxies that accept no connection.
+/// Returns the ingress proxies that accept no connection.
 async fn silent_proxies(addrs: &[String]) -> Vec<String> {
     let probe = |addr: std::net::SocketAddr| async move {
         let connected = timeout(MEASUREMENT_TIME_MAX, tokio::net::TcpStream::connect(addr)).await;

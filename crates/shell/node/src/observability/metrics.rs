@@ -27,7 +27,7 @@ use types::{ClusterId, NodeId, NodeState};
 use crate::error::NodeError;
 use crate::ingress::Traffic;
 
-/// Who the metrics are of.
+/// The node that the metrics describe.
 #[derive(Clone, Copy)]
 pub(crate) struct Subject {
     /// Cluster.
@@ -39,16 +39,16 @@ pub(crate) struct Subject {
 type Tables = watch::Receiver<Option<Arc<Ledger>>>;
 type Bearing = watch::Receiver<Option<crate::supervisor::Bearing>>;
 
-/// Pause after the system refuses to accept, for example out of file descriptors.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
-/// Connections at one time; the oldest makes room. Anybody may open them.
+/// The most concurrent connections. They are unauthenticated, so the oldest is evicted.
 const READERS_MAX: usize = 16;
 
-/// A connection has one request, and this long for it.
+/// The time limit of a connection, which serves one request.
 const READER_LIFE: Duration = Duration::from_secs(10);
 
-/// Takes the address for metrics, if there is one.
+/// Binds the metrics address, if one is configured.
 ///
 /// # Errors
 /// If it cannot be listened on.
@@ -89,7 +89,7 @@ pub(crate) async fn serve(
             && let Some(oldest) = readers.pop_front()
         {
             oldest.abort();
-            // Its descriptor is free only then.
+            // Wait until its file descriptor is closed.
             let _cancelled = oldest.await;
         }
         let reader = answer(

@@ -96,7 +96,7 @@ impl Sampler {
     }
 }
 
-/// `None` unless there are two samples. A counter that fell says nothing about the time between.
+/// Returns the usage between two samples, or `None` if one is missing or the counter decreased.
 fn rate(old: Option<Counters>, new: Option<Counters>, elapsed: Duration) -> Option<Reading> {
     let used = new?.cpu_ns.checked_sub(old?.cpu_ns)?;
     let nano_cpus = (u128::from(used) * 1_000_000_000).checked_div(elapsed.as_nanos())?;

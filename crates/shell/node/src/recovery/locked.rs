@@ -1,5 +1,5 @@
-//! A manager that cannot read its state directory until it is given the unlock key. No part of the
-//! node runs meanwhile, since its own key is sealed as well; its tasks go on.
+//! A locked manager, which waits for the unlock key. No part of the node can start meanwhile,
+//! because its private key is encrypted too. Its tasks keep running.
 
 use std::path::Path;
 
@@ -18,8 +18,8 @@ pub struct Locked {
     unlocker: Unlocker,
 }
 
-/// Whether a directory needs the unlock key. A vault alone is what an `init` or a `restore` left
-/// that was killed at once.
+/// Returns whether a directory needs the unlock key. A vault without a cluster is only a leftover
+/// of an interrupted `init` or `restore`.
 fn needs_key(dir: &StateDir) -> bool {
     let is_unused = |cluster| {
         matches!(
@@ -45,7 +45,7 @@ impl Locked {
     /// Begins to wait for the key, if the state directory needs one.
     ///
     /// # Errors
-    /// If it does, and the directory or the socket cannot be had.
+    /// If the directory or the socket is unavailable.
     pub async fn find(state_dir: &Path, control_socket: &Path) -> Result<Option<Self>, NodeError> {
         if !Vault::open(state_dir).is_ok_and(|vault| vault.is_locked()) {
             return Ok(None);
@@ -62,7 +62,7 @@ impl Locked {
         }))
     }
 
-    /// For other servers of this process.
+    /// Returns an unlocker for other servers in this process.
     pub fn unlocker(&self) -> Unlocker {
         self.unlocker.clone()
     }
@@ -72,7 +72,7 @@ impl Locked {
         self.unlocker.key().await
     }
 
-    /// Frees directory and socket for a node.
+    /// Releases the directory and the socket, so that the node can start.
     pub async fn close(self) {
         self.control.stop().await;
     }

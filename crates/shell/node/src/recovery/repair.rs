@@ -1,5 +1,4 @@
-//! A state directory that has lost a file: what the rest knows is rebuilt, and what is advised
-//! otherwise follows from what is still there.
+//! Rebuilds lost files of a state directory from the remaining ones, or else suggests a remedy.
 //!
 //! | lost | rebuilt from |
 //! |---|---|
@@ -30,7 +29,7 @@ fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
         .transpose()
 }
 
-/// Refuses a directory that holds half of a restore.
+/// Rejects a directory with an unfinished restore.
 fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
     match dir.root().join(MARKER_FILE).exists() {
         true => Err(NodeError::RestoreInterrupted {
@@ -40,10 +39,10 @@ fn require_finished(dir: &StateDir) -> Result<(), NodeError> {
     }
 }
 
-/// The cluster that a directory belongs to, by whatever says so.
+/// Returns the ID of the directory's cluster, and rebuilds the `cluster` file if necessary.
 ///
 /// # Errors
-/// If something of a cluster is there and nothing says of which, or a restore did not finish.
+/// If the directory has files of an unidentifiable cluster, or a restore did not finish.
 pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
     require_finished(dir)?;
     let stated = match dir.cluster_id() {
@@ -69,7 +68,7 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
     Ok(stated?)
 }
 
-/// Which node a directory is of, without asking the log.
+/// Returns the directory's node ID, without reading the log.
 pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
     let remembered = || Memory::load(dir).ok()?.node_id.parse().ok();
     files::claimed(dir)
@@ -77,10 +76,10 @@ pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
         .or_else(remembered)
 }
 
-/// What a node that goes on remembers; where that is lost, what its log knows of it.
+/// Loads the saved state of a resuming node, or rebuilds it from the log if it is lost.
 ///
 /// # Errors
-/// If the directory belongs to no cluster, or the file system refuses.
+/// If the directory belongs to no cluster or cannot be read.
 pub(crate) fn memory(dir: &StateDir) -> Result<Memory, NodeError> {
     if cluster(dir)?.is_none() {
         return Err(NodeError::NotMember {
@@ -106,10 +105,10 @@ pub(crate) fn memory(dir: &StateDir) -> Result<Memory, NodeError> {
     Ok(memory)
 }
 
-/// New credentials for a manager whose files failed with `error`.
+/// Issues new credentials for a manager whose files failed to load with `error`.
 ///
 /// # Errors
-/// That error, if it is not about a lost file or there is no log of which this node is a member.
+/// Returns `error` unless a file is lost or damaged and this node is a member in its log.
 pub(crate) async fn credentials(
     dir: &StateDir,
     error: NodeError,
@@ -131,11 +130,11 @@ pub(crate) async fn credentials(
     Ok(credentials)
 }
 
-/// Makes the raft directory name its member again. If the log does not know this node, it names
-/// none, and the manager joins anew.
+/// Rebuilds a lost member file. If the log does not list this node, the file is removed and the
+/// manager joins again.
 ///
 /// # Errors
-/// If the log cannot be read or the file system refuses.
+/// If the log cannot be read or the file cannot be written.
 pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
     let raft = dir.raft();
     if member_of(&raft).is_some() {
@@ -156,7 +155,7 @@ pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Adds the way out to an error that says that the log has lost data.
+/// Adds recovery instructions to an error about data loss in the log.
 pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> NodeError {
     let source = match error {
         NodeError::Manager(source) if source.is_data_loss() || source.lacks_key() => source,

@@ -1,4 +1,4 @@
-//! A cluster comes back: from a backup, or from what a surviving manager holds.
+//! Restores the cluster state from a backup, and inspects the state of a surviving manager.
 
 mod directory;
 mod identity;
@@ -25,12 +25,12 @@ use crate::error::NodeError;
 use crate::identity::{files, found, key_files, skew};
 use crate::recovery::locked;
 
-/// What a restore has done, for its operator.
+/// The summary of a restore, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     /// When the backup was taken.
     pub taken_at: String,
-    /// Whether it has made another cluster, for trying the backup.
+    /// Whether the restore was a drill, which creates a separate cluster.
     pub is_drill: bool,
     /// The node that this machine was before and still is.
     pub kept_node: Option<NodeId>,
@@ -38,17 +38,17 @@ pub struct Restored {
     pub replaced: Option<PathBuf>,
 }
 
-/// A backup file, read and checked.
+/// A verified backup of the cluster state.
 pub struct Backup {
     header: Header,
     tables: State,
 }
 
 impl Backup {
-    /// Reads one.
+    /// Reads and verifies a backup file.
     ///
     /// # Errors
-    /// Unless it is whole, of a version that this one knows, and in clear or sealed with `key`.
+    /// If the file is damaged, has an unsupported version, or cannot be decrypted with `key`.
     pub fn read(path: &Path, key: Option<&Key>) -> Result<Self, NodeError> {
         let read = File::open(path)
             .map_err(Into::into)
@@ -58,7 +58,7 @@ impl Backup {
         Ok(Self { header, tables })
     }
 
-    /// What is in it, in lines for a person.
+    /// Returns a human-readable summary.
     pub fn describe(&self) -> String {
         let Header {
             taken_at,
@@ -71,7 +71,8 @@ impl Backup {
         format!("Taken:     {taken_at} by version {version}\n{tables}\nManagers:  {managers}")
     }
 
-    /// Makes the directory that of the only manager of these tables. A refusal changes nothing.
+    /// Restores the backup into `dir`, with this node as the only manager. A failed check changes
+    /// nothing.
     pub(crate) async fn restore(
         &self,
         dir: &StateDir,
@@ -84,7 +85,7 @@ impl Backup {
         let before = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
         let mut former = BTreeSet::new();
         let (own, seed, availability, kept) = if options.drill {
-            // Tasks of production would call what production calls.
+            // Drain the node, because the restored tasks would contact production systems.
             let founded = found::generate(Availability::Drain)?;
             (founded.node, Some(founded.seed), Availability::Drain, None)
         } else {
@@ -141,7 +142,8 @@ impl Backup {
         Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
 
-    /// Asks the former managers, in the name of one of them: they answer no other node.
+    /// Checks that the former managers run no cluster. Uses the ID of one, since they reject other
+    /// nodes.
     async fn require_lost(&self, addrs: &BTreeSet<String>) -> Result<(), NodeError> {
         let mut nodes = self.tables.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager);
@@ -158,10 +160,10 @@ impl Backup {
     }
 }
 
-/// What the state directory of a stopped manager holds, in lines for a person.
+/// Returns a human-readable summary of a stopped manager's state.
 ///
 /// # Errors
-/// If the manager runs, is locked with another key than `key`, or has no log that can be read.
+/// If the manager is running, cannot be unlocked with `key`, or has no readable log.
 pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, NodeError> {
     files::must_exist(state_dir)?;
     let dir = StateDir::open(state_dir)?;

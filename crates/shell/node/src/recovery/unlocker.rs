@@ -1,4 +1,4 @@
-//! Takes the unlock key from an operator, and hands it out while the manager runs.
+//! Accepts the unlock key from an operator, and returns it on request while the manager runs.
 
 use seal::Key;
 use storage::{Vault, WrongKey};
@@ -6,11 +6,11 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
-/// What a locked manager says to whoever asks it anything.
+/// The error message of a locked manager.
 pub const LOCKED: &str = "this manager is locked; give it the unlock key with `swarmctl cluster \
                           unlock` on its machine";
 
-/// Takes the key for a [`Locked`](crate::Locked).
+/// Accepts the key for a [`Locked`](crate::Locked).
 #[derive(Clone)]
 pub struct Unlocker {
     vault: Vault,
@@ -36,18 +36,18 @@ impl Unlocker {
             if let Some(key) = given.borrow_and_update().clone() {
                 return key;
             }
-            // The sender is this very value's.
+            // This cannot fail, because `self` holds the sender.
             let _lives = given.changed().await;
         }
     }
 
-    /// Lets the node start.
+    /// Unlocks the vault, which lets the node start.
     ///
     /// # Errors
     /// If the key is not the right one.
     pub fn unlock(&self, key: Key) -> Result<(), WrongKey> {
         let mut outcome = Ok(());
-        // One at a time: a vault that is open takes any key.
+        // Serialize attempts, because an unlocked vault accepts any key.
         self.given.send_if_modified(|given| {
             outcome = match given {
                 Some(right) if *right != key => Err(WrongKey),

@@ -1,4 +1,4 @@
-//! A certificate that runs out while its node runs: the machine slept, or no manager answered.
+//! Handles a certificate that expires while the node runs, after a suspend or a manager outage.
 
 use manager::clock;
 use pki::files::NodeCredentials;
@@ -8,15 +8,15 @@ use crate::error::NodeError;
 use crate::identity::{comeback, found, skew};
 
 impl Supervisor {
-    /// Whether nobody would accept the certificate, by this machine's clock. One that is not valid
-    /// yet counts where this manager may have signed it, with a clock that was set right since.
+    /// Returns whether the certificate is invalid according to the local clock. On a manager, this
+    /// includes one that is not valid yet, which it may have signed before its clock was corrected.
     pub(super) fn has_lapsed(&self) -> bool {
         let own = self.credentials.identity();
         let is_early = self.managing.is_some() && clock::now() < own.not_before;
         is_early || comeback::has_expired(&own)
     }
 
-    /// New credentials in place of such ones.
+    /// Obtains credentials to replace the invalid ones.
     pub(super) async fn come_back(&self) -> Result<NodeCredentials, NodeError> {
         let own = self.credentials.current();
         let own = own.node();

@@ -1,4 +1,4 @@
-//! A manager whose machine, or whose peers, have other addresses than the log says.
+//! Handles address changes of this manager and of its peers.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,7 @@ impl Supervisor {
             return;
         }
         let own = self.credentials.identity().node_id;
-        // A manager that was stopped right after it joined has learned the others only from its
-        // log.
+        // A manager that was stopped right after joining knows its peers only from its log.
         let managing = self.managing.iter();
         let members: Vec<_> = managing
             .flat_map(|m| m.manager.quorum().members())
@@ -34,8 +33,8 @@ impl Supervisor {
         }
     }
 
-    /// Follows a machine that has lost the advertised address and has another. Returns whether it
-    /// did; the manager is stopped then, and tells the others when it is started again.
+    /// Switches to the machine's new address if it has lost the advertised one, and returns whether
+    /// it did. This stops the manager, which announces the new address when it restarts.
     pub(super) async fn follow_address(&mut self) -> bool {
         let had_address = std::mem::replace(&mut self.has_address, !self.addresses.is_foreign());
         if self.has_address {

@@ -1,4 +1,4 @@
-//! The control API: what it checks, and with which code it refuses.
+//! Validation and error codes of the control API.
 
 use std::time::Duration;
 

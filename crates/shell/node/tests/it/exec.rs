@@ -1,4 +1,4 @@
-//! Commands in tasks: asked of any manager, run by the node that has the task.
+//! Exec: any manager accepts a command, and the task's node runs it.
 
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -11,7 +11,7 @@ use wire::swarm::v1::{ExecCommand, ExecInput};
 
 use crate::support::{Cluster, Machine, create, eventually, refused, running, soon, spec};
 
-/// Runs a command that reads this, and returns what it wrote and how it ended.
+/// Runs a command with the input `read`, and returns its output and its last message.
 async fn run(
     through: &Machine,
     task: &str,
@@ -55,7 +55,7 @@ async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
     let web = create(&mut control, spec("web", 3)).await.unwrap();
     let tasks = running(&mut control, &web.id, 3).await;
     for task in &tasks {
-        // A node asks for commands beside its tasks, and may have those first.
+        // A node may start its tasks before it connects to the exec broker.
         eventually("its node takes commands", async || {
             let said = run(&cluster.first, &task.id, &["say"], &[]).await;
             let is_early = said.is_err_and(|status| status.code() == Code::FailedPrecondition);

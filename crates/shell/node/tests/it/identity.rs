@@ -1,4 +1,4 @@
-//! Certificates and tokens: who gets in, who stays in, who is kept out.
+//! Authentication with join tokens and certificates.
 
 use tonic::Code;
 use types::NodeRole;
@@ -128,7 +128,7 @@ async fn a_demoted_manager_cannot_come_back_by_its_old_certificate() {
         addr: second.listen.to_string(),
     });
     let status = back.await.expect_err("it must not come back");
-    // Before or after the role manager has seen that it left the log.
+    // The message depends on whether the role manager has updated the role yet.
     assert_eq!(status.code(), Code::PermissionDenied);
     let said = status.message();
     let known = ["is a worker", "is not a manager any more"];

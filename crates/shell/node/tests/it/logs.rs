@@ -1,4 +1,4 @@
-//! The log broker: lines of the right tasks, warnings for the rest, nothing from strangers.
+//! The log broker: selection, warnings about missing nodes, and access control.
 
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -41,7 +41,7 @@ async fn subscribe(
     Ok(logs.subscribe_logs(request).await?.into_inner())
 }
 
-/// The tasks that lines came from until the stream ended, and how it did.
+/// Reads a stream to its end. Returns the tasks that sent lines, and the final error.
 async fn read(mut stream: Streaming<api::SubscribeLogsMessage>) -> (Vec<String>, Option<Status>) {
     let mut tasks = Vec::new();
     loop {
@@ -119,7 +119,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     client.transfer_leadership(request).await.unwrap();
     let (_, end) = read(stream).await;
     let end = end.expect("a reason");
-    // Whoever follows asks the next leader for the rest.
+    // This code makes a following client resume on the next leader.
     assert_eq!(end.code(), Code::Aborted, "{end}");
     second.stop().await;
 }
@@ -181,7 +181,7 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
     let open = tokio::spawn(async move { broker.publish_logs(stream).await });
     remove_node(&mut control, &own).await.unwrap();
     let cut = soon("the end of the lines", open).await.unwrap();
-    // The gate and the broker both end it, and both say why.
+    // Either the authorization layer or the broker ends the stream.
     let cut = cut.expect_err("the lines of a removed node must be refused");
     assert!(
         [Code::Aborted, Code::PermissionDenied].contains(&cut.code()),

@@ -1,4 +1,4 @@
-//! Whole nodes against each other: what users and other nodes are promised.
+//! Tests of complete nodes in one process.
 
 mod api;
 mod exec;

@@ -1,4 +1,4 @@
-//! What waiting users are told: progress, reasons, explanations.
+//! Service progress and scheduling explanations.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn placed(name: &str, replicas: u64, constraint: &str) -> api::ServiceSpec {
     spec
 }
 
-/// The last news of a stream that ends once its service has settled.
+/// Returns the last message of a progress stream.
 async fn last_of(mut stream: tonic::Streaming<pb::ServiceProgress>) -> pb::ServiceProgress {
     let settled = async {
         let mut last = pb::ServiceProgress::default();
@@ -31,7 +31,7 @@ async fn last_of(mut stream: tonic::Streaming<pb::ServiceProgress>) -> pb::Servi
     soon("the end of the stream", settled).await
 }
 
-/// What is said of a service once it has settled.
+/// Waits until a service settles, and returns its progress.
 async fn settled(watcher: &mut ClusterClient<Channel>, id: &str) -> pb::ServiceProgress {
     let request = pb::WatchServiceRequest {
         service_id: id.to_owned(),
@@ -138,7 +138,7 @@ async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
         ..Default::default()
     });
     let made = create(&mut control, failing).await.unwrap();
-    // An attempt may be seen while it runs, and the service has converged for that moment.
+    // The service briefly counts as converged while an attempt is running.
     let not_converged = async {
         loop {
             let last = settled(&mut watcher, &made.id).await;

@@ -1,4 +1,4 @@
-//! What a node refuses to start with, in one sentence, and what it leaves behind: nothing.
+//! Startup errors: each has a one-sentence message and leaves no state behind.
 
 use std::fs;
 use std::time::Duration;
@@ -63,11 +63,11 @@ async fn what_is_taken_is_found_out_before_anything_is_made() {
         &["another process answers there"],
     );
     drop(socket);
-    // Nothing was left behind that would be in the way.
+    // The failed starts left nothing behind.
     machine.start(Start::Init).await;
 }
 
-/// On one thread, so that nothing else runs between the stop and the look.
+/// Single-threaded, so that nothing runs between the stop and the check.
 #[tokio::test]
 async fn a_node_that_has_stopped_holds_none_of_its_ports() {
     let mut machine = Machine::new("m1");
@@ -170,11 +170,11 @@ async fn a_join_that_is_cut_short_leaves_no_cluster_and_no_key_of_another_root()
     let cluster = Cluster::found().await;
     let mut machine = Machine::new("w1");
     let dir = storage::StateDir::open(&machine.state_dir()).unwrap();
-    // What is left of a founder that was killed before its directory belonged to its cluster.
+    // Simulate the leftovers of an interrupted `init`.
     let root_key = dir.certificates().join("swarm-root-ca.key");
     fs::write(&root_key, "key").unwrap();
     drop(dir);
-    // What the node remembers cannot be written: cut there.
+    // Interrupt the join by making `state.json` unwritable.
     let obstacle = machine.state_dir().join(".state.json.new");
     fs::create_dir(&obstacle).unwrap();
     let start = join(&cluster.worker_token, &cluster.first);

@@ -1,4 +1,4 @@
-//! Managers come and go: promoted, demoted, cut off from their disks, in every position.
+//! Promotion, demotion and loss of the raft log, on leaders and followers.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
     let web = create(&mut control, spec("web", 6)).await.unwrap();
     let (mut second, two) = cluster.join("w2", NodeRole::Worker).await;
     let (mut third, three) = cluster.join("w3", NodeRole::Worker).await;
-    // A worker makes its socket only after its first session has begun.
+    // A worker creates its socket only after its first session has begun.
     eventually("the worker has its socket", async || {
         transport::connect_local(&second.socket()).await.ok()
     })
@@ -127,7 +127,7 @@ async fn a_change_of_leaders_keeps_everything() {
         .unwrap()
         .into_inner();
     assert_eq!(moved.leader_node_id, to);
-    // Through the former leader, which passes the calls on, and through the new one.
+    // Read through the former leader, which forwards, and through the new one.
     for machine in [&cluster.first, &second] {
         let mut control = machine.control().await;
         assert_eq!(service(&mut control, &web.id).await.spec, web.spec);
@@ -148,7 +148,7 @@ async fn a_change_of_leaders_keeps_everything() {
     refused(unknown, Code::NotFound, "not a voting manager");
 }
 
-/// A manager that is demoted while it is down, and so hears nothing of it, comes back as a worker.
+/// Demotes a stopped manager, and checks that it restarts as a worker.
 async fn demoted_while_down(keeps_its_log: bool) {
     let cluster = Cluster::found().await;
     let mut control = cluster.control().await;
@@ -181,7 +181,7 @@ async fn demoted_while_down(keeps_its_log: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_was_demoted_and_lost_its_log_comes_back_as_a_worker() {
-    // As one does that dies between its removal from the log and its new certificate.
+    // This is the state after a crash between leaving the raft group and renewing the certificate.
     demoted_while_down(false).await;
 }
 
@@ -212,7 +212,8 @@ async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
     assert_ne!(before, after);
 }
 
-/// Not by a program: until that runs, its process holds the ports and locks of all other tests.
+/// Avoids spawning `cp`: between fork and exec, the child would hold the other tests' ports and
+/// locks.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -238,7 +239,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
     let (log, old) = (third.state_dir().join("raft"), third.dir.path().join("old"));
     copy(&log, &old).unwrap();
     third.resume().await;
-    // Without the second one nothing is committed that the third does not have.
+    // With the second manager down, every commit needs the third.
     second.stop().await;
     create(&mut control, spec("web", 1)).await.unwrap();
     second.resume().await;

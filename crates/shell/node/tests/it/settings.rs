@@ -1,4 +1,4 @@
-//! Settings of the cluster: each one has its effect, or is refused by name.
+//! Cluster settings either take effect or are rejected by name.
 
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -104,6 +104,7 @@ async fn snapshots_are_made_as_often_and_kept_as_long_as_the_settings_say() {
         (files().len() >= 4).then_some(())
     })
     .await;
-    // Ten entries each, and some while the file is written; the default would need forty thousand.
+    // A snapshot takes ten entries, plus those during its write. The default would need 40,000 in
+    // total.
     assert!(number < 4_000, "{number} writes");
 }

@@ -1,5 +1,5 @@
-//! What a node may do follows what the cluster says of it now, not its certificate; and a node is
-//! asked for a new certificate when the two differ, or when somebody wants it.
+//! A node's permissions follow the cluster state, not its certificate. The certificate is renewed
+//! when the two differ, or on request.
 
 use node::{NodeConfig, Start};
 use tonic::{Code, Status, Streaming};
@@ -15,7 +15,7 @@ use crate::support::{
     Cluster, Machine, create, eventually, node, refused, remove_node, running, set_role, soon, spec,
 };
 
-/// The end of a stream, whatever comes before it.
+/// Drains a stream and returns its final status.
 async fn end_of<T: Send + 'static>(mut stream: Streaming<T>) -> Status {
     let end = async {
         loop {
@@ -74,7 +74,7 @@ async fn the_old_certificate_of_a_demoted_manager_opens_nothing_and_what_it_had_
     refused(listed, Code::PermissionDenied, GONE);
     let watch = watching.watch(api::WatchRequest::default()).await;
     refused(watch, Code::PermissionDenied, GONE);
-    // It is a worker, and may be one with any certificate.
+    // Worker calls remain allowed with the old certificate.
     let mut dispatcher = DispatcherClient::new(channel);
     let session = dispatcher.session(api::SessionRequest::default()).await;
     session.expect("a worker has sessions");
@@ -99,7 +99,7 @@ async fn what_a_removed_node_had_open_ends() {
     );
 }
 
-/// The certificate that the cluster has stored of a node, and what state that is in.
+/// Returns a node's stored certificate and its issuance state.
 async fn certificate(
     control: &mut ControlClient<tonic::transport::Channel>,
     id: &str,
@@ -109,7 +109,7 @@ async fn certificate(
     (found.certificate, state)
 }
 
-/// Asks a node for a new certificate, through a manager, and waits until it has one.
+/// Requests a certificate rotation, and waits until the new certificate is issued.
 async fn rotate(manager: &Machine, id: &str) {
     let mut control = manager.control().await;
     let old = certificate(&mut control, id).await;

@@ -22,10 +22,10 @@ use wire::{api, swarm::v1 as pb};
 /// Nothing that a test waits for takes this long on a healthy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at a condition.
+/// The polling interval.
 const LOOK_PERIOD: Duration = Duration::from_millis(10);
 
-/// Waits until `look` finds something.
+/// Polls until the closure returns a value.
 pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let found = async {
         loop {
@@ -39,13 +39,13 @@ pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Opt
     found.unwrap_or_else(|_| panic!("it never happened that {what}"))
 }
 
-/// Waits for something that must come.
+/// Awaits a future, and panics after `DEADLINE`.
 pub(crate) async fn soon<T>(what: &str, coming: impl Future<Output = T>) -> T {
     let came = tokio::time::timeout(DEADLINE, coming).await;
     came.unwrap_or_else(|_| panic!("{what} never came"))
 }
 
-/// The status of a call that must be refused with `code`, for a reason that has `text` in it.
+/// Asserts that a call failed with `code` and a message that contains `text`.
 #[track_caller]
 pub(crate) fn refused<T: std::fmt::Debug>(
     result: Result<T, Status>,
@@ -58,8 +58,8 @@ pub(crate) fn refused<T: std::fmt::Debug>(
     status
 }
 
-/// An address that nobody else takes, before it is bound or between two starts: each process has a
-/// host of its own in 127.128.0.0/10, and hands out each port once.
+/// Returns an address that stays free even while it is unbound. Each process has its own host in
+/// 127.128.0.0/10, and uses each port once.
 fn own_address() -> SocketAddr {
     static NEXT_PORT: AtomicU16 = AtomicU16::new(11_000);
     let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -171,7 +171,7 @@ impl Machine {
         ClusterClient::new(self.channel().await)
     }
 
-    /// The credentials on its disk, as somebody who copied them would use them.
+    /// Loads a copy of the node's credentials from its disk.
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         let read = |name| {
             let path = self.state_dir().join("certificates").join(name);
@@ -199,7 +199,7 @@ pub(crate) fn join(token: &str, through: &Machine) -> Start {
     }
 }
 
-/// A cluster: its founder and its tokens.
+/// A cluster's first node and its join tokens.
 pub(crate) struct Cluster {
     pub first: Machine,
     pub ready: Ready,
@@ -237,7 +237,7 @@ impl Cluster {
     /// Waits until the cluster has this many voters that answer.
     pub(crate) async fn voters(&self, seen_by: &Machine, count: usize) -> Vec<pb::Member> {
         eventually("all managers vote", async || {
-            // The socket is made anew when its node changes roles.
+            // The socket is recreated when the node's role changes.
             let channel = transport::connect_local(&seen_by.socket()).await.ok()?;
             let status = ClusterClient::new(channel)
                 .status(pb::StatusRequest {})
@@ -254,7 +254,7 @@ impl Cluster {
         .await
     }
 
-    /// A channel to the first manager with somebody's credentials.
+    /// Connects to the first manager with the given credentials.
     pub(crate) async fn dial(&self, credentials: Arc<Credentials>) -> Channel {
         let addr = self.first.listen.to_string();
         let channel = Dialer::member(credentials).connect(&addr).await;
@@ -336,7 +336,7 @@ pub(crate) async fn node(control: &mut ControlClient<Channel>, id: &str) -> api:
     reply.into_inner().node.expect("the node")
 }
 
-/// Changes a node's spec, again if it changed meanwhile.
+/// Updates a node's spec, and retries after version conflicts.
 pub(crate) async fn change_node(
     control: &mut ControlClient<Channel>,
     id: &str,
@@ -378,7 +378,7 @@ pub(crate) async fn remove_node(
     control.remove_node(request).await.map(drop)
 }
 
-/// Waits until so many tasks of a service run; returns them.
+/// Waits until `count` tasks of a service are running, and returns them.
 pub(crate) async fn running(
     control: &mut ControlClient<Channel>,
     service: &str,

@@ -1,4 +1,4 @@
-//! The watch API: order, resuming, and what it never shows.
+//! The watch API: ordering and resuming.
 
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
@@ -94,7 +94,7 @@ async fn a_version_that_is_not_kept_any_more_is_out_of_range() {
         request.resume_from = Some(api::Version { index });
         client.clone().watch(request).await
     };
-    // What was written before the restart is read back as a state, or as changes.
+    // After a restart, earlier writes come from a snapshot or from replayed entries.
     match kept(0).await {
         Err(status) => assert_eq!(status.code(), Code::OutOfRange),
         Ok(stream) => drop(stream),

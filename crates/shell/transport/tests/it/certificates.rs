@@ -1,4 +1,4 @@
-//! Who gets in: every kind of certificate at the door, and what a caller is told.
+//! Authentication with every kind of certificate, and the resulting errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -229,7 +229,7 @@ async fn a_certificate_that_expires_during_a_connection_stops_counting() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let short = Wanted {
-        // Longer than a handshake may take, after the part of a second that certificates drop.
+        // Longer than the handshake timeout, even after certificates truncate to whole seconds.
         validity: Duration::from_secs(6),
         ..worker(7)
     };
@@ -351,7 +351,7 @@ async fn addresses_where_no_manager_is_are_told_apart() {
     let addr = unused.local_addr().expect("address").to_string();
     drop(unused);
     assert_eq!(dial(addr.clone()).await, DialError::Refused { addr });
-    // Too long a label for a question, so that no name server is waited for.
+    // The label is too long for a DNS query, so the lookup fails without a name server.
     let error = dial(format!("{}.invalid:2377", "x".repeat(64))).await;
     assert!(matches!(error, DialError::UnknownHost { .. }), "{error}");
     let web = TcpListener::bind("127.0.0.1:0").await.expect("bind");
@@ -412,7 +412,7 @@ async fn a_silent_peer_does_not_keep_others_out() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let mut silent = Vec::new();
-    // More than there may be handshakes under way.
+    // Exceed the limit of concurrent handshakes.
     for _ in 0..260 {
         silent.push(TcpStream::connect(server.addr).await.expect("connect"));
     }

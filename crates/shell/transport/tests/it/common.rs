@@ -1,5 +1,5 @@
-//! Clusters in one process: authorities, nodes with any kind of certificate, gated servers that say
-//! who called them, and raw HTTP/2 calls.
+//! Test support: CAs, arbitrary node certificates, echo servers behind the authorization layer, and
+//! raw HTTP/2 calls.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -55,7 +55,7 @@ pub(crate) fn cluster(number: u128) -> ClusterId {
     ClusterId::from_u128(number).expect("not zero")
 }
 
-/// What a test wants in a certificate.
+/// The parameters of a test certificate.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     pub node: u128,
@@ -87,7 +87,7 @@ pub(crate) fn authority() -> RootCa {
     RootCa::generate(now().minus(HOUR * 48), Serial::new([5; 16])).expect("root")
 }
 
-/// Credentials that trust their own authority; nothing about them is checked.
+/// Returns unverified credentials that trust their own CA.
 pub(crate) fn credentials(ca: &RootCa, wanted: Wanted) -> NodeCredentials {
     let (csr, key) = Csr::generate().expect("request");
     let csr = CheckedCsr::parse(csr.pem().as_bytes()).expect("own request");
@@ -114,7 +114,7 @@ pub(crate) fn shared(ca: &RootCa, wanted: Wanted) -> Arc<Credentials> {
     Credentials::new(credentials(ca, wanted)).expect("usable for TLS")
 }
 
-/// What a manager knows, set by the test.
+/// A cluster view that the test controls.
 pub(crate) struct View {
     standings: watch::Sender<u64>,
     known: Mutex<BTreeMap<NodeId, Standing>>,
@@ -139,7 +139,7 @@ impl View {
         })
     }
 
-    /// Changes what the tables say of a node.
+    /// Sets a node's membership and role.
     pub(crate) fn set_standing(&self, node_number: u128, standing: Standing) {
         let mut known = self.known.lock().expect("no panic");
         known.insert(node(node_number), standing);
@@ -152,7 +152,7 @@ impl ClusterView for View {
         cluster(CLUSTER)
     }
 
-    /// A node that the test says nothing of has every role that its certificate gives it.
+    /// By default, only a node's certificate limits its role.
     fn standing(&self, node_id: NodeId) -> Standing {
         let known = self.known.lock().expect("no panic");
         let said = known.get(&node_id).copied();
@@ -189,8 +189,8 @@ pub(crate) async fn serve(credentials: Arc<Credentials>, leader: Leader) -> Runn
     serve_with(credentials, leader, echo(name)).await
 }
 
-/// A manager that takes calls and never answers, as one does whose power was cut: what it sends
-/// tells how many it took.
+/// Starts a manager that accepts calls and never responds, as after a power failure. The receiver
+/// counts the calls.
 pub(crate) async fn serve_silently(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -203,7 +203,7 @@ pub(crate) async fn serve_silently(
     (serve_with(credentials, leader, service).await, count)
 }
 
-/// A manager that never reads what tasks print and answers everything else.
+/// Starts a manager that never reads published logs, and echoes all other calls.
 pub(crate) async fn serve_without_reading_logs(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -221,7 +221,7 @@ pub(crate) async fn serve_without_reading_logs(
     serve_with(credentials, leader, service).await
 }
 
-/// A manager that takes only so many calls at one time on one connection.
+/// Starts a manager that allows `calls_max` concurrent calls per connection.
 pub(crate) async fn serve_few(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -274,7 +274,8 @@ where
     }
 }
 
-/// Answers every call with its own body, headers that say who served whom, and trailers.
+/// Echoes each request's body, with trailers and with headers that identify the server and the
+/// caller.
 pub(crate) fn echo(
     name: String,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
@@ -322,7 +323,7 @@ pub(crate) fn echo(
     })
 }
 
-/// An answer, read to its end.
+/// A fully read response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub headers: HeaderMap,
@@ -384,10 +385,10 @@ pub(crate) async fn call(channel: &Channel, method: &str) -> Result<Answer, Stat
     send(channel, request(method, Body::empty())).await
 }
 
-/// Everything that is waited for happens within this, or the test fails.
+/// The timeout of every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Waits for something that must come.
+/// Awaits a future, and panics after the timeout.
 pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
     let came = tokio::time::timeout(PATIENCE, coming).await;
     came.expect("it never came")

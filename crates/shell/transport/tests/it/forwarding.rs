@@ -1,4 +1,4 @@
-//! Calls that only the leader answers, made to another manager.
+//! Forwarding of calls from a follower to the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -147,7 +147,7 @@ async fn what_tasks_print_and_nobody_reads_holds_up_no_heartbeat() {
     let follower = serve(shared(&ca, manager(FOLLOWER)), follows).await;
     let sent = Arc::new(AtomicUsize::new(0));
     let mut printing = tokio::task::JoinSet::new();
-    // One more than there is room for on one connection, each of a worker with its own.
+    // One more stream than fits into a connection's window, each from a separate worker.
     for number in 100..117 {
         let channel = dial(&ca, worker(number), &follower).await;
         let sent = sent.clone();
@@ -198,7 +198,7 @@ async fn calls_that_a_stranger_does_not_finish_hold_up_no_heartbeat_and_are_ende
     let all = 2 * LEADER_TAKES as usize;
     let sent = || std::future::ready((begun.load(Ordering::Relaxed) == all).then_some(()));
     eventually("every call has begun", sent).await;
-    // It comes after the others on their connection: they are there when it is answered.
+    // This call follows the others on their connection, so its response proves that they arrived.
     let status = call(&stranger, HEARTBEAT).await.expect_err("a stranger");
     assert_eq!(status.code(), Code::Unauthenticated);
 
@@ -224,7 +224,7 @@ async fn a_large_body_passes_in_both_directions() {
     assert_eq!(answer.body.len(), 200 * 64 * 1024);
 }
 
-/// How long that takes is tested beside the gate, where time is simulated.
+/// Unit tests of the authorization layer check the timing, with a simulated clock.
 async fn given_up(channel: &Channel) -> Status {
     let answer = soon(call(channel, HEARTBEAT)).await;
     answer.expect_err("no leader")
@@ -285,7 +285,7 @@ async fn once_a_leader_was_found_dead_calls_wait_for_the_next_one() {
     let channel = dial(&ca, worker(7), &follower).await;
     call(&channel, HEARTBEAT).await.expect("answered");
     drop(leader);
-    // It was on its way over the connection that broke.
+    // This call still uses the broken connection.
     call(&channel, HEARTBEAT)
         .await
         .expect_err("nobody is there");
@@ -322,7 +322,7 @@ async fn a_question_to_a_leader_that_fell_silent_is_answered_by_the_next_one() {
     };
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"question")));
     let asked = send(&channel, request(LIST_NODES, body));
-    // Whoever waits for the silent leader waits for ever.
+    // Without a retry, this call would hang forever.
     let (answer, ()) = tokio::join!(soon(asked), elected);
     let answer = answer.expect("answered");
     assert_eq!(answer.header("x-served-by"), node(NEXT).to_string());
@@ -405,7 +405,7 @@ async fn a_leader_of_a_newer_term_is_asked_anew_although_it_is_the_same_node() {
 async fn nobody_waits_for_a_machine_without_power_to_be_dialled() {
     const NEXT: u128 = 3;
     let ca = authority();
-    // It takes connections and says nothing, so that a handshake takes until its limit.
+    // This listener accepts connections and never responds, so handshakes time out.
     let dark = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("bind");
@@ -533,7 +533,7 @@ async fn two_managers_that_take_each_other_for_the_leader_do_not_loop() {
     );
 }
 
-/// An open stream through the follower, proven open.
+/// Opens a stream, and verifies it with one round trip.
 async fn open_stream(channel: &Channel) -> (mpsc::Sender<Bytes>, Body) {
     open_stream_of(channel, HEARTBEAT).await
 }

@@ -1,4 +1,4 @@
-//! The local socket: who may open it, and what happens to one that was left behind.
+//! The local socket's permissions, and the handling of stale socket files.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The crate from outside, in one binary: real sockets, real TLS, real HTTP/2.
+//! Integration tests with real sockets, TLS and HTTP/2.
 
 mod certificates;
 mod common;

@@ -144,7 +144,7 @@ async fn a_connection_ends_when_its_node_is_removed() {
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let addr = server.addr.to_string();
     let dialers = [7, 8].map(|n| Dialer::member(shared(&ca, worker(n))));
-    // Through a relay that takes one connection, so that the end of that one is seen.
+    // Use a relay for a single connection, to observe when that connection closes.
     let relay = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("bind");

@@ -1,4 +1,4 @@
-//! Holds every read and write of the control API to the user on whose behalf it is made.
+//! Enforces the calling user's permissions on every read and write of the control API.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -12,15 +12,16 @@ use types::access::Login;
 
 use super::status::OrRefuse;
 
-/// Masked states that are kept, for as many different sets of stacks.
+/// The size of the cache of masked states, which has one entry for each set of stacks.
 const MASKED_MAX: usize = 8;
 
-/// The principal of the call that is being answered. Outside of a call there is none.
+/// Returns the principal of the current call. Fails outside a call.
 pub(crate) fn principal(state: &State) -> Result<Principal, Status> {
     Principal::of(state, transport::current_login()?, clock::now()).or_refuse()
 }
 
-/// Makes an edit for a user. One whose answer they may not have is refused and left in `replay`.
+/// Runs an edit as a user. If its result could reveal hidden objects, the edit is rejected and
+/// stored in `replay`, to be repeated on the masked state.
 pub(super) fn judged<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
     draft: &mut Draft,
     (login, edit): (Option<Login>, F),
@@ -43,13 +44,13 @@ struct Entry {
     masked: Masked,
 }
 
-/// The latest masked states. One command reads many times, and a mask that follows an earlier one
-/// costs only the tasks that have changed since.
+/// A cache of masked states. One command reads many times, and updating a cached mask processes
+/// only the tasks that have changed.
 #[derive(Clone, Default)]
 pub struct Masks(Arc<Mutex<Vec<Arc<Entry>>>>);
 
 impl Masks {
-    /// The state as a principal may read it.
+    /// Returns the state that `principal` may read.
     pub fn visible(&self, state: Arc<State>, principal: Principal) -> Arc<State> {
         if principal == Principal::Unrestricted {
             return state;

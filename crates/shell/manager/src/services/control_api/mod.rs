@@ -1,8 +1,8 @@
-//! The control API: what users and tools ask of the cluster.
+//! The control API, through which users and tools manage the cluster.
 //!
-//! Every call runs on the leader; followers forward. A read first makes sure that the tables
-//! hold every write acknowledged before it began. A write is one transaction: it is checked
-//! against everything in flight and answered when it is committed.
+//! Every call runs on the leader, and followers forward. A read first waits until all previously
+//! acknowledged writes are applied. A write is one transaction: it is validated against the head
+//! and acknowledged when it commits.
 
 pub mod access;
 pub mod status;
@@ -25,18 +25,19 @@ use types::cluster::{ClusterSpec, RootCa};
 
 use status::{refusal, write_status};
 
-/// Metadata of the answer to a read: the version of the tables that it was made from.
+/// The response metadata key for the version of the state that was read.
 pub const VERSION_KEY: &str = "swarm-version";
 
-/// How long a write waits for room on the disk before its caller is told.
+/// How long a write waits for free disk space before it returns an error.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// How long a call waits before it is told of the managers' problems: `swarmctl` gives up at 10 s.
+/// A call that takes this long fails with the managers' problems, if any. `swarmctl` times out at
+/// 10 s.
 const HELD_UP_AFTER: Duration = Duration::from_secs(8);
 
 const DOUBT: &str = "the change was under way and may take effect then: look before trying again";
 
-/// Refuses an answer that no client would take.
+/// Rejects a response that exceeds the clients' size limit.
 fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
     if answer.encoded_len() <= ANSWER_BYTES_MAX {
         return Ok(answer);
@@ -51,14 +52,14 @@ pub struct ControlApi {
     ledger: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
-    /// What external authorities are shown when they are tried.
+    /// The client certificate for testing external CAs.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
     /// Knows which managers have which images.
     pub(crate) images: Option<Arc<crate::services::images::Peers>>,
 }
 
 impl ControlApi {
-    /// The control API over a manager's tables.
+    /// Creates the service.
     pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
         Self {
             ledger,
@@ -69,14 +70,14 @@ impl ControlApi {
         }
     }
 
-    /// The newest state as the caller may see it, with all that was acknowledged before this call.
+    /// Performs a linearizable read, and masks the state for the caller.
     pub(crate) async fn read(&self) -> Result<Arc<State>, Status> {
         let state = self.read_unmasked().await?;
         let principal = access::principal(&state)?;
         Ok(self.masks.visible(state, principal))
     }
 
-    /// The same with all secrets, for an answer that holds nothing that a viewer may not see.
+    /// Like `read`, but without masking. The response must contain only what a viewer may see.
     pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
         let read = tokio::select! {
             read = self.quorum.read_barrier() => read,
@@ -94,7 +95,8 @@ impl ControlApi {
         self.view_of(usize::MAX, read).await
     }
 
-    /// The same for no more than so many rows, which an index finds: going aside would cost more.
+    /// Like `view`, for an indexed lookup of at most `rows_max` rows, which is cheaper to run
+    /// inline.
     async fn view_of<R>(
         &self,
         rows_max: usize,
@@ -122,7 +124,7 @@ impl ControlApi {
             written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
             trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
         };
-        // Not before: a mask costs too much to be made while the ledger is locked.
+        // Replay only now, because masking is too expensive to run under the store's lock.
         if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
             let answer = aside(self.ledger.state().tasks().len(), || replay.answer());
             return answer.map(Response::new).map_err(refusal);
@@ -135,7 +137,7 @@ impl ControlApi {
         written.map(Response::new)
     }
 
-    /// The roots that go with new settings of the cluster, if those concern them.
+    /// Returns the root CA that results from a new cluster spec, if the spec affects it.
     async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
         let (state, now) = (self.ledger.state(), manager_store::clock::now());
         let own = self.credentials.as_ref().map(|own| own.current());
@@ -151,13 +153,12 @@ impl ControlApi {
         roots.map_err(refusal)
     }
 
-    /// Whether this manager leads now as it did in a leadership: a majority says so, and in no
-    /// later term.
+    /// Returns whether a quorum confirms that this manager still leads in the same term.
     async fn still_leads(&self, leadership: Leadership) -> bool {
         self.quorum.read_barrier().await.is_ok() && self.quorum.standing().term == leadership.term
     }
 
-    /// Waits until a call has taken long and some manager knows why.
+    /// Waits until a call is overdue and a manager reports a problem. Returns the problems.
     async fn held_up(&self) -> String {
         loop {
             tokio::time::sleep(HELD_UP_AFTER).await;
@@ -169,8 +170,8 @@ impl ControlApi {
         }
     }
 
-    /// The same for a write, or until the disk has had no room for a while: what is under way then
-    /// waits for room. One timer does for both, since every write sets it.
+    /// Like `held_up`, but also returns if a disk problem persists, which blocks writes in flight.
+    /// Both checks share one timer, because every write starts it.
     async fn stuck(&self) -> String {
         let (mut waited, mut was_full) = (Duration::ZERO, false);
         loop {

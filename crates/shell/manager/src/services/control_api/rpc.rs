@@ -1,7 +1,7 @@
-//! The methods of the control service, each a line or two over the functions of its kind.
+//! The methods of SwarmKit's `Control` service, as thin wrappers around `control`.
 //!
-//! What a write dates is dated by its draft: the pipeline compares it with the time of the
-//! leadership, which may differ from the machine's.
+//! Writes take their timestamps from the draft. The pipeline compares them with the leadership's
+//! clock, which may differ from the wall clock.
 
 use manager_store::entropy::SystemEntropy;
 use store::Draft;

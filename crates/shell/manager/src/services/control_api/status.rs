@@ -1,4 +1,4 @@
-//! How a gRPC client sees that a control call was refused.
+//! Converts errors of the control API to gRPC statuses.
 
 use control::ControlError;
 use manager_store::ledger::{ProposeFailure, WriteError};
@@ -6,7 +6,7 @@ use store::{ApplyError, Dropped};
 use tonic::{Code, Status};
 use wire::Refusal;
 
-/// What a client sees of a refused call.
+/// Converts an error to a gRPC status.
 pub fn refusal(e: ControlError) -> Status {
     let code = match &e {
         ControlError::Field(_) | ControlError::Invalid(_) | ControlError::Argument(_) => {
@@ -30,7 +30,7 @@ pub fn refusal(e: ControlError) -> Status {
     Status::new(code, e.to_string())
 }
 
-/// Tools that were written for SwarmKit look for its phrases; they come first in the text.
+/// SwarmKit's phrases come first in each message, because existing tools match on them.
 fn store_status(dropped: &Dropped) -> Status {
     let Dropped::Action(error) = dropped else {
         let text = "the object changed meanwhile; read it again and repeat";
@@ -58,7 +58,7 @@ fn store_status(dropped: &Dropped) -> Status {
     }
 }
 
-/// What a client sees of a write that did not happen.
+/// Converts a write error to a gRPC status.
 pub fn write_status(error: WriteError<ControlError>) -> Status {
     match error {
         WriteError::NotLeader => Status::unavailable("this manager is not the leader; try again"),
@@ -71,12 +71,12 @@ pub fn write_status(error: WriteError<ControlError>) -> Status {
     }
 }
 
-/// Turns a refusal of the rules into what a client sees.
+/// Converts the error of a result to a gRPC status.
 pub trait OrRefuse<T> {
-    /// The value, or the refusal as a status.
+    /// Maps the error with [`refusal`].
     ///
     /// # Errors
-    /// The refusal.
+    /// If `self` is an error.
     fn or_refuse(self) -> Result<T, Status>;
 }
 

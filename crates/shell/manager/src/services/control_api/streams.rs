@@ -1,4 +1,4 @@
-//! Calls about more objects than one message holds.
+//! Streaming calls, for more objects than fit into one message.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::ControlApi;
 use super::status::OrRefuse;
 
 impl ControlApi {
-    /// Tries changes as they come, on a copy of the tables and without the ledger's lock.
+    /// Validates changes as they arrive, on a copy of the state and without the store's lock.
     pub(crate) async fn check_changes(
         &self,
         mut changes: Streaming<pb::ProposedChange>,
@@ -30,7 +30,7 @@ impl ControlApi {
         Ok(Response::new(checker.finish()))
     }
 
-    /// Tasks in pages.
+    /// Streams tasks in pages.
     pub(crate) async fn stream_tasks(
         &self,
         request: pb::StreamTasksRequest,
@@ -39,7 +39,7 @@ impl ControlApi {
         Ok(streamed(pages.into_inner()))
     }
 
-    /// Services, one by one.
+    /// Streams services, one per message.
     pub(crate) async fn stream_services(
         &self,
         request: api::ListServicesRequest,
@@ -50,7 +50,7 @@ impl ControlApi {
         Ok(streamed(found.map(|one| service::shown(&one))))
     }
 
-    /// Configs without their data.
+    /// Streams configs without their data.
     pub(crate) async fn stream_configs(
         &self,
         request: api::ListConfigsRequest,
@@ -62,7 +62,7 @@ impl ControlApi {
     }
 }
 
-/// Messages that are made as the reader takes them.
+/// Creates each message only when the client reads it.
 fn streamed<T: 'static>(
     messages: impl Iterator<Item = T> + Send + 'static,
 ) -> Response<BoxStream<T>> {

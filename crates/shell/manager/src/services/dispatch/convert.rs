@@ -1,4 +1,4 @@
-//! Between the dispatcher's messages and the wire.
+//! Converts the dispatcher's messages to protobuf.
 
 use dispatcher::{
     AssignmentChange, AssignmentKind, Assignments, CallError, Code, Item, ItemId, SessionMessage,
@@ -9,7 +9,7 @@ use types::{NetworkId, Task};
 use wire::api;
 use wire::api::assignment::Item as Choice;
 
-/// Label of a network that every engine has by itself (SwarmKit's).
+/// SwarmKit's label for the networks that are built into every engine.
 const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 
 /// The status that a refused call or an ended stream carries.
@@ -42,7 +42,7 @@ pub(super) fn session_message(message: &SessionMessage) -> api::SessionMessage {
     }
 }
 
-/// Numbers travel as decimal text; before the first message it is empty.
+/// Sequence numbers are sent as decimal strings, and 0 as an empty string.
 fn number(n: u64) -> String {
     if n == 0 { String::new() } else { n.to_string() }
 }
@@ -81,8 +81,8 @@ fn given(item: &Item) -> Choice {
     }
 }
 
-/// A task as its node is told of it. Stock engines take log driver and networks from the task
-/// itself and never look for them in its spec.
+/// Converts a task for an assignment. Stock engines read the log driver and the networks from the
+/// task itself, never from its spec.
 fn order(task: &Task) -> api::Task {
     let (mut order, spec) = (api::Task::from(task), task.spec());
     // Routes are the only options that a node needs: it probes and drains the task for them.
@@ -103,9 +103,9 @@ fn order(task: &Task) -> api::Task {
     order
 }
 
-/// The attachment to a network that every node has by itself; `None` if this is none.
+/// Returns the attachment to a predefined network, or `None` if `name` is not one.
 fn node_network(name: &str) -> Option<api::NetworkAttachment> {
-    // Any id will do that no other network has: engines find these by their names.
+    // Any unique ID works, because engines look these networks up by name.
     let (id, _) = (1..).zip(NODE_NETWORKS).find(|(_, known)| *known == name)?;
     let driver = if name == "none" { "null" } else { name };
     let driver = api::Driver {
@@ -124,7 +124,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
             driver_config: Some(driver.clone()),
             ..Default::default()
         }),
-        // Engines use both drivers without a look whether they are there, and would panic.
+        // Engines dereference both drivers without a nil check, and would panic.
         driver_state: Some(driver),
         ipam: Some(api::IpamOptions {
             driver: Some(api::Driver::default()),
@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    /// What an agent is sent of a task with this spec.
+    /// Returns the assignment for a task with this spec.
     fn sent(spec: TaskSpec) -> api::Task {
         let service_spec = ServiceSpec {
             task: spec,

@@ -1,7 +1,7 @@
-//! The leader's side of all agents: carries the dispatcher's inputs and effects.
+//! Runs the dispatcher on the leader: feeds it inputs and executes its effects.
 //!
-//! One task owns the dispatcher for one term. Streams have room for one message; the dispatcher
-//! is told when it was taken, so that a slow agent is sent the newest state and never a backlog.
+//! One task owns the dispatcher for one leadership. Each stream buffers one message and notifies
+//! the dispatcher when it is read, so a slow agent receives the latest state and never a backlog.
 
 mod convert;
 mod rpc;
@@ -34,17 +34,17 @@ use wire::api;
 
 use streams::Streams;
 
-/// Calls waiting for the dispatcher. It answers in microseconds; a full queue makes callers wait.
+/// The capacity of the call queue. Calls take microseconds, and a full queue blocks callers.
 const CALLS_QUEUE: usize = 1_024;
 
-/// How often the managers are looked at, beside every change: their list, and which are silent.
+/// The polling interval for the list of managers and their reachability.
 const MANAGERS_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
 
 type SessionOut = mpsc::Sender<Result<api::SessionMessage, Status>>;
 type AssignmentsOut = mpsc::Sender<Result<api::AssignmentsMessage, Status>>;
 type Reply = oneshot::Sender<Result<Answer, CallError>>;
 
-/// What an agent's call asks of the dispatcher.
+/// An agent's call to the dispatcher.
 enum Command {
     Session {
         node: NodeId,
@@ -86,12 +86,12 @@ pub struct DispatchApi {
 }
 
 impl DispatchApi {
-    /// Serves nobody yet.
+    /// Creates the service. It rejects calls until it is opened.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same for a manager that was restored or forced just now: workers may be slow to find it.
+    /// Like `new`, after a restore or a forced new cluster. Workers get extra time to reconnect.
     pub fn after_recovery() -> Self {
         Self {
             recovered_at: Some(Instant::now()),
@@ -110,7 +110,7 @@ impl DispatchApi {
             .ok_or_else(|| Status::unavailable("this manager is not the leader"))
     }
 
-    /// Begins to take calls; they wait until [`DispatchApi::lead`] answers them.
+    /// Starts to queue calls for [`DispatchApi::lead`].
     pub fn open(&self) -> (Calls, Uninstall) {
         let (calls, queue) = mpsc::channel(CALLS_QUEUE);
         self.install(Some(calls));
@@ -139,20 +139,20 @@ impl DispatchApi {
     }
 }
 
-/// The managers that agents are told of. A change is told at once: an agent that knows too few may
-/// not find the next leader.
+/// The managers that are announced to agents. Changes are sent at once, because an agent with an
+/// incomplete list may not find the next leader.
 pub struct Managers {
     quorum: Arc<dyn Quorum>,
     changes: watch::Receiver<Arc<Membership>>,
 }
 
 impl Managers {
-    /// The voters of a quorum, looked at again with every change.
+    /// Tracks the voters of `quorum`.
     pub fn new(quorum: Arc<dyn Quorum>, changes: watch::Receiver<Arc<Membership>>) -> Self {
         Self { quorum, changes }
     }
 
-    /// The voters, and the nodes whose managers did not answer lately.
+    /// Returns the voters, and the nodes whose managers are unreachable.
     fn look(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
         let members = self.quorum.members();
         let silent = members.iter().filter(|m| !m.reachable && !m.leader);
@@ -160,13 +160,13 @@ impl Managers {
     }
 }
 
-/// Calls of agents to the leader.
+/// The queue of agents' calls.
 pub struct Calls {
     queue: mpsc::Receiver<Command>,
     recovered_at: Option<Instant>,
 }
 
-/// Ends service when leadership ends, however it ends.
+/// Closes the service when dropped, at the end of a leadership.
 pub struct Uninstall(DispatchApi);
 
 impl Drop for Uninstall {
@@ -175,9 +175,8 @@ impl Drop for Uninstall {
     }
 }
 
-/// An assignments stream that waits for the majority to confirm that this manager leads. Without
-/// it, a leader that was deposed and does not know it yet would send an old complete set, and the
-/// agent would stop what is not in it.
+/// An assignments stream that waits for a read barrier. Without the barrier, a deposed leader could
+/// send a stale complete set, and the agent would stop the tasks that are missing from it.
 struct Opening {
     node: NodeId,
     session: String,
@@ -362,7 +361,7 @@ impl Owner {
             let _gone = out.try_send(Err(Status::unavailable(why)));
             return;
         }
-        // The majority confirmed what is applied by now: the set must hold it.
+        // The complete set must include everything up to the read barrier.
         self.catch_up();
         let stream = self.streams.add_assignments(out);
         self.feed(Input::OpenAssignments {
@@ -395,7 +394,7 @@ impl Owner {
         match effect {
             Effect::Answer { call, result } => {
                 if let Some(reply) = self.calls.remove(&call) {
-                    // The caller may have gone; its answer goes with it.
+                    // The caller may have disconnected.
                     let _gone = reply.send(result);
                 }
             }
@@ -427,8 +426,7 @@ impl Owner {
     }
 }
 
-/// Logs that a node went or came back. A change of leaders, after which all nodes are unknown for a
-/// moment, is neither.
+/// Logs when a node goes down or returns. The unknown state after a leader change is not logged.
 fn log_presence(change: &Change) {
     let Change::Node(diff) = change else { return };
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
@@ -446,8 +444,8 @@ fn log_presence(change: &Change) {
     }
 }
 
-/// Where a node is that calls from `addr`. The agent of a manager calls it on loopback, which would
-/// say nothing of the node: the address that its manager is known by does.
+/// Returns the address to record for a node that calls from `addr`. A manager's agent connects over
+/// loopback, so its raft address is used instead.
 fn whereabouts(members: &[Member], node: NodeId, addr: String) -> String {
     let ip = addr.parse::<IpAddr>();
     if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {

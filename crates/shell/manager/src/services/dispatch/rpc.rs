@@ -18,7 +18,7 @@ use wire::api::dispatcher_server::Dispatcher;
 
 use super::{Command, DispatchApi, Reply, convert};
 
-/// The host that the agent calls from, as the first manager saw it.
+/// Returns the agent's IP address, as seen by the manager that it connected to.
 fn host<T>(request: &Request<T>) -> Result<String, Status> {
     let addr = Caller::of(request)?.remote_addr;
     Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
@@ -41,14 +41,13 @@ impl DispatchApi {
     }
 }
 
-/// What agents are told when the leadership ends: SwarmKit's code and phrase, upon which stock
-/// engines and our own agents look for the next leader at once.
+/// The status at the end of a leadership. SwarmKit's code and phrase make stock engines and our
+/// agents reconnect at once.
 fn stopped() -> Status {
     Status::aborted("dispatcher is stopped: this manager no longer leads")
 }
 
-/// What an agent is sent, and the reason when nothing more comes because the dispatcher is gone. A
-/// stream that ends with an error of its own ends there.
+/// Streams `messages`, followed by the `stopped` status. An earlier error ends the stream first.
 fn until_stopped<T: Send + 'static>(
     messages: mpsc::Receiver<Result<T, Status>>,
 ) -> BoxStream<'static, Result<T, Status>> {
@@ -56,11 +55,11 @@ fn until_stopped<T: Send + 'static>(
     ReceiverStream::new(messages).chain(end).boxed()
 }
 
-/// Largest description of a node: far above what engines say of themselves, far below what one
-/// transaction takes.
+/// The size limit of a node description: far above real ones, and far below that of a transaction.
 const DESCRIPTION_BYTES_MAX: usize = 256 << 10;
 
-/// Most bytes of a text in a task's status. It is kept for every task, and shown in one line.
+/// The size limit of a message in a task status, which is stored for every task and shown on one
+/// line.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 fn shorten(text: &mut String) {
@@ -69,8 +68,8 @@ fn shorten(text: &mut String) {
     }
 }
 
-/// Updates that can be read; an unreadable one is skipped, for an error would end the session of
-/// a stock engine.
+/// Decodes status updates. Invalid ones are skipped, because an error would end a stock engine's
+/// session.
 fn readable(
     updates: Vec<api::update_task_status_request::TaskStatusUpdate>,
     metadata: &tonic::metadata::MetadataMap,
@@ -96,7 +95,7 @@ fn readable(
     updates.into_iter().zip(reasons).filter_map(read).collect()
 }
 
-/// A Docker Engine reports a published port once for each address family, in equal words.
+/// Docker Engine reports an identical entry for each address family of a published port.
 fn once_each(ports: &mut Vec<PortConfig>) {
     let mut seen = Vec::with_capacity(ports.len());
     ports.retain(|port| {

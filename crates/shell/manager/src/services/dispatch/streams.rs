@@ -1,4 +1,4 @@
-//! The open streams of agents: each has room for one message, and says when there is room again.
+//! The open streams to agents. Each buffers one message, and signals when it can take the next.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ type Item<T> = Result<T, Status>;
 enum SendPermit {
     Session(OwnedPermit<Item<api::SessionMessage>>),
     Assignments(OwnedPermit<Item<api::AssignmentsMessage>>),
-    /// The agent has gone.
+    /// The agent has disconnected.
     Gone,
 }
 
@@ -32,16 +32,16 @@ impl SendPermit {
     }
 }
 
-/// Open streams by number.
+/// The open streams, by ID.
 #[derive(Default)]
 pub(super) struct Streams {
     /// Streams that can take a message.
     rooms: BTreeMap<StreamId, SendPermit>,
-    /// Streams that end when their last message was taken.
+    /// Streams to close after their buffered message is read.
     ending: BTreeMap<StreamId, Status>,
-    /// Streams whose message was not taken yet.
+    /// Streams whose buffered message is unread.
     waiting: FuturesUnordered<BoxFuture<'static, (StreamId, SendPermit)>>,
-    /// Each is done when nobody reads a stream any more, also one that nothing is sent on.
+    /// Each future completes when its stream's receiver is dropped, even if the stream is idle.
     unread: FuturesUnordered<BoxFuture<'static, StreamId>>,
     next: u64,
 }
@@ -118,7 +118,7 @@ impl Streams {
             .push(Box::pin(std::future::ready((id, SendPermit::Gone))));
     }
 
-    /// Ends a stream with an error, which comes after the message that was not taken yet.
+    /// Closes a stream with an error, which follows any buffered message.
     pub(super) fn close(&mut self, id: StreamId, status: Status) {
         match self.rooms.remove(&id) {
             Some(room) => room.end(status),
@@ -126,10 +126,11 @@ impl Streams {
         }
     }
 
-    /// The next stream whose message was taken (true) or whose agent has gone (false).
+    /// Waits for a stream that can take a message (`true`) or whose agent has disconnected
+    /// (`false`).
     pub(super) async fn next_ready(&mut self) -> (StreamId, bool) {
         loop {
-            // A stream that has room again is among the rooms before its end is looked at.
+            // Biased, so that a stream gets its permit back before its closure is handled.
             let (id, room) = tokio::select! {
                 biased;
                 Some(taken) = self.waiting.next() => taken,

@@ -32,7 +32,7 @@ const PARTIAL: &str = "partial-";
 pub(super) struct Files {
     dir: PathBuf,
     partials: AtomicU64,
-    /// How often somebody has begun to rely on the files that exist.
+    /// Counts the calls of `claim`, each of which relies on the existing files.
     claims: Mutex<u64>,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn disk_error(error: io::Error) -> Status {
 }
 
 impl Files {
-    /// Opens the directory, and deletes what was being written when the process ended.
+    /// Opens the directory, and deletes partial files from an earlier run.
     pub(super) fn open(dir: PathBuf) -> Self {
         for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(PARTIAL) {
@@ -99,8 +99,8 @@ impl Files {
         fs::metadata(self.path(blob)).is_ok_and(|found| found.len() == blob.size_bytes)
     }
 
-    /// The blobs that are missing, if there is room for them. No deletion that was decided before
-    /// this call removes one of the others.
+    /// Returns the missing blobs, or an error if they would not fit on the disk. Also cancels
+    /// pending deletions, so that the other blobs remain.
     pub(super) fn claim(&self, blobs: &BTreeSet<Blob>) -> Result<Vec<Blob>, Status> {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner) += 1;
         let missing: Vec<_> = blobs.iter().copied().filter(|b| !self.has(*b)).collect();
@@ -111,14 +111,14 @@ impl Files {
         Ok(missing)
     }
 
-    /// To be read before deciding on a deletion, for [`Self::delete`].
+    /// Returns the claim count. Read it before deciding to call [`Self::delete`].
     pub(super) fn claims(&self) -> u64 {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Deletes a blob unless there were claims since. Returns whether there were none.
+    /// Deletes a blob if the claim count is still `claims`, and returns whether it was.
     pub(super) fn delete(&self, blob: Blob, claims: u64) -> bool {
-        // The blocks of an open file are freed when it is closed, which is after the lock.
+        // Keep the file open, so that its blocks are freed outside the lock.
         let _open = File::open(self.path(blob));
         let now = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
         if *now == claims {

@@ -34,10 +34,10 @@ use self::peers::malformed;
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::refusal;
 
-/// How long the blobs of a push are kept after its last sign of life.
+/// How long the blobs of an unfinished push are kept after its last activity.
 const LEASE: Duration = Duration::from_secs(60 * 60);
 
-/// Most pushes that have begun and not ended.
+/// The most unfinished pushes.
 const PUSHES_MAX: usize = 256;
 
 /// The blobs of each unfinished push, with the end of its lease.
@@ -58,7 +58,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The answer to a step of a push whose earlier steps this leader does not know.
+/// The error for a push that began under a different leader.
 fn interrupted() -> Status {
     Status::aborted("the push was interrupted by a change of the leader")
 }
@@ -101,7 +101,7 @@ impl ImageStore {
         let blobs = manifest.blobs();
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {
-            // The oldest is most likely abandoned. If not, it begins again.
+            // Evict the oldest push, which is probably abandoned. If not, its client restarts it.
             let oldest = pushes.values().min().copied();
             pushes.retain(|_, until| Some(*until) != oldest);
         }
@@ -129,7 +129,7 @@ impl ImageStore {
         self.peers.replicate(&blobs, &self.ledger.state()).await?;
         let commit =
             |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
-        // Another leader in between knew nothing of this push, and may have had its blobs deleted.
+        // An intervening leader did not know of this push, and may have deleted its blobs.
         if self.ledger.leadership() != leadership {
             return Err(interrupted());
         }
@@ -138,7 +138,7 @@ impl ImageStore {
         Ok(reference)
     }
 
-    /// Those of some blobs that belong to no image and to no push. Only the leader can tell.
+    /// Returns the blobs that belong to no image and no push. Runs only on the leader.
     async fn select_unused(&self, mut blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
         // Pushes first: one that ends meanwhile is in the state that is read afterwards.
         let pushed: BTreeSet<_> = self.pushes().keys().flatten().copied().collect();
@@ -150,7 +150,7 @@ impl ImageStore {
     /// Stores a copy of a registry image from the output of `docker save`. Only the leader can.
     ///
     /// # Errors
-    /// If the archive is incomplete, a disk has no room, or this manager does not lead.
+    /// If the archive is incomplete, a disk is full, or this manager is not the leader.
     pub async fn import(
         &self,
         name: &str,
@@ -173,7 +173,7 @@ impl ImageStore {
             let mut content = archive.content(blob).map_err(disk_error)?;
             while let length @ 1.. = blocking(|| content.read(&mut chunk)).map_err(disk_error)? {
                 blocking(|| writer.write(&chunk[..length]))?;
-                // Lets a manager that stops cancel this.
+                // Allows cancellation when the manager stops.
                 tokio::task::yield_now().await;
             }
             blocking(|| writer.finish())?;

@@ -1,4 +1,4 @@
-//! This manager's blobs in relation to those of the other managers.
+//! Replicates blobs between managers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,16 +22,16 @@ use wire::swarm::v1::image_store_client::ImageStoreClient;
 
 use super::files::Files;
 
-/// How long a question to another manager may take.
+/// The timeout of a query to another manager.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a transfer may stand still.
+/// How long a transfer may stall.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The list of all blobs that the limits allow fits.
+/// Large enough for a list of the maximum number of blobs.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// The files of this manager, and the way to the others.
+/// This manager's blobs, and its access to the other managers.
 pub(crate) struct Peers {
     pub(super) files: Files,
     pub(super) quorum: Arc<dyn Quorum>,
@@ -61,14 +61,14 @@ pub(super) fn malformed(why: impl ToString) -> Status {
 }
 
 impl Peers {
-    /// A connection of its own, which holds up neither raft's messages nor heartbeats.
+    /// Opens a dedicated connection, so that transfers delay neither raft messages nor heartbeats.
     async fn client(&self, member: &Member) -> Result<ImageStoreClient<Channel>, Status> {
         let channel = self.dialer.connect_to(&member.addr, member.node_id).await;
         let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
         Ok(ImageStoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Fetches the missing ones of some blobs. One that nobody has does not keep back the others.
+    /// Fetches the missing blobs. A failure of one does not prevent the others.
     pub(super) async fn fetch_missing(&self, blobs: &BTreeSet<Blob>) -> Result<(), Status> {
         let mut result = Ok(());
         for blob in blocking(|| self.files.claim(blobs))? {
@@ -111,8 +111,8 @@ impl Peers {
         blocking(|| writer.finish())
     }
 
-    /// Waits until a majority of the voters has blobs that this manager has. The rest continue to
-    /// fetch them afterwards.
+    /// Waits until a majority of the voters has copied these local blobs. The rest continue in the
+    /// background.
     pub(super) async fn replicate(
         self: &Arc<Self>,
         blobs: &BTreeSet<Blob>,
@@ -169,7 +169,7 @@ impl Peers {
         held.into_inner().read().map_err(malformed)
     }
 
-    /// Asks the leader which of some blobs nothing needs.
+    /// Asks the leader which of these blobs are unused.
     pub(super) async fn ask_unused(&self, blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
         let leader = self.quorum.members().into_iter().find(|m| m.leader);
         let leader = leader.ok_or_else(|| Status::unavailable("there is no leader"))?;

@@ -127,7 +127,7 @@ impl pb::image_store_server::ImageStore for ImageStore {
         let (state, caller) = (self.ledger.state(), Caller::of(&request)?);
         let blob = Blob::try_from(request.get_ref().clone()).map_err(malformed)?;
         let node = caller.node_id()?;
-        // By the cluster state: a certificate still says "manager" for a while after a demotion.
+        // Check the cluster state too, because a manager's certificate outlives its demotion.
         let is_manager = caller.subject.is_some_and(|s| s.role == NodeRole::Manager)
             && (state.nodes().get(node)).is_some_and(|n| n.role == NodeRole::Manager);
         let mut allowed = image::of_node(&state, node);

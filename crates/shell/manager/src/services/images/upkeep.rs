@@ -1,4 +1,4 @@
-//! Makes the files of a manager follow the images in the cluster state.
+//! Reconciles a manager's blob files with the images in the cluster state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use types::image::Blob;
 
 use super::ImageStore;
 
-/// How soon a pass is repeated that left something to do.
+/// The delay after an incomplete pass.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
-/// How often the files are compared without a change, for those that were lost or damaged.
+/// The interval of the periodic check for lost or damaged files.
 const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 impl ImageStore {
@@ -41,7 +41,8 @@ impl ImageStore {
         }
     }
 
-    /// Deletes first, which may make room. Returns whether no file is left over.
+    /// Deletes first, to free space, and then fetches. Returns whether no unreferenced file
+    /// remains.
     async fn pass(&self, state: &State) -> Result<bool, Status> {
         let held = blocking(|| self.peers.files.list());
         let spare = &held - &control::image::blobs(state);
@@ -56,8 +57,8 @@ impl ImageStore {
         result
     }
 
-    /// Deletes what the leader confirms as unused: this manager's state may be behind, and it knows
-    /// nothing of pushes. Returns whether that was all.
+    /// Deletes the blobs that the leader confirms as unused, since a follower may lag and does not
+    /// know of pushes. Returns whether all were deleted.
     async fn collect(&self, spare: BTreeSet<Blob>) -> bool {
         let (files, count) = (&self.peers.files, spare.len());
         let claims = files.claims();

@@ -111,7 +111,7 @@ impl Publishing {
         Ok(Response::new(pb::PublishLogsResponse {}))
     }
 
-    /// Passes one message on. Returns whether it was the last one.
+    /// Forwards one message. Returns whether it was the last one.
     async fn take(&mut self, message: pb::PublishLogsMessage) -> Result<bool, Status> {
         let events = self.events(&message.subscription_id).await?;
         if !self.owns(&message.messages) {
@@ -130,8 +130,8 @@ impl Publishing {
         Ok(message.close)
     }
 
-    /// Whether all lines are of this node: it says so, and none is of a task of another one. A task
-    /// whose record is gone may still have lines.
+    /// Returns whether all lines name this node and none belongs to another node's task. Lines of
+    /// deleted tasks are allowed.
     fn owns(&self, messages: &[pb::LogMessage]) -> bool {
         let (state, own) = (self.broker.ledger.state(), self.source.node.to_string());
         let mut last = "";

@@ -1,9 +1,8 @@
-//! The log broker: carries the output of tasks from the nodes that have it to whoever asks.
+//! The log broker, which relays task logs from nodes to subscribers.
 //!
-//! A subscription is pushed to the nodes that run matching tasks; each node opens a stream of
-//! its own to publish. Queues are bounded: a reader that is slow slows the nodes down and costs
-//! no memory. A node that cannot be reached costs its own lines and a warning; one that was
-//! removed is cut off.
+//! A subscription is pushed to the nodes that run matching tasks, and each node opens a stream to
+//! publish. Queues are bounded, so a slow reader applies backpressure. An unreachable node causes a
+//! warning, and only its lines are missing. A removed node is disconnected.
 
 mod api;
 mod subscription;
@@ -20,23 +19,23 @@ use tonic::Status;
 use types::NodeId;
 use wire::api as pb;
 
-/// Batches of lines waiting for a reader. With the agents' batches of up to 1 MiB and two queues
-/// this bounds a reader that stands still to 8 MiB.
+/// The number of batches per queue. With two queues and batches of up to 1 MiB, a stalled reader
+/// holds at most 8 MiB.
 const LINES_QUEUE: usize = 4;
 
-/// Subscriptions waiting for a node to take them. A node takes them at once or is gone.
+/// The number of queued subscriptions per node. A connected node takes them at once.
 const LISTENER_QUEUE: usize = 256;
 
-/// What happened to a subscription.
+/// An event of a subscription.
 #[derive(Debug)]
 enum Event {
     /// A node sent lines.
     Lines(Source, Vec<pb::LogMessage>),
-    /// A node is about to send.
+    /// A node opened a stream.
     Began(Source),
-    /// A node sends no more.
+    /// A node's stream ended.
     Ended(Source, StreamEnd),
-    /// A node that was not there is listening now.
+    /// A node connected to the broker.
     Listening(NodeId),
 }
 
@@ -53,16 +52,16 @@ type Listener = mpsc::Sender<Result<pb::SubscriptionMessage, Status>>;
 struct Parties {
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     listeners: BTreeMap<NodeId, Listener>,
-    /// Open streams of lines, by node, to be cut off when the node is removed.
+    /// Cancels a node's publishing streams when the node is removed.
     publishing: BTreeMap<NodeId, CancellationToken>,
-    /// Streams of lines that were opened so far.
+    /// The number of publishing streams so far, for their IDs.
     streams: u64,
-    /// Ends with the leadership.
+    /// Cancelled when the leadership ends.
     over: CancellationToken,
 }
 
 impl Parties {
-    /// Cuts a node off.
+    /// Disconnects a node.
     fn forget(&mut self, node: NodeId) {
         self.listeners.remove(&node);
         if let Some(cut) = self.publishing.remove(&node) {
@@ -79,7 +78,7 @@ pub struct LogBroker {
 }
 
 impl LogBroker {
-    /// A broker without subscriptions.
+    /// Creates a broker without subscriptions.
     pub fn new(ledger: Arc<Ledger>) -> Self {
         Self {
             ledger,
@@ -87,7 +86,7 @@ impl LogBroker {
         }
     }
 
-    /// Ends every subscription and every listener: another manager leads now.
+    /// Ends all subscriptions and listeners after a leader change.
     pub fn reset(&self) {
         let ended = std::mem::take(&mut *self.parties());
         ended.over.cancel();
@@ -96,7 +95,7 @@ impl LogBroker {
         }
     }
 
-    /// Cuts removed nodes off.
+    /// Disconnects nodes that were removed from the cluster.
     pub(crate) fn forget_removed(&self) {
         let mut parties = self.parties();
         // Read under the lock, so that it has every node that was admitted.
@@ -109,9 +108,9 @@ impl LogBroker {
         gone.into_iter().for_each(|id| parties.forget(id));
     }
 
-    /// What ends when a node's lines must not be taken any more.
+    /// Registers a node, and returns a token that is cancelled when the node loses access.
     ///
-    /// The node's record is looked at afterwards, so that a removal is never missed.
+    /// Membership is checked after the registration, so that a concurrent removal is not missed.
     fn admit(&self, node: NodeId) -> Result<CancellationToken, Status> {
         let cut = {
             let mut parties = self.parties();
@@ -130,7 +129,7 @@ impl LogBroker {
         self.parties.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// A name for a node's new stream of lines.
+    /// Allocates an ID for a new publishing stream.
     fn source(&self, node: NodeId) -> Source {
         let mut parties = self.parties();
         parties.streams += 1;
@@ -175,7 +174,7 @@ impl LogBroker {
                 ..subscription.message.clone()
             };
             for listener in parties.listeners.values() {
-                // A node that does not take it ends its stream when the broker refuses it.
+                // A node that misses this stops when the broker rejects its next message.
                 let _full_or_gone = listener.try_send(Ok(close.clone()));
             }
         }
@@ -188,7 +187,7 @@ impl LogBroker {
         listener.is_some_and(|l| l.try_send(Ok(message.clone())).is_ok())
     }
 
-    /// Whether a node takes subscriptions, as far as is known.
+    /// Returns whether a node is connected to the broker.
     fn is_listening(&self, node: NodeId) -> bool {
         let parties = self.parties();
         let listener = parties.listeners.get(&node);
@@ -199,7 +198,7 @@ impl LogBroker {
         &self,
         node: NodeId,
     ) -> Result<mpsc::Receiver<Result<pb::SubscriptionMessage, Status>>, Status> {
-        // Admitted first: a removal from here on finds the node.
+        // Register first, so that a later removal finds the node.
         self.admit(node)?;
         let (sender, receiver) = mpsc::channel(LISTENER_QUEUE);
         let mut parties = self.parties();
@@ -211,13 +210,13 @@ impl LogBroker {
     }
 }
 
-/// Tells a subscription what it must not miss, also if its reader is slow: a node that comes back
-/// would not be asked again, one that ends would be waited for.
+/// Delivers an event even if the queue is full. If it were dropped, a reconnected node would not be
+/// subscribed again, or a finished node would be awaited.
 fn tell(events: &mpsc::Sender<Event>, event: Event) {
     let Err(mpsc::error::TrySendError::Full(event)) = events.try_send(event) else {
         return;
     };
-    // Without a runtime the manager is ending, and its subscriptions with it.
+    // Without a runtime, the manager is shutting down.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         let events = events.clone();
         runtime.spawn(async move {
@@ -226,7 +225,7 @@ fn tell(events: &mpsc::Sender<Event>, event: Event) {
     }
 }
 
-/// What a selector names. A text that is no id names nothing.
+/// Parses a selector, and ignores invalid IDs.
 fn selector(named: &pb::LogSelector) -> Selector {
     fn ids<T: std::str::FromStr>(texts: &[String]) -> Vec<T> {
         texts.iter().filter_map(|text| text.parse().ok()).collect()

@@ -1,4 +1,4 @@
-//! Carries the lines of one subscription from its nodes to its reader, as [`Relay`] decides.
+//! Relays the lines of one subscription from its nodes to its reader. [`Relay`] has the rules.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ struct Carrier {
     follow: bool,
     relay: Relay,
     began: Instant,
-    /// What a reader that follows was sent of each node: one that comes back is asked for the rest.
+    /// In follow mode, the position in each node's logs, from which a reconnected node resumes.
     seen: BTreeMap<NodeId, Seen>,
 }
 
-/// Runs until every node is finished, or for ever when following.
+/// Runs until all nodes have finished or, in follow mode, until the reader disconnects.
 pub(super) async fn carry(
     broker: LogBroker,
     subscription: Arc<Subscription>,
@@ -53,7 +53,7 @@ pub(super) async fn carry(
     drop(state);
     while !carrier.relay.is_over() && carrier.step(&mut cursor).await {}
     carrier.broker.unregister(&carrier.subscription.message.id);
-    // It comes as the stream's status, after all lines.
+    // The warning is sent as the stream's final status.
     if let Some(warning) = carrier.relay.warning() {
         let end = wire::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
         let _gone = carrier.reader.send(Err(end)).await;
@@ -61,7 +61,7 @@ pub(super) async fn carry(
 }
 
 impl Carrier {
-    /// Returns whether the subscription goes on.
+    /// Returns whether the subscription continues.
     async fn step(&mut self, cursor: &mut Cursor) -> bool {
         let due = self.relay.due().map(|due| self.began + due);
         let late = async {
@@ -107,7 +107,7 @@ impl Carrier {
             Event::Lines(source, messages) => return self.pass_on(source.node, messages).await,
             Event::Began(source) => {
                 self.relay.begins(source);
-                // What it repeats of an earlier stream is left out.
+                // Skip the lines that the new stream repeats.
                 if let Some(seen) = self.seen.get_mut(&source.node) {
                     seen.interrupted();
                 }
@@ -122,7 +122,7 @@ impl Carrier {
         true
     }
 
-    /// Sends what the reader was not sent before. A node that listens anew sends some of it again.
+    /// Sends lines to the reader, except the duplicates from a reconnected node.
     async fn pass_on(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
         if self.follow {
             let began = manager_store::clock::now();
@@ -144,7 +144,7 @@ impl Carrier {
     }
 }
 
-/// What a node is asked: everything, or what comes after what it has sent.
+/// Returns the subscription for a node, resuming after the lines that it has already sent.
 fn question(all: &pb::SubscriptionMessage, seen: Option<&mut Seen>) -> pb::SubscriptionMessage {
     let mut message = all.clone();
     let seen = seen.filter(|seen| seen.count() > 0);

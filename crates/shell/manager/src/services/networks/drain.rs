@@ -1,4 +1,4 @@
-//! Answers a node that waits for the other nodes before it stops a task.
+//! Connection draining: lets a node wait until all nodes have taken a task out of load balancing.
 
 use overlay::{Receipts, Registry};
 use store::State;

@@ -1,7 +1,7 @@
-//! Who did what: one event for each change and each refusal, on the manager that was asked.
+//! The audit log: one event for each change and each denied call, on the manager that received it.
 //!
-//! It stands in front of the gate, and so sees what that refuses and what it passes on to the
-//! leader. Of a request only the name of its object is told: the rest may be secret.
+//! This layer wraps the authorization layer, so it also sees denied and forwarded calls. It logs
+//! only the name of a request's object, because the rest may be secret.
 
 mod object;
 
@@ -24,24 +24,24 @@ use object::FirstMessage;
 /// Target of the events: changes at level INFO, refusals at WARN.
 pub const AUDIT_TARGET: &str = "audit";
 
-/// Refusals that are told within [`WINDOW`]: anybody who reaches the port can cause one.
+/// The most refusals that are logged per [`WINDOW`]. Anyone who reaches the port can cause one.
 const REFUSALS_MAX: u32 = 20;
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// Bytes of a text that the caller has a say in.
+/// The length limit of caller-controlled text.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// The calls that let a node in, if they come without a certificate.
+/// The calls that admit a node when they are made without a certificate.
 const JOINS: [&str; 2] = [
     "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate",
     "/swarm.v1.Authority/ComeBack",
 ];
 
-/// Puts an [`Audit`] in front of a server's gate.
+/// Wraps a server's authorization layer in [`Audit`].
 #[derive(Clone, Default)]
 pub(crate) struct AuditLayer(Arc<Mutex<Refusals>>);
 
-/// Tells of the calls of one server.
+/// Logs the calls of one server.
 #[derive(Clone)]
 pub(crate) struct Audit<S> {
     inner: S,
@@ -55,11 +55,11 @@ struct Refusals {
     omitted: u64,
 }
 
-/// A call under way. It is told when this is dropped, so also if its caller goes away.
+/// A call in progress. It is logged on drop, so also if the caller disconnects.
 struct Call {
     method: &'static str,
     peer: PeerInfo,
-    /// Of a change, if changes are told.
+    /// The request of a change, if changes are logged.
     request: Option<Arc<Mutex<FirstMessage>>>,
     answer: Option<Status>,
     refusals: Arc<Mutex<Refusals>>,
@@ -85,7 +85,7 @@ impl<S> Layer<S> for AuditLayer {
 }
 
 impl<S> Audit<S> {
-    /// Follows a call, unless the manager that passed it on does.
+    /// Starts to track a call, unless the manager that forwarded it already does.
     fn follow(&self, request: &mut Request<Body>) -> Option<Call> {
         let peer = request.extensions().get::<PeerInfo>()?.clone();
         let is_manager =
@@ -138,7 +138,7 @@ where
         Box::pin(async move {
             let answer = answered.await?;
             if let Some(mut call) = call {
-                // An error comes with the headers; success only after the message.
+                // An error status is in the headers. A success status only follows the message.
                 call.answer =
                     Status::from_header_map(answer.headers()).or_else(|| Some(Status::ok("")));
             }
@@ -148,7 +148,7 @@ where
 }
 
 impl Refusals {
-    /// If a refusal is to be told: how many were not since the last one.
+    /// Returns `None` to suppress a refusal, or else the number suppressed since the last one.
     fn admit(&mut self) -> Option<u64> {
         if self.since.is_none_or(|since| since.elapsed() >= WINDOW) {
             (self.since, self.told) = (Some(Instant::now()), 0);

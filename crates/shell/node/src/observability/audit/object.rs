@@ -7,12 +7,12 @@ use wire::{api, swarm::v1 as pb};
 /// In front of each gRPC message: a flag, and its length in four bytes.
 const PREFIX_BYTES: usize = 5;
 
-/// No manager takes a larger request.
+/// The managers' size limit for requests.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// What only operators may ask and cannot be repeated, but for reading logs. A new method is told
-/// without being listed anywhere. A backup and the unlock key count, which hand out every key, and
-/// so does unlocking.
+/// Returns whether a method is audited: any non-repeatable leader call that workers may not make,
+/// except log reads and blob uploads. This covers new methods automatically. Unlocking is audited
+/// too, and so are backups and reads of the unlock key, which expose all keys.
 pub(super) fn is_change(row: &Row) -> bool {
     if matches!(
         short_name(row.method),
@@ -54,12 +54,12 @@ struct BySpec {
     spec: Option<Named>,
 }
 
-/// The first message of a request, as far as it has come.
+/// Buffers the first message of a request.
 #[derive(Default)]
 pub(super) struct FirstMessage(Vec<u8>);
 
 impl FirstMessage {
-    /// Takes the next bytes of the request.
+    /// Appends the next bytes of the request.
     pub(super) fn feed(&mut self, data: &[u8]) {
         if self.whole().is_none() && self.0.len() < PREFIX_BYTES + MESSAGE_BYTES_MAX {
             self.0.extend_from_slice(data);
@@ -71,7 +71,7 @@ impl FirstMessage {
         rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)
     }
 
-    /// The name of what is created, or the id of what is there.
+    /// Returns the name of a new object, or the ID of an existing one.
     pub(super) fn object(&self, method: &str) -> Option<String> {
         let bytes = self.whole()?;
         let object = match short_name(method) {

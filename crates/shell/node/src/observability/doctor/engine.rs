@@ -1,4 +1,4 @@
-//! What the node's container engine says of itself.
+//! Collects the version and settings of the node's container engine.
 
 use std::path::Path;
 

@@ -11,7 +11,7 @@ use wire::swarm::v1::FileSystemFacts;
 
 use super::{MEASUREMENT_TIME_MAX, too_slow};
 
-/// Writes of one measurement, and the time after which no further one begins.
+/// A measurement stops after this many writes, or after `SYNCS_TIME`.
 const SYNCS: usize = 9;
 const SYNCS_TIME: Duration = Duration::from_secs(2);
 

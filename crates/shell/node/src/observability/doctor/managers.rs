@@ -37,7 +37,8 @@ async fn compare_clocks(addr: &str) -> Result<i64, String> {
     Ok(Clocks::of(reply.metadata()).map_or(0, |clocks| ahead_ms(asked, clocks)))
 }
 
-/// The manager read its clock between the question and the answer, so a slow call is no skew.
+/// The manager read its clock between the request and the response, so latency does not count as
+/// skew.
 fn ahead_ms(asked: Timestamp, clocks: Clocks) -> i64 {
     let millis = |later: Timestamp, earlier| {
         i64::try_from(later.since(earlier).as_millis()).unwrap_or(i64::MAX)

@@ -1,4 +1,4 @@
-//! What a manager's own copy of the cluster state says, without secrets.
+//! Summarizes a manager's local copy of the cluster state, without secrets.
 
 use std::cmp::Reverse;
 
@@ -36,7 +36,7 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
     }
 }
 
-/// Where the other proxies reach that of a node, if it runs.
+/// Returns the address at which other proxies reach a node's proxy, if it is running.
 fn proxy_addr(state: &State, node: &Node) -> Option<String> {
     let proxy = state.proxies().get(node.id);
     let mut addr = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?.address;

@@ -28,7 +28,7 @@ fn number(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-/// What a manager reports.
+/// Appends a manager's alerting metrics.
 pub(super) fn render(out: &mut String, state: &State, alerts: &Alerts) {
     let managers = alerts.managers();
     let help = "1 if this manager knows a leader that a majority follows.";

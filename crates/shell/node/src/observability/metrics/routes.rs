@@ -7,7 +7,7 @@ use proxy::figures::BUCKET_MILLIS;
 use super::head;
 use crate::ingress::{Total, Traffic};
 
-/// Appends them, if this is an entry node.
+/// Appends the route metrics, if this is an entry node.
 pub(super) fn render(out: &mut String, traffic: &Traffic) {
     let (totals, log_dropped) = traffic.totals();
     if !totals.is_empty() {

@@ -17,9 +17,9 @@ use crate::recovery::repair::{self, MARKER_FILE};
 pub(super) struct Previous {
     /// The node that it belonged to, if that was one of the backup's cluster.
     pub node: Option<NodeId>,
-    /// The node that it remembers, if nothing says of which cluster.
+    /// The saved node ID, if the directory's cluster is unknown.
     pub remembered: Option<NodeId>,
-    /// Whether it held nothing of any cluster.
+    /// Whether it had no files of any cluster.
     pub is_empty: bool,
 }
 
@@ -28,7 +28,7 @@ fn shown(dir: &StateDir) -> String {
 }
 
 impl Previous {
-    /// Looks at a directory into which `cluster` is to be restored; `None` is a drill's.
+    /// Inspects the directory into which `cluster` will be restored. A drill passes `None`.
     ///
     /// # Errors
     /// If it belongs to another cluster, or has a log that may be intact and `force` is not given.
@@ -101,7 +101,7 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     }
 }
 
-/// Marks the directory and makes room in it. Returns where its previous content is, if it had any.
+/// Writes the marker and moves the old contents aside. Returns their new path, if there were any.
 pub(super) fn begin(
     dir: &StateDir,
     kept: Option<(ClusterId, NodeId)>,
@@ -111,8 +111,8 @@ pub(super) fn begin(
     Ok(dir.set_state_aside()?)
 }
 
-/// Removes what a restore that failed has written, which may have filled the disk. A directory that
-/// was empty is free for any use again; another waits for the next attempt.
+/// Removes the output of a failed restore, which may have filled the disk. The marker remains for
+/// the next attempt, unless the directory was empty before.
 pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> {
     if files::has_raft_state(dir) {
         let partial = dir.retire_raft()?;

@@ -1,7 +1,7 @@
-//! Which node a machine is after a restore.
+//! Chooses the machine's node ID for a restore.
 //!
-//! A machine that was a node of the cluster stays that node. Under a new id its containers would
-//! run on unmanaged while the cluster starts their tasks again, on the same volumes.
+//! A former node of the cluster keeps its ID. With a new ID, its containers would keep running
+//! unmanaged while the cluster starts their tasks again on the same volumes.
 
 use executor::TaskContainer;
 use store::State;
@@ -10,7 +10,7 @@ use types::{NodeId, NodeState};
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 
-/// The node that this machine was, by its state directory (`stated`) or its engine.
+/// Returns the machine's former node ID, from its state directory (`stated`) or its containers.
 ///
 /// # Errors
 /// If the engine does not answer, or runs tasks of the backup's services that would stay unmanaged.
@@ -28,7 +28,7 @@ pub(super) async fn of_machine(
     choose(tables, stated, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
 }
 
-/// The node to go on as, or the names of the containers that are in the way.
+/// Returns the node ID to reuse, or the names of the containers that prevent the restore.
 fn choose(
     tables: &State,
     stated: Option<NodeId>,
