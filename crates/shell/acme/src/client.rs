@@ -1,32 +1,27 @@
-//! The HTTPS client through which `instant-acme` reaches a CA.
+//! Adapts the HTTPS client for `instant-acme`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{HOST, RETRY_AFTER};
+use http::header::RETRY_AFTER;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use crate::error::Error;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Opens one connection for each request.
 #[derive(Clone)]
 pub(crate) struct Client {
-    tls: TlsConnector,
+    https: https_client::Client,
     /// `Retry-After` of the last response, which `instant-acme` does not report with its errors.
     retry_after: Arc<Mutex<Option<Duration>>>,
 }
@@ -38,15 +33,10 @@ pub fn check_roots(pem: &str) -> bool {
 
 /// The given roots, or those of the machine if none are given.
 fn roots(pem: &str) -> RootCertStore {
-    let certificates = match pem {
-        "" => rustls_native_certs::load_native_certs().certs,
-        _ => CertificateDer::pem_slice_iter(pem.as_bytes())
-            .flatten()
-            .collect(),
-    };
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates);
-    roots
+    match pem {
+        "" => https_client::system_roots(),
+        _ => https_client::roots(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten()),
+    }
 }
 
 impl Client {
@@ -56,14 +46,8 @@ impl Client {
             let why = "the leader has no root certificates; install the package ca-certificates";
             return Err(Error::transient(why));
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(Error::transient)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
         Ok(Self {
-            tls: Arc::new(config).into(),
+            https: https_client::Client::https(roots, None).map_err(Error::transient)?,
             retry_after: Arc::default(),
         })
     }
@@ -79,32 +63,28 @@ impl Client {
         }
     }
 
-    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, BoxError> {
+    async fn send(
+        self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Result<BytesResponse, https_client::Error> {
         let (mut head, body) = request.into_parts();
-        let body = Full::new(body.collect().await?.to_bytes());
+        let body = body.collect().await?.to_bytes();
         let uri = std::mem::take(&mut head.uri);
         let authority = uri
             .authority()
             .filter(|_| uri.scheme_str() == Some("https"));
         let authority = authority.ok_or("the CA named a URL that is not HTTPS")?;
         head.uri = uri.path_and_query().map_or("/", |p| p.as_str()).parse()?;
-        head.headers.insert(HOST, authority.as_str().parse()?);
-        let host = authority.host().trim_matches(['[', ']']);
-        let tcp = TcpStream::connect((host, authority.port_u16().unwrap_or(443))).await?;
-        let name = ServerName::try_from(host.to_owned())?;
-        let io = TokioIo::new(Box::pin(self.tls.connect(name, tcp)).await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
-        tokio::spawn(connection);
-        let response = sender.send_request(Request::from_parts(head, body)).await?;
-        let (head, body) = response.into_parts();
+        let request = Request::from_parts(head, body);
+        let (head, body) = self.https.send(authority, request).await?.into_parts();
         let pause = head.headers.get(RETRY_AFTER);
         let pause = pause.and_then(|value| retry_after(value.to_str().ok()?));
         *self
             .retry_after
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = pause;
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
-        Ok(Response::from_parts(head, Full::new(body.to_bytes())).into())
+        let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
+        Ok(Response::from_parts(head, Full::new(body)).into())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests against external CAs on loopback that time out or return invalid responses.
 
+use std::sync::Arc;
+
 use pki::csr::CheckedCsr;
 use pki::{CertificateOrder, Csr, RootCa, Serial};
 use rustls::ServerConfig;

@@ -1,25 +1,15 @@
 //! Posts JSON to a URL. It follows no redirect and reads no body.
 
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
+use http::header::CONTENT_TYPE;
 use http::uri::{Authority, Uri};
 use http::{Request, StatusCode};
-use http_body_util::Full;
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use https_client::Client;
 
 /// Shorter than the timeout of `swarmctl` for a webhook test.
 const POST_MAX: Duration = Duration::from_secs(8);
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// An HTTP or HTTPS URL. No error quotes its path, which may be secret.
 pub(super) struct Url {
@@ -68,37 +58,14 @@ impl Url {
         }
     }
 
-    async fn send(&self, json: String) -> Result<StatusCode, BoxError> {
+    async fn send(&self, json: String) -> Result<StatusCode, https_client::Error> {
         let request = Request::post(&self.path)
-            .header(HOST, self.authority.as_str())
             .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(json)))?;
-        let host = self.authority.host().trim_matches(['[', ']']);
-        let port = self.authority.port_u16();
-        let tcp =
-            TcpStream::connect((host, port.unwrap_or(if self.is_tls { 443 } else { 80 }))).await?;
-        if !self.is_tls {
-            return exchange(tcp, request).await;
-        }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let name = ServerName::try_from(host.to_owned())?;
-        let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp);
-        exchange(Box::pin(tls).await?, request).await
+            .body(json.into())?;
+        let client = match self.is_tls {
+            true => Client::https(https_client::system_roots(), None)?,
+            false => Client::plaintext(),
+        };
+        Ok(client.send(&self.authority, request).await?.status())
     }
-}
-
-async fn exchange(
-    io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<StatusCode, BoxError> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
-    // It ends when the sender and the response are dropped.
-    tokio::spawn(connection);
-    Ok(sender.send_request(request).await?.status())
 }

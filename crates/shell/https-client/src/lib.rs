@@ -1,0 +1,120 @@
+//! A minimal HTTP/1.1 client for servers outside the cluster: ACME CAs, external CAs and webhooks.
+//!
+//! Each request opens its own connection. The client follows no redirects, uses no proxy and never
+//! retries. Callers set their own timeouts: dropping a request or a response closes the connection.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::uri::Authority;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+/// An I/O, TLS or HTTP error. Its message never contains the request's path, which may be secret.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The credentials for a server that requires mutual TLS.
+pub struct ClientCertificate {
+    /// The certificate chain, leaf first.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// The leaf's private key.
+    pub key: PrivateKeyDer<'static>,
+}
+
+/// Builds a trust store, and skips certificates that cannot be parsed.
+pub fn roots<'a>(certificates: impl IntoIterator<Item = CertificateDer<'a>>) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates);
+    roots
+}
+
+/// Loads the operating system's trust store, which may be empty.
+pub fn system_roots() -> RootCertStore {
+    roots(rustls_native_certs::load_native_certs().certs)
+}
+
+/// Sends requests. The constructor decides whether it uses TLS, so no URL can turn TLS off.
+#[derive(Clone)]
+pub struct Client {
+    tls: Option<TlsConnector>,
+}
+
+impl Client {
+    /// Creates an HTTPS client that trusts only `roots`.
+    ///
+    /// # Errors
+    /// If the TLS library rejects the client certificate or its key.
+    pub fn https(roots: RootCertStore, own: Option<ClientCertificate>) -> Result<Self, Error> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        let config = match own {
+            Some(own) => builder.with_client_auth_cert(own.chain, own.key)?,
+            None => builder.with_no_client_auth(),
+        };
+        let tls = Some(Arc::new(config).into());
+        Ok(Self { tls })
+    }
+
+    /// Creates a client for unencrypted HTTP.
+    pub fn plaintext() -> Self {
+        Self { tls: None }
+    }
+
+    /// Sends a request to `server`, and returns when the response's headers have arrived. The
+    /// request's URI must have only a path and a query. The `Host` header is set from `server`.
+    ///
+    /// # Errors
+    /// If the connection or the TLS handshake fails, or the response is malformed.
+    pub async fn send(
+        &self,
+        server: &Authority,
+        mut request: Request<Bytes>,
+    ) -> Result<Response<Incoming>, Error> {
+        request.headers_mut().insert(HOST, server.as_str().parse()?);
+        let (host, port) = self.endpoint(server);
+        let tcp = TcpStream::connect((host, port)).await?;
+        let Some(tls) = &self.tls else {
+            return exchange(tcp, request).await;
+        };
+        let name = ServerName::try_from(host.to_owned())?;
+        let stream = Box::pin(tls.connect(name, tcp)).await?;
+        Box::pin(exchange(stream, request)).await
+    }
+
+    fn endpoint<'a>(&self, server: &'a Authority) -> (&'a str, u16) {
+        let default_port = if self.tls.is_some() { 443 } else { 80 };
+        let host = server.host().trim_matches(['[', ']']);
+        (host, server.port_u16().unwrap_or(default_port))
+    }
+}
+
+async fn exchange(
+    io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Bytes>,
+) -> Result<Response<Incoming>, Error> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
+    // The task exits when the sender and the response are dropped.
+    tokio::spawn(connection);
+    Ok(sender.send_request(request.map(Full::new)).await?)
+}
+
+/// Reads a whole response body.
+///
+/// # Errors
+/// If the body is longer than `bytes_max`, or the connection breaks.
+pub async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Error> {
+    Ok(Limited::new(body, bytes_max).collect().await?.to_bytes())
+}
+
+#[cfg(test)]
+mod tests;
