@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use executor::Executor;
 use futures_util::future::try_join;
 use manager::Manager;
@@ -18,7 +19,7 @@ use types::ContainerSpec;
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// The delay after a failure. It grows large because registries rate-limit pulls.
-const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
+const RETRY_BACKOFF: Backoff = Backoff::new(CHECK_PERIOD, Duration::from_secs(60 * 60));
 
 /// The number of chunks that are buffered between the engine and the disk.
 const CHUNKS_MAX: usize = 4;
@@ -34,7 +35,7 @@ pub(crate) struct Copier {
 struct Failure {
     why: String,
     at: Instant,
-    pause: Duration,
+    retries: u32,
 }
 
 impl Copier {
@@ -67,16 +68,16 @@ impl Copier {
             .retain(|image, _| due.contains_key(image.as_str()));
         for (image, spec) in due {
             let last = self.failures.get(image);
-            if self.ledger.leadership().is_none() || last.is_some_and(|f| f.at.elapsed() < f.pause)
-            {
+            let is_backing_off = |f: &Failure| f.at.elapsed() < RETRY_BACKOFF.delay(f.retries);
+            if self.ledger.leadership().is_none() || last.is_some_and(is_backing_off) {
                 continue;
             }
-            let pause = last.map_or(CHECK_PERIOD, |last| PAUSE_MAX.min(2 * last.pause));
+            let retries = last.map_or(0, |last| last.retries.saturating_add(1));
             if let Err(why) = Box::pin(self.copy(spec)).await {
                 tracing::warn!(image, error = why, "cannot keep a copy of the image");
                 let at = Instant::now();
                 self.failures
-                    .insert(image.to_owned(), Failure { why, at, pause });
+                    .insert(image.to_owned(), Failure { why, at, retries });
             }
             let errors = self.failures.iter();
             let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use manager::Manager;
 use manager::ledger::Ledger;
 use seal::Protection;
@@ -23,8 +24,7 @@ const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
 
 /// The delay after a failed write, most likely on a full disk. It backs off, because each attempt
 /// may copy much data.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Applies the cluster's encryption settings to one state directory.
 pub(crate) struct Protector {
@@ -51,14 +51,16 @@ impl Protector {
     /// Runs until the manager ends.
     pub(crate) async fn run(mut self) {
         let (_, mut cursor) = self.ledger.subscribe();
-        let mut pause = None;
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let leads = *self.leader.borrow_and_update() == Leader::Here;
-            pause = match self.follow(leads).await {
-                Ok(true) => None,
-                Ok(false) => Some(RETRY),
+            let pause = match self.follow(leads).await {
+                Ok(is_done) => {
+                    backoff.reset();
+                    (!is_done).then(|| backoff.next_delay())
+                }
                 Err(error) => {
-                    let pause = pause.map_or(RETRY, |last| RETRY_MAX.min(2 * last));
+                    let pause = backoff.next_delay();
                     tracing::warn!(%error, ?pause, "cannot encrypt or mark the state directory");
                     Some(pause)
                 }

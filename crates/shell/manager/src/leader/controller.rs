@@ -7,13 +7,13 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use manager_store::ledger::{Cursor, Ledger};
 use store::{Change, State};
 use tokio::time::sleep;
 
 /// The delay after a failed pass. It doubles with each consecutive failure.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 
 /// A reconciliation loop. It lives for one leadership, and may be dropped at any await point.
 pub(crate) trait Controller: Send + 'static {
@@ -88,7 +88,7 @@ impl Next {
 /// Runs a controller until the future is dropped or the manager is gone. Returns its name.
 pub(crate) async fn drive<C: Controller>(mut controller: C, ledger: Arc<Ledger>) -> &'static str {
     elapsed(Some(C::START_DELAY)).await;
-    let mut backoff = RETRY_PAUSE_MIN;
+    let mut backoff = RETRY_BACKOFF;
     loop {
         // The pass consumes the state, so that an idle controller does not retain an old one.
         let (state, cursor) = ledger.subscribe();
@@ -103,16 +103,14 @@ pub(crate) async fn drive<C: Controller>(mut controller: C, ledger: Arc<Ledger>)
 }
 
 /// The retry policy of all controllers.
-fn pause(timer: Timer, backoff: &mut Duration) -> Option<Duration> {
-    let due = std::mem::replace(backoff, RETRY_PAUSE_MIN);
-    match timer {
+fn pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
+    let pause = match timer {
+        Timer::Retry => return Some(backoff.next_delay()),
         Timer::Never => None,
         Timer::After(pause) => Some(pause),
-        Timer::Retry => {
-            *backoff = RETRY_PAUSE_MAX.min(due * 2);
-            Some(due)
-        }
-    }
+    };
+    backoff.reset();
+    pause
 }
 
 async fn elapsed(pause: Option<Duration>) {
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn retries_back_off_to_a_limit_and_start_over_after_a_success() {
-        let mut backoff = RETRY_PAUSE_MIN;
+        let mut backoff = RETRY_BACKOFF;
         let mut millis = |next: Next| pause(next.timer, &mut backoff).map(|p| p.as_millis());
         let failures = [Next::RETRY; 5].map(&mut millis);
         assert_eq!(failures, [250, 500, 1_000, 2_000, 2_000].map(Some));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::{Backoff, full_jitter};
 use manager::clock;
 use manager::entropy::SystemEntropy;
 use pki::files::NodeCredentials;
@@ -37,7 +38,7 @@ const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
 const LISTENER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The delays between attempts. The jitter spreads out machines that join at the same time.
-const PAUSE_MS: std::ops::Range<u64> = 500..5_000;
+const JOIN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
 fn identity(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
@@ -82,7 +83,7 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
     passes: fn(&DialError) -> bool,
     attempt: impl Fn() -> F,
 ) -> Result<T, NodeError> {
-    let (deadline, mut pause_ms) = (Instant::now() + patience, PAUSE_MS.start);
+    let (deadline, mut backoff) = (Instant::now() + patience, JOIN_BACKOFF);
     let is_transient = |error: &NodeError| match error {
         NodeError::Refused { transient, .. } => *transient,
         NodeError::Dial { source, .. } => passes(source),
@@ -95,8 +96,7 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
             }
             outcome => return outcome,
         }
-        tokio::time::sleep(Duration::from_millis(SystemEntropy.below(pause_ms))).await;
-        pause_ms = (pause_ms * 2).min(PAUSE_MS.end);
+        tokio::time::sleep(full_jitter(backoff.next_delay(), SystemEntropy.next_u64())).await;
     }
 }
 
