@@ -10,9 +10,9 @@ use std::process::{ExitCode, Stdio};
 use anyhow::Context;
 use node::Start;
 
-use crate::entry::Entry;
 use crate::logging::open_log;
-use crate::{exit, token};
+use crate::start_options::Entry;
+use crate::{exit, join_token};
 
 /// Tells a child that it has to leave its parent's session.
 const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
@@ -70,9 +70,9 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
         Start::Join { token, .. } => Some(token.as_str()),
         _ => None,
     };
-    let mut command = token::this_command(token)?;
+    let mut command = join_token::this_command(token)?;
     if let (Some(key), Start::Run { .. } | Start::Restore { .. }) = (&entry.unlock_key, start) {
-        token::pass_unlock_key(&mut command, key)?;
+        join_token::pass_unlock_key(&mut command, key)?;
     }
     let mut child = command
         .env(OWN_SESSION, "1")

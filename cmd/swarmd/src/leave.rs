@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 
 use crate::cli::LeaveArgs;
-use crate::{executors, exit, stand_in};
+use crate::{executors, exit, keep_alive};
 
 /// Leaves the cluster and prints a summary.
 pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
@@ -22,7 +22,7 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         let executor = executor.map_err(|error| format!("{error:#}"));
         node::leave(&args.state_dir, args.force, executor).await
     })?;
-    stand_in::dismiss(&args.state_dir);
+    keep_alive::dismiss(&args.state_dir);
     println!("left cluster {}", left.cluster);
     match (left.tasks_removed, &left.tasks_left) {
         (_, Some(why)) => println!("its tasks may run on: {why}"),

@@ -8,12 +8,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use types::node::Availability;
 
 use crate::cli::{AvailabilityArg, NodeArgs};
-use crate::entry::Entry;
 use crate::executors::Chosen;
+use crate::keep_alive::{self, Absence};
 use crate::ready::announce;
 use crate::report::{self, Reporter};
-use crate::stand_in::{self, Absence};
-use crate::{detach, launch};
+use crate::start_options::Entry;
+use crate::{detach, systemd_launch};
 
 /// The shutdown timeout. The daemon is documented to exit within ten seconds of SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(9);
@@ -104,7 +104,7 @@ async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyho
     reporter.flush().await;
     reporter.report(&node.status());
     reporter.flush().await;
-    stand_in::dismiss(reporter.state_dir());
+    keep_alive::dismiss(reporter.state_dir());
     announce(&ready);
     loop {
         tokio::select! {
@@ -146,7 +146,7 @@ fn waits(status: &Status, resumes: bool) {
         report::notify("READY=1");
     }
     if let Some(reason) = &status.waiting_for
-        && (detach::is_child() || launch::is_launched())
+        && (detach::is_child() || systemd_launch::is_launched())
     {
         report::say(format_args!("{}{reason}", detach::WAITS));
     }

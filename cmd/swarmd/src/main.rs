@@ -1,17 +1,16 @@
 //! The daemon, one per machine. This crate has only argument parsing, wiring and output.
 
-mod api;
 mod cli;
 mod completion;
 mod console;
-mod daemon;
 mod detach;
 mod dev;
-mod entry;
+mod engine_api;
 mod executors;
 mod exit;
+mod join_token;
 mod journal;
-mod launch;
+mod keep_alive;
 mod leave;
 mod lifecycle;
 mod log_writer;
@@ -26,9 +25,10 @@ mod restore;
 mod run;
 mod shutdown;
 mod sockets;
-mod stand_in;
 mod standby;
-mod token;
+mod start_options;
+mod stop_and_status;
+mod systemd_launch;
 mod unlock;
 
 use std::process::ExitCode;
@@ -38,7 +38,7 @@ use clap::Parser;
 
 use cli::{Cli, Command, Common, NodeArgs};
 
-use crate::entry::Entry;
+use crate::start_options::Entry;
 
 /// jemalloc returns freed memory to the kernel. Its settings are in `.cargo/config.toml`.
 #[global_allocator]
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         Err(error) => {
             let sentence = exit::sentence(&error);
             exit::say(&sentence);
-            launch::failed(&sentence).unwrap_or_else(|| exit::of(&error))
+            systemd_launch::failed(&sentence).unwrap_or_else(|| exit::of(&error))
         }
     }
 }
@@ -69,8 +69,8 @@ fn enter(
     no_systemd: bool,
 ) -> anyhow::Result<ExitCode> {
     if !no_systemd
-        && launch::applies(common.detach, &args)
-        && let Some(code) = launch::request(&entry.start)?
+        && systemd_launch::applies(common.detach, &args)
+        && let Some(code) = systemd_launch::request(&entry.start)?
     {
         return Ok(code);
     }
@@ -80,7 +80,7 @@ fn enter(
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Init(args) => {
-            token::discard()?;
+            join_token::discard()?;
             if args.encrypt_traffic {
                 node::check_wireguard().context("cannot use --encrypt-traffic")?;
             }
@@ -95,14 +95,14 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Join(args) => {
             let start = node::Start::Join {
-                token: token::take(&args)?,
+                token: join_token::take(&args)?,
                 addr: args.addr,
             };
             enter(args.common, args.node, start.into(), args.no_systemd)
         }
         Command::Run(args) => {
-            token::discard()?;
-            if !launch::answer()? {
+            join_token::discard()?;
+            if !systemd_launch::answer()? {
                 return Ok(exit::DONE);
             }
             let start = node::Start::Run {
@@ -119,11 +119,11 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Restore(args) => restore::restore(args),
         Command::Recover(args) => restore::recover(&args),
-        Command::Stop(args) => daemon::stop(&args.state_dir),
-        Command::Status(args) => daemon::status(&args.state_dir),
+        Command::Stop(args) => stop_and_status::stop(&args.state_dir),
+        Command::Status(args) => stop_and_status::status(&args.state_dir),
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
-        Command::StandIn(args) => stand_in::main(&args),
+        Command::StandIn(args) => keep_alive::main(&args),
         Command::PauseGuard(args) => pause_guard::main(&args),
         Command::Proxy => {
             // The files of the Raft log stay open across `exec`.

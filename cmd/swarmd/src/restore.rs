@@ -4,8 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::{RecoverArgs, RestoreArgs};
-use crate::entry::Entry;
-use crate::{exit, run, token, unlock};
+use crate::start_options::Entry;
+use crate::{exit, join_token, run, unlock};
 
 const WHAT_NEXT: &str = "\
 Nothing was changed. If more than half of these managers can be started, start them: that is all.
@@ -34,7 +34,7 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
         )?;
         return Ok(exit::DONE);
     }
-    token::discard()?;
+    join_token::discard()?;
     let options = node::RestoreOptions {
         drill,
         force,

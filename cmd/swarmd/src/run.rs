@@ -9,14 +9,14 @@ use node::Start;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::{Common, NodeArgs};
-use crate::entry::Entry;
+use crate::keep_alive::Absence;
 use crate::lifecycle::{Signals, attend_until};
-use crate::stand_in::Absence;
-use crate::{api, detach, exit, launch, logging, open_files, standby};
+use crate::start_options::Entry;
+use crate::{detach, engine_api, exit, logging, open_files, standby, systemd_launch};
 
 /// Runs a node until it receives a stop signal or fails.
 pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
-    if common.detach && !detach::is_child() && !launch::is_launched() {
+    if common.detach && !detach::is_child() && !systemd_launch::is_launched() {
         return detach::detach(&args.state_dir, &entry);
     }
     logging::start(&common)?;
@@ -57,7 +57,7 @@ async fn serve(args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
     let absence = Absence::of(&args);
     // Startup may wait long for other nodes. It is crash-safe, so it can be cancelled.
     let (node, reporter, _api) = tokio::select! {
-        begun = api::begin(args, entry) => begun?,
+        begun = engine_api::begin(args, entry) => begun?,
         () = signals.told_to_stop() => return Ok(exit::DONE),
     };
     let told = async {

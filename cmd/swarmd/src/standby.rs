@@ -15,12 +15,12 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::cli::{self, Cli, NodeArgs};
-use crate::entry::Entry;
+use crate::keep_alive::Absence;
 use crate::lifecycle::{self, Signals};
 use crate::report::{self, Reporter};
 use crate::sockets::sockets;
-use crate::stand_in::Absence;
-use crate::{api, detach, executors, exit, unlock};
+use crate::start_options::Entry;
+use crate::{detach, engine_api, executors, exit, unlock};
 
 /// How long `init` and `join` wait for the node to be ready, as with dockerd.
 const READY_MAX: Duration = Duration::from_secs(20);
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
     let runner = executors::choose(&args, &entry.start).await?.runner;
     args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
     args.docker_host.clone_from(&runner.docker_host);
-    let api = api::serve(&sockets(&args), &runner).await?;
+    let api = engine_api::serve(&sockets(&args), &runner).await?;
     let mut daemon = Daemon {
         args,
         api,

@@ -8,8 +8,8 @@ use node::{LOCKED, Locked, Start};
 use seal::Key;
 
 use crate::cli::{KeyArgs, NodeArgs};
-use crate::entry::Entry;
-use crate::{detach, report, token};
+use crate::start_options::Entry;
+use crate::{detach, join_token, report};
 
 /// Reads the key from `--unlock-key-file`, if that is given.
 pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
@@ -17,10 +17,13 @@ pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
         return Ok(None);
     };
     // A child in the background is given the key by its parent.
-    let (line, from) = match path == Path::new(token::STDIN) || detach::is_child() {
-        true => (token::first_line(std::io::stdin()), "standard input".into()),
+    let (line, from) = match path == Path::new(join_token::STDIN) || detach::is_child() {
+        true => (
+            join_token::first_line(std::io::stdin()),
+            "standard input".into(),
+        ),
         false => {
-            let line = std::fs::File::open(path).and_then(token::first_line);
+            let line = std::fs::File::open(path).and_then(join_token::first_line);
             (line, path.to_string_lossy())
         }
     };

@@ -163,7 +163,7 @@ mod tests {
             panic!("another command");
         };
         // In this process, instead of a child.
-        let (mut first, ..) = crate::api::begin(args.node, Start::Init.into())
+        let (mut first, ..) = crate::engine_api::begin(args.node, Start::Init.into())
             .await
             .unwrap();
         first.ready(|_| {}).await.unwrap();

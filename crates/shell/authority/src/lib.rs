@@ -7,12 +7,12 @@
 //! - [`Knocks`] tracks callers that are missing from the cluster state.
 
 mod cfssl;
-mod change;
-mod knocks;
+mod root_change;
 mod service;
 mod signing;
+mod unknown_nodes;
 
-pub use change::prepare;
-pub use knocks::Knocks;
+pub use root_change::prepare;
 pub use service::{Authority, Host};
 pub use signing::Signing;
+pub use unknown_nodes::Knocks;

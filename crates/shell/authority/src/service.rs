@@ -12,8 +12,8 @@ use types::node::{Availability, Certificate, IssuanceState};
 use types::{Cluster, Entropy, Node, NodeId, NodeRole, Timestamp};
 use wire::swarm::v1 as pb;
 
-use crate::knocks::Knocks;
 use crate::signing::Signing;
+use crate::unknown_nodes::Knocks;
 
 /// The interface that the CA needs from its manager.
 pub trait Host: Send + Sync + 'static {

@@ -1,19 +1,25 @@
 //! A manager's replicated cluster state. It knows nothing of gRPC services or controllers.
 //!
-//! - [`ledger`]: the committed and the speculative state, writes, and the feed of changes.
-//! - [`machine`]: applies the entries and snapshots of the raft log to the store.
+//! - [`Ledger`]: the committed state, the speculative head, writes, and the change feed.
+//! - [`state_machine`]: applies the entries and snapshots of the raft log to the store.
 //! - [`quorum`]: the group of managers, as a trait. [`raft`] implements it with a raft node.
-//! - [`health`], [`report`], [`survey`], [`former`]: the health of this manager and its peers.
-//! - [`clock`], [`entropy`], [`load`]: time, randomness and blocking work.
+//! - [`health`], [`report`], [`peer_status`], [`former_managers`]: the health of this manager and its peers.
+//! - [`compaction`]: frees memory after mass removals.
+//! - [`clock`], [`entropy`], [`offload`]: time, randomness and blocking work.
 
 pub mod clock;
+pub mod compaction;
 pub mod entropy;
-pub mod former;
+pub mod former_managers;
 pub mod health;
-pub mod ledger;
-pub mod load;
-pub mod machine;
+pub mod offload;
+pub mod peer_status;
 pub mod quorum;
 pub mod raft;
+mod replicated;
 pub mod report;
-pub mod survey;
+pub mod state_machine;
+
+pub use replicated::{
+    Cursor, FeedItem, Head, Leadership, Ledger, Log, Proposal, ProposeFailure, WriteError,
+};

@@ -10,8 +10,8 @@ use types::{Entropy, NodeId};
 
 use crate::entropy::SystemEntropy;
 use crate::health;
-use crate::ledger::{Leadership, Log, Proposal, ProposeFailure};
 use crate::quorum::{BoxFuture, Quorum, RaftStatus};
+use crate::replicated::{Leadership, Log, Proposal, ProposeFailure};
 use crate::report::{Report, Reports};
 use control::Member;
 

@@ -4,16 +4,14 @@
 
 mod addresses;
 mod autoscaler;
-mod certificate_life;
-mod controller;
+mod certificate_expiry;
 mod down_nodes;
+mod feature_level;
 mod learners;
-mod level;
 mod log_access;
 pub mod pipeline;
 mod roles;
-mod rotation;
-mod route_certificates;
+mod root_rotation;
 
 use std::sync::Arc;
 
@@ -21,8 +19,8 @@ use bytes::Bytes;
 use consensus::{Membership, Role};
 use leadership::stages::MakeStages;
 use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
-use manager_store::ledger::{Ledger, Proposal};
 use manager_store::quorum::Quorum;
+use manager_store::{Ledger, Proposal};
 use replica::net::Addresses;
 use replica::{Disk, Handle, ProposeError, Status, Threads};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -32,14 +30,14 @@ use types::NodeId;
 
 use self::addresses::AddressRecorder;
 use self::autoscaler::Autoscaler;
-use self::certificate_life::CertificateLife;
-use self::controller::{Controller, drive};
+use self::certificate_expiry::CertificateLife;
 use self::down_nodes::DownNodeRemoval;
+use self::feature_level::FeatureLevel;
 use self::learners::LearnerPromotion;
-use self::level::FeatureLevel;
 use self::roles::RoleManager;
-use self::rotation::RootRotation;
-use self::route_certificates::RouteCertificates;
+use self::root_rotation::RootRotation;
+use crate::controller::{Controller, drive};
+use crate::ingress::certificates::RouteCertificates;
 use crate::seed::{self, Seed};
 use crate::services::dispatch::{DispatchApi, Managers};
 use crate::services::logs::LogBroker;

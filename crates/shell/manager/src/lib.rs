@@ -7,26 +7,30 @@
 //! - [`services`]: the gRPC services.
 //! - [`leader`]: the pipeline and the controllers, which run only on the leader.
 //! - `ingress`, `volumes`: the services and controllers of those two features.
-//! - [`seed`], [`state_backup`], [`offline`], [`force`]: creating and recovering a cluster.
+//! - [`seed`], [`state_backup`], [`offline`], [`force_new_cluster`]: creating and recovering a cluster.
 
-pub mod backup;
 mod config;
-pub mod force;
+mod controller;
+mod feature_level;
+pub mod force_new_cluster;
+mod ingress;
 pub mod leader;
-mod level;
 mod manager;
 pub mod offline;
+mod retention;
 pub mod seed;
 pub mod services;
-mod settings;
+pub mod state_backup;
+mod volumes;
 pub mod voter_progress;
 
 pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
 pub use manager::{Ended, Manager};
-pub use manager_store::load::blocking;
+pub use manager_store::offload::blocking;
 pub use manager_store::{
-    clock, entropy, former, health, ledger, machine, quorum, raft, report, survey,
+    Cursor, FeedItem, Ledger, clock, entropy, former_managers, health, peer_status, quorum, raft,
+    report, state_machine,
 };
 pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};
 pub use services::{

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use authority::Authority;
 use consensus::{Member, Membership, RaftId, Removal};
+use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
-use manager_store::machine::Machine;
 use manager_store::quorum::Quorum;
 use manager_store::raft::Raft;
-use manager_store::{former, health, raft, survey};
+use manager_store::state_machine::Machine;
+use manager_store::{former_managers, health, peer_status, raft};
 use overlay::Registry;
 use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
 use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage};
@@ -26,9 +26,10 @@ use types::Entropy;
 use wire::{api, swarm::v1 as pb};
 
 use crate::config::{ManagerConfig, Origin, StartError};
-use crate::force;
+use crate::feature_level;
+use crate::force_new_cluster;
 use crate::leader::Leader;
-use crate::level;
+use crate::retention::follow_retention;
 use crate::seed::Seed;
 use crate::services::alerts::Alerts;
 use crate::services::ca::{CaApi, LedgerHost};
@@ -45,7 +46,6 @@ use crate::services::overview::OverviewApi;
 use crate::services::usage::{UsageApi, UsageTable};
 use crate::services::view::{View, follow_leader, follow_standings};
 use crate::services::watch::WatchApi;
-use crate::settings::follow_retention;
 use crate::voter_progress::VoterProgress;
 
 /// The largest request, as in SwarmKit. Clients have the same limit for responses.
@@ -157,11 +157,13 @@ async fn join_through(
     let request = api::JoinRequest {
         addr: config.advertise_addr.clone(),
     };
-    let reply = tokio::time::timeout(JOIN_MAX, client.join(level::announced(request))).await;
+    let reply =
+        tokio::time::timeout(JOIN_MAX, client.join(feature_level::announced(request))).await;
     let reply = reply.map_err(|_| format!("{addr}: no answer in time"))?;
     let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
-    force::take_over(reply.metadata(), &config.raft_dir).map_err(|e| e.to_string())?;
-    crate::services::keys::take_over(reply.metadata(), &config.vault).map_err(|e| e.to_string())?;
+    force_new_cluster::take_over(reply.metadata(), &config.raft_dir).map_err(|e| e.to_string())?;
+    crate::services::unlock_key::take_over(reply.metadata(), &config.vault)
+        .map_err(|e| e.to_string())?;
     RaftId::new(reply.into_inner().raft_id)
         .ok_or_else(|| format!("{addr} answered without an identity"))
 }
@@ -217,7 +219,7 @@ async fn start_replica(
             Replica::bootstrap(settings, machine, storage, peers, &founder)?
         }
         Origin::ForceNewCluster(order) => {
-            force::prepare(order, config, id, &mut storage).await?;
+            force_new_cluster::prepare(order, config, id, &mut storage).await?;
             let addr = &config.advertise_addr;
             Replica::force_new_cluster(settings, machine, storage, peers, addr)?
         }
@@ -268,21 +270,22 @@ impl Manager {
         let cluster = config.cluster_id.to_string();
         let moved = peers.moved();
         let raft_service = RaftService::new(handle.clone(), &cluster, peers, node_of);
-        let survey = survey::run(
+        let survey = peer_status::run(
             raft.clone(),
             Dialer::member(config.credentials.clone()),
             id.get(),
         );
         let dialer = Dialer::member(config.credentials.clone());
-        let rivals = former::watch(raft.clone(), dialer, config.raft_dir.clone());
+        let rivals = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
         let log = (handle, membership, moved);
         let mut manager = Self::assemble(config, log, ledger, raft, raft_service);
         manager.spawn(survey);
         manager.spawn(rivals);
         let (ledger, replica) = (manager.ledger.clone(), manager.handle.clone());
-        manager.spawn(manager_store::load::shed_removals(ledger, move || {
-            replica.shrunk()
-        }));
+        manager.spawn(manager_store::compaction::shed_removals(
+            ledger,
+            move || replica.shrunk(),
+        ));
         let events = manager.services.events.clone();
         manager.spawn(events.record(manager.ledger.clone()));
         manager.spawn(manager.alerts().notify());
@@ -309,7 +312,7 @@ impl Manager {
     ) -> Self {
         let (own, threads) = (config.node_id, config.environment.threads);
         let (known, registry) = watch::channel(Registry::new(&ledger.state()));
-        let forks = force::forks(&config.raft_dir);
+        let forks = force_new_cluster::forks(&config.raft_dir);
         let mut control = ControlApi::new(ledger.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
         let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
@@ -407,15 +410,15 @@ impl Manager {
         use pb::volumes_server as volumes;
         use pb::{alerts_server, backups_server, ingress_server, users_server};
         let users = crate::services::users::UsersApi(s.control.clone());
-        let volumes_api = crate::services::volumes::VolumesApi(s.control.clone());
+        let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
         let (control, ledger) = (s.control.clone(), self.ledger.clone());
-        let backups = crate::services::backups::BackupsApi {
+        let backups = crate::volumes::backup::BackupsApi {
             control,
             ledger,
             transfers: <_>::default(),
         };
         let ingress =
-            crate::services::ingress::IngressApi::new(&s.control, &self.ledger, &s.scaling);
+            crate::ingress::service::IngressApi::new(&s.control, &self.ledger, &s.scaling);
         let scaling = ingress.scaling_api();
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Membership, RaftId};
-use manager_store::ledger::Ledger;
-use manager_store::machine::Machine;
+use manager_store::Ledger;
 use manager_store::raft::Raft;
+use manager_store::state_machine::Machine;
 use replica::Storage;
 use storage::{OpenLogError, StateDir};
 use store::State;

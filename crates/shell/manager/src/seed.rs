@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
 use store::{Action, Draft, State};
 use types::cluster::{CLUSTER_NAME, RootCa};
 use types::node::Availability;

@@ -4,7 +4,6 @@
 //! ingress and of volumes are in `crate::ingress` and `crate::volumes`.
 
 pub mod alerts;
-pub(crate) mod backups;
 pub mod ca;
 pub mod cluster_api;
 pub mod control_api;
@@ -12,16 +11,13 @@ pub mod dispatch;
 pub(crate) mod events;
 pub mod exec;
 pub mod images;
-pub(crate) mod ingress;
-pub(crate) mod keys;
 pub mod logs;
 pub mod membership;
 pub mod networks;
 pub(crate) mod overview;
 pub mod scaling;
-pub(crate) mod transfers;
+pub(crate) mod unlock_key;
 pub mod usage;
 pub(crate) mod users;
 pub mod view;
-pub(crate) mod volumes;
 pub mod watch;

@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddr
 
 use tokio::net::TcpSocket;
 
-use crate::config::{Memory, NodeConfig, Start};
+use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
+use crate::saved_state::Memory;
 
 /// The listen backlog. All nodes of a cluster may connect at once.
 const BACKLOG: u32 = 4_096;

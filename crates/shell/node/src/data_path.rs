@@ -17,9 +17,10 @@ use wire::swarm::v1::ReportDataPathRequest;
 use wire::swarm::v1::networks_client::NetworksClient;
 
 use crate::addresses::Addresses;
-use crate::config::{Memory, NodeConfig, Start};
+use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
-use crate::ingress::with_each_session;
+use crate::saved_state::Memory;
+use crate::session::with_each_session;
 
 /// How often a report is repeated while the node waits for its effect.
 const PENDING_PERIOD: Duration = Duration::from_secs(1);

@@ -1,6 +1,5 @@
 //! The errors of a node. Each message states the operation, the cause and the remedy.
 
-use crate::identity::skew::Skew;
 use pki::files::CredentialsError;
 use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};
@@ -74,7 +73,7 @@ pub enum NodeError {
         "cannot restore: {0}; stop its managers first, or try the backup with --drill; if that \
          address now belongs to an unrelated cluster, add --allow-second-cluster"
     )]
-    NotLost(manager::force::Alive),
+    NotLost(manager::force_new_cluster::Alive),
     /// A restore would replace a log that is newer than the backup.
     #[error(
         "cannot restore: {dir} holds cluster state that may be intact and newer than the backup\n\
@@ -308,6 +307,19 @@ pub enum NodeError {
         /// What was missing.
         waiting_for: String,
     },
+}
+
+/// The local clock is too far from the managers' clocks.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the clock of this machine says {own}, that of {who} {other}: set the clock that is wrong \
+     (best by NTP), then start again"
+)]
+pub struct Skew {
+    pub(crate) own: String,
+    pub(crate) other: String,
+    /// Names the owner of the other clock.
+    pub(crate) who: &'static str,
 }
 
 impl From<manager::Failure> for NodeError {

@@ -9,10 +9,11 @@ use agent::SessionFacts;
 use dataplane::LazyPlane;
 use executor::{EngineProxy, Executor};
 use http::{Request, Response};
+use manager::Ledger;
 use manager::Manager;
 use manager::alerts::Alerts;
 use manager::control_api::access::Masks;
-use manager::ledger::Ledger;
+use manager::voter_progress::VoterProgress;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Layer;
@@ -24,10 +25,9 @@ use types::{Network, NodeId};
 use wire::swarm::v1::UserSummary;
 use wire::swarm::v1::images_server::ImagesServer;
 
-use crate::images::Images;
-use crate::observability::audit::AuditLayer;
+use crate::audit::AuditLayer;
+use crate::images::resolve::Images;
 use crate::reader::Reader;
-use crate::supervisor::Bearing;
 
 /// An in-process channel to the local manager, for generated gRPC clients.
 pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
@@ -131,6 +131,19 @@ impl LocalManager {
     pub fn knows_leader(&self) -> bool {
         *self.leader.borrow() != Leader::Unknown
     }
+}
+
+/// The running local manager, and the signals for its readiness.
+#[derive(Clone)]
+pub(crate) struct Bearing {
+    /// The current leader, as far as it is known.
+    pub leader: watch::Receiver<Leader>,
+    /// The progress toward becoming a voter.
+    pub voter_progress: VoterProgress,
+    /// The address of a peer that has a different root CA.
+    pub other_root: watch::Receiver<Option<String>>,
+    /// In-process access to the manager.
+    pub local: LocalManager,
 }
 
 /// A handle to a running node, which stays valid across role changes.

@@ -1,47 +1,5 @@
-//! Resolves an image's digest and platforms in its registry, through the local engine. It never
-//! pulls the image.
+//! Connects the node's executor to registries and to the managers' image store.
 
-use std::sync::{Arc, Weak};
-
-use executor::Executor;
-use tonic::{Request, Response, Status};
-use types::container::PullOptions;
-use wire::api;
-use wire::swarm::v1 as pb;
-
-/// Serves `swarm.v1.Images`.
-pub(crate) struct Images {
-    /// Weak, because the next node in this process needs the executor's resources.
-    executor: Weak<dyn Executor>,
-}
-
-impl Images {
-    pub(crate) fn new(executor: &Arc<dyn Executor>) -> Self {
-        Self {
-            executor: Arc::downgrade(executor),
-        }
-    }
-}
-
-#[tonic::async_trait]
-impl pb::images_server::Images for Images {
-    async fn resolve(
-        &self,
-        request: Request<pb::ResolveImageRequest>,
-    ) -> Result<Response<pb::ResolveImageResponse>, Status> {
-        let pb::ResolveImageRequest {
-            image,
-            registry_auth,
-        } = request.into_inner();
-        let login = PullOptions { registry_auth };
-        let executor = self.executor.upgrade();
-        let executor = executor.ok_or_else(|| Status::unavailable("this node is stopping"))?;
-        let resolved = executor.resolve(&image, &login).await;
-        let resolved = resolved.map_err(|why| Status::failed_precondition(why.to_string()))?;
-        let resolved = resolved.unwrap_or_default();
-        Ok(Response::new(pb::ResolveImageResponse {
-            image: resolved.image,
-            platforms: resolved.platforms.iter().map(api::Platform::from).collect(),
-        }))
-    }
-}
+pub(crate) mod copier;
+pub(crate) mod resolve;
+pub(crate) mod source;

@@ -1,6 +1,7 @@
 //! Runs the node's ingress proxy: watches its routing table, and reports its status.
 
 mod access_log;
+pub(crate) mod metrics;
 mod readiness;
 mod tasks;
 mod traffic;
@@ -21,20 +22,16 @@ use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 
 pub(crate) use self::tasks::Tasks;
-pub(crate) use self::traffic::{Total, Traffic};
+pub(crate) use self::traffic::Traffic;
+use crate::session::{Session, with_each_session};
 
 /// How often the proxy is checked.
 const PERIOD: Duration = Duration::from_secs(1);
-
-/// Pause before managers that know no ingress are asked again.
-const OLD_MANAGER_PAUSE: Duration = Duration::from_secs(15);
 
 /// Pause after a proxy could not be started or reached.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 
 const TABLE_BYTES_MAX: usize = 128 << 20;
-
-type Session = watch::Receiver<Option<Channel>>;
 
 /// The leader's configuration for the proxy. Until one arrives, a running proxy is left unchanged.
 #[derive(Clone)]
@@ -69,34 +66,6 @@ pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session)
         never = traffic.collect(&tasks.dir, told.clone()) => never,
         never = with_each_session(session, |channel| announce(channel, reported.clone())) => never,
         never = supervise(&tasks, addresses(listen), told, &report) => never,
-    }
-}
-
-/// Does work for as long as there is a session, and again after each failure.
-pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
-    mut session: Session,
-    work: impl Fn(Channel) -> F,
-) -> Infallible {
-    loop {
-        let channel = session.borrow_and_update().clone();
-        let attempt = async {
-            let Some(channel) = channel else {
-                return std::future::pending().await;
-            };
-            let code = Box::pin(work(channel))
-                .await
-                .err()
-                .map(|status| status.code());
-            let is_old = matches!(
-                code,
-                Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied)
-            );
-            sleep(if is_old { OLD_MANAGER_PAUSE } else { PERIOD }).await;
-        };
-        tokio::select! {
-            Ok(()) = session.changed() => {}
-            () = attempt => {}
-        }
     }
 }
 

@@ -10,12 +10,12 @@ use storage::StateDir;
 use transport::Credentials;
 use types::{NodeId, NodeRole, TaskId};
 
-use crate::config::Memory;
 use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE, STAGED_CHAIN_FILE};
 use crate::identity::key_files;
 use crate::recovery::repair;
-use crate::{absence, connect};
+use crate::saved_state::Memory;
+use crate::{connect, departure};
 
 /// The result of leaving a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub async fn leave(
     let memory = Memory::load(&dir).unwrap_or_default();
     let others = repair::node(&dir).map_or_else(Vec::new, |own| memory.others(own));
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
-        absence::say_goodbye(credentials, &others, machine).await;
+        departure::say_goodbye(credentials, &others, machine).await;
     }
     proxy::dismiss(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::{Agent, AgentState, Peer};
 use manager::Origin;
-use manager::force::Force;
+use manager::force_new_cluster::Force;
 use pki::files::NodeCredentials;
 use seal::Protection;
 use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
@@ -20,19 +20,20 @@ use transport::{Credentials, Leader, LocalListener};
 use types::node::{NodeDescription, TlsInfo};
 use types::{ClusterId, NodeId, NodeRole};
 
-use crate::absence::Handover;
 use crate::addresses::Addresses;
-use crate::backups::Backups;
-use crate::config::{Memory, NodeConfig, RestoreOptions, Start};
+use crate::config::{NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
-use crate::handle::Handle;
-use crate::identity::{comeback, enroll, files, found, key_files, skew};
+use crate::handle::{Bearing, Handle};
+use crate::identity::{bootstrap, clock_skew, enroll, expired, files, key_files};
+use crate::keep_alive::Handover;
+use crate::not_ready::{IF_MOVED, no_leader, no_session};
 use crate::observability::{metrics, usage};
 use crate::recovery::restore::{Backup, Restored};
 use crate::recovery::{locked, repair};
-use crate::supervisor::{Bearing, Supervisor};
-use crate::waiting::{IF_MOVED, no_leader, no_session};
+use crate::saved_state::Memory;
+use crate::supervisor::Supervisor;
+use crate::volumes::runner::Backups;
 use crate::{data_path, ingress};
 
 /// How long a new node may take to become ready.
@@ -81,7 +82,7 @@ pub struct Node {
     state: watch::Receiver<AgentState>,
     facts: watch::Receiver<Option<agent::SessionFacts>>,
     bearing: watch::Receiver<Option<Bearing>>,
-    tables: watch::Receiver<Option<Arc<manager::ledger::Ledger>>>,
+    tables: watch::Receiver<Option<Arc<manager::Ledger>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
     vault: storage::Vault,
@@ -143,7 +144,7 @@ async fn begin(
             };
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
-            let founded = found::found(dir, config.availability)?;
+            let founded = bootstrap::found(dir, config.availability)?;
             let managers = vec![peer(&addresses.advertise)];
             Ok(Beginning {
                 credentials: founded.node,
@@ -161,7 +162,7 @@ async fn begin(
             let credentials = enroll::first(addr, token, config.availability, None).await?;
             // An interrupted `init` may have left a root key, with which a manager that fails to
             // join would create its own cluster.
-            found::finish(dir)?;
+            bootstrap::finish(dir)?;
             memory.store(dir)?;
             files::store(dir, &credentials)?;
             dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
@@ -221,16 +222,16 @@ async fn credentials(
     is_forced: bool,
 ) -> Result<NodeCredentials, NodeError> {
     let own = match files::load(dir).and_then(files::StoredFiles::check_but_clock) {
-        Ok(own) if comeback::has_expired(&own.identity) => own,
+        Ok(own) if expired::has_expired(&own.identity) => own,
         Ok(own) => return Ok(own),
         Err(error) => return repair::credentials(dir, error).await,
     };
     if is_forced {
-        return comeback::from_log(dir, own).await;
+        return expired::from_log(dir, own).await;
     }
     let mut managers = memory.others(own.identity.node_id);
     managers.extend(config.managers.iter().cloned());
-    comeback::at_start(dir, own, managers).await
+    expired::at_start(dir, own, managers).await
 }
 
 async fn resume(
@@ -245,7 +246,7 @@ async fn resume(
     dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
     let own = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
-        skew::check_manager(memory.others(own)).await?;
+        clock_skew::check_manager(memory.others(own)).await?;
     }
     let mut managers: Vec<_> = memory.peers().collect();
     if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(own)) {
@@ -420,7 +421,7 @@ impl Node {
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let (cluster, node) = (identity.cluster_id, identity.node_id);
-        let images = crate::image_source::Managers::new(node, connect.clone(), agent.facts());
+        let images = crate::images::source::Managers::new(node, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
         let (tables, traffic) = (supervisor.tables(), routed.traffic.clone());
@@ -516,7 +517,7 @@ impl Node {
 
     /// Returns why the node is not ready.
     fn waiting_for(&self) -> Option<String> {
-        if comeback::has_expired(&self.credentials.identity()) {
+        if expired::has_expired(&self.credentials.identity()) {
             return Some(format!(
                 "this node's certificate has expired, and no leader has given it another yet; \
                  {IF_MOVED}"
@@ -553,7 +554,7 @@ impl Node {
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
+    pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
         self.tables.clone()
     }
 
@@ -595,7 +596,7 @@ impl Node {
             self.credentials.identity().node_id,
             self.processes.list().await,
         );
-        crate::absence::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
+        crate::departure::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
             .await
     }
 

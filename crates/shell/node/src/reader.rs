@@ -9,7 +9,7 @@ use control::ControlError;
 use control::access::{Principal, masked_commit};
 use manager::clock;
 use manager::control_api::access::Masks;
-use manager::ledger::{Cursor, FeedItem, Ledger};
+use manager::{Cursor, FeedItem, Ledger};
 use store::{Commit, Resume, State};
 use types::access::Login;
 

@@ -3,4 +3,3 @@
 pub(crate) mod locked;
 pub(crate) mod repair;
 pub(crate) mod restore;
-pub(crate) mod unlocker;

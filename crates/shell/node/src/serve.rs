@@ -21,11 +21,11 @@ use wire::swarm::v1::doctor_server::DoctorServer;
 use wire::swarm::v1::images_server::ImagesServer;
 use wire::swarm::v1::lock_server::LockServer;
 
+use crate::audit::AuditLayer;
 use crate::error::NodeError;
-use crate::images::Images;
-use crate::observability::audit::AuditLayer;
+use crate::images::resolve::Images;
 use crate::observability::doctor::Doctor;
-use crate::recovery::unlocker::{LOCKED, LockApi, Unlocker};
+use crate::unlocker::{LOCKED, LockApi, Unlocker};
 
 /// How long open calls may take to end when a server stops.
 const GRACE: Duration = Duration::from_millis(500);

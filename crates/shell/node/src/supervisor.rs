@@ -1,7 +1,7 @@
 //! The supervisor, which reconciles the node's role, certificate and saved state with the cluster.
 
-mod lapse;
-mod moving;
+mod address_change;
+mod expiry;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::{Agent, AgentState, SessionFacts};
-use manager::voter_progress::VoterProgress;
 use manager::{Ended, Manager, ManagerConfig, Origin};
 use pki::RootBundle;
 use pki::files::NodeCredentials;
@@ -23,18 +22,19 @@ use types::NodeRole;
 use types::node::{IssuanceState, TlsInfo};
 
 use crate::addresses::Addresses;
-use crate::config::{Memory, NodeConfig};
+use crate::config::NodeConfig;
 use crate::connect;
 use crate::discovery::Discovery;
+use crate::encryption_at_rest::Protector;
 use crate::error::NodeError;
-use crate::handle::LocalManager;
+use crate::handle::{Bearing, LocalManager};
 use crate::identity::renewal::Renewal;
-use crate::identity::{enroll, files, found, skew};
-use crate::image_copies::Copier;
-use crate::images::Images;
+use crate::identity::{bootstrap, clock_skew, enroll, files};
+use crate::images::copier::Copier;
+use crate::images::resolve::Images;
 use crate::observability::doctor::Doctor;
-use crate::protect::Protector;
 use crate::recovery::repair;
+use crate::saved_state::Memory;
 use crate::serve::{self, Serving};
 
 /// The delay before a retry.
@@ -53,19 +53,6 @@ struct Managing {
     port: Serving,
 }
 
-/// The running local manager, and the signals for its readiness.
-#[derive(Clone)]
-pub(crate) struct Bearing {
-    /// The current leader, as far as it is known.
-    pub leader: watch::Receiver<transport::Leader>,
-    /// The progress toward becoming a voter.
-    pub voter_progress: VoterProgress,
-    /// The address of a peer that has a different root CA.
-    pub other_root: watch::Receiver<Option<String>>,
-    /// In-process access to the manager.
-    pub local: LocalManager,
-}
-
 /// The supervisor's state.
 pub(crate) struct Supervisor {
     pub(crate) dir: StateDir,
@@ -82,12 +69,12 @@ pub(crate) struct Supervisor {
     is_behind: bool,
     /// Whether the last attempt to save the node's state succeeded.
     is_kept: bool,
-    manager_out: watch::Sender<Option<Arc<manager::ledger::Ledger>>>,
+    manager_out: watch::Sender<Option<Arc<manager::Ledger>>>,
     bearing_out: watch::Sender<Option<Bearing>>,
     /// The managers' addresses, for the error messages of a worker's control socket.
     managers_out: watch::Sender<Vec<String>>,
     stored_tls: watch::Sender<Option<TlsInfo>>,
-    clock: skew::Watch,
+    clock: clock_skew::Watch,
     discovery: Discovery,
     /// Whether the machine had the advertised address at the last check.
     has_address: bool,
@@ -124,7 +111,7 @@ impl Supervisor {
             renewal: Renewal::plan(&credentials.identity()),
             discovery: Discovery::new(),
             has_address: !addresses.is_foreign(),
-            look_at: Instant::now() + skew::LOOK_PERIOD,
+            look_at: Instant::now() + clock_skew::LOOK_PERIOD,
             retry_at: Instant::now() + RETRY,
             managers_out: watch::Sender::new(memory.peers().map(|peer| peer.addr).collect()),
             dir,
@@ -140,12 +127,12 @@ impl Supervisor {
             manager_out: watch::Sender::new(None),
             bearing_out: watch::Sender::new(None),
             stored_tls: watch::Sender::new(None),
-            clock: skew::Watch::start(),
+            clock: clock_skew::Watch::start(),
         }
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
+    pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
         self.manager_out.subscribe()
     }
 
@@ -208,7 +195,7 @@ impl Supervisor {
                     continue;
                 }
                 Woken::LookDue => {
-                    self.look_at = Instant::now() + skew::LOOK_PERIOD;
+                    self.look_at = Instant::now() + clock_skew::LOOK_PERIOD;
                     if !self.is_kept {
                         self.keep();
                     }
@@ -253,11 +240,11 @@ impl Supervisor {
         let Some((expected, found)) = self.clock.look() else {
             return;
         };
-        let (expected, found) = (skew::shown(expected), skew::shown(found));
+        let (expected, found) = (clock_skew::shown(expected), clock_skew::shown(found));
         tracing::warn!("the clock of this machine was turned from {expected} to {found}");
         self.renewal.clock_turned(&self.credentials.identity());
         if self.managing.is_some()
-            && let Err(error) = skew::check_manager(self.other_managers()).await
+            && let Err(error) = clock_skew::check_manager(self.other_managers()).await
         {
             tracing::error!(%error, "certificates that this manager signs may be refused");
         }
@@ -313,7 +300,7 @@ impl Supervisor {
     ) -> Result<(), NodeError> {
         if let Some(facts) = facts {
             // A session proves that the cluster state exists, including the root key.
-            manager::blocking(|| found::finish(&self.dir))?;
+            manager::blocking(|| bootstrap::finish(&self.dir))?;
             self.remember(facts);
             if let Some(managing) = &self.managing {
                 managing.manager.hear_of(self.memory.managers.iter());
@@ -556,7 +543,8 @@ impl Supervisor {
     fn origin(&self) -> Result<Origin, NodeError> {
         let current = self.credentials.current();
         let memory = &self.memory;
-        let seed = found::unfinished(&self.dir, current.node(), self.config.availability, memory)?;
+        let seed =
+            bootstrap::unfinished(&self.dir, current.node(), self.config.availability, memory)?;
         let known = manager::offline::member_of(&self.dir.raft()).is_some();
         Ok(match seed {
             None if !known => match self.other_managers() {

@@ -23,9 +23,9 @@ use types::{ClusterId, NodeId};
 use crate::credentials::Credentials;
 use crate::dial_error::{DialError, explain};
 use crate::dialer::{Dialer, STALLING_CALLS_MAX};
+use crate::interruptible_body::{Over, UntilOver};
 use crate::metadata;
 use crate::replay_body::ReplayBody;
-use crate::until_over::{Over, UntilOver};
 
 /// How long a call waits for a reachable leader before it fails with `Unavailable`. This allows for
 /// an election, and keeps the documented response time of five seconds.

@@ -9,6 +9,7 @@
 //! This crate decodes no messages. It handles calls as opaque HTTP/2 requests.
 
 mod anonymous;
+mod authorization;
 mod capacity;
 mod clock;
 mod coalescing_io;
@@ -17,8 +18,8 @@ mod credentials;
 mod dial_error;
 mod dialer;
 mod forward;
-mod gate;
 mod handshakes;
+mod interruptible_body;
 mod listener;
 mod local;
 mod login;
@@ -29,15 +30,14 @@ mod replay_body;
 mod revocation;
 mod routes;
 mod server;
-mod until_over;
 mod verify;
 
+pub use authorization::{Caller, Gate, GateLayer};
 pub use connection::{Closer, Connection, PeerInfo};
 pub use credentials::{Credentials, ReplaceError, Snapshot};
 pub use dial_error::{ClockOff, DialError, RefusedBecause, explain};
 pub use dialer::{Dialer, STALLING_CALLS_MAX, connect_local};
 pub use forward::{ClusterView, Leader, LeaderAddress};
-pub use gate::{Caller, Gate, GateLayer};
 pub use listener::{BindError, Incoming, Listener};
 pub use local::LocalListener;
 pub use login::{as_manager, current_login};

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Member, RaftId};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use replica::Handle;
 use replica::net::Addresses;
 use store::State;
 use tokio::sync::watch;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 use crate::services::membership::is_reachable;
 
 /// The polling interval. Members change without a commit.

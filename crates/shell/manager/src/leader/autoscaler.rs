@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use autoscale::{Change, Order, PERIOD, is_watched};
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::aside;
 use store::{Draft, State};
 use types::Task;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 use crate::services::scaling::Scaling;
 use crate::services::usage::UsageTable;
 

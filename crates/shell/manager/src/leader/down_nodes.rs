@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::down_nodes::{self, DownNodes};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Change, Draft, State};
 use tokio::time::Instant;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 

@@ -4,12 +4,12 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use replica::{Handle, Status};
 use store::State;
 use tokio::sync::watch;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 
 /// The polling interval while learners exist. A new manager is ready only once it votes, which
 /// should take less than 200 ms in total.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use store::{Change, State};
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 use crate::services::logs::LogBroker;
 
 impl Controller for LogBroker {

@@ -7,7 +7,7 @@ use leadership::Pipeline;
 use leadership::stages::MakeStages;
 use manager_store::clock::{Steady, sleep_until};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Head, Leadership, Ledger, Proposal};
+use manager_store::{Head, Leadership, Ledger, Proposal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ mod tests {
     use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
 
     use super::*;
-    use manager_store::ledger::Log;
+    use manager_store::Log;
 
     const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
     /// The delay after which the test stage requests a second pass.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use leadership::member::Member;
 use leadership::roles::{Duty, duties};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Draft, State};
 use types::{NodeId, NodeRole};
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 
 /// The polling interval. Raft members change without a commit.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -71,11 +71,11 @@ mod tests {
     use std::sync::{Mutex, OnceLock, Weak};
 
     use super::*;
-    use crate::leader::controller::drive;
+    use crate::controller::drive;
     use bytes::Bytes;
     use control::certificate::new_node;
-    use manager_store::ledger::{Leadership, Log, Proposal};
     use manager_store::quorum::{BoxFuture, RaftStatus};
+    use manager_store::{Leadership, Log, Proposal};
     use store::{Action, Transaction};
     use types::node::{Availability, Certificate, IssuanceState};
 

@@ -10,8 +10,8 @@ use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
 use manager_store::clock::Steady;
 use manager_store::entropy::SystemEntropy;
-use manager_store::machine::Machine;
 use manager_store::raft::{Raft, fresh_raft_id};
+use manager_store::state_machine::Machine;
 use replica::{
     Applied, Config, PeerReports, Peers, Replica, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,

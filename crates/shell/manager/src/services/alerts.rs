@@ -1,6 +1,6 @@
 //! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 
-mod post;
+mod webhook_url;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,9 +12,9 @@ use control::webhook::{self, Pending};
 use futures_util::future::join_all;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{FeedItem, Ledger};
-use manager_store::load::aside;
+use manager_store::offload::aside;
 use manager_store::quorum::Quorum;
+use manager_store::{FeedItem, Ledger};
 use serde_json::{Value, json};
 use store::State;
 use tonic::{Request, Response, Status};
@@ -23,7 +23,7 @@ use types::id::WebhookId;
 use types::webhook::Webhook;
 use wire::swarm::v1 as pb;
 
-use self::post::Url;
+use self::webhook_url::Url;
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrRefuse;
 

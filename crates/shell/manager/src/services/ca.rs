@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use authority::{Authority, Host};
+use manager_store::Ledger;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
 use storage::Vault;
 use store::{Draft, State};
 use tonic::metadata::AsciiMetadataValue;
@@ -103,7 +103,7 @@ impl api::ca_server::Ca for CaApi {
         _: Request<api::GetUnlockKeyRequest>,
     ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
         let state = self.control.read().await?;
-        Ok(crate::services::keys::shown(&state, &self.vault).await)
+        Ok(crate::services::unlock_key::shown(&state, &self.vault).await)
     }
 }
 

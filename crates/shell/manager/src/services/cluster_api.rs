@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use manager_store::entropy::SystemEntropy;
 use manager_store::health::Problem;
-use manager_store::ledger::{Cursor, FeedItem, Ledger};
-use manager_store::load::aside;
+use manager_store::offload::aside;
 use manager_store::quorum::Quorum;
 use manager_store::report::Report;
+use manager_store::{Cursor, FeedItem, Ledger};
 use store::{Draft, State};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -21,7 +21,7 @@ use wire::{api, swarm::v1 as pb};
 
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::{OrRefuse, write_status};
-use crate::{backup, level};
+use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
 use control::progress::Progress;
@@ -208,7 +208,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             commit_index: standing.committed,
             applied_index: standing.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
-            feature_level_waits_for: level::waits_for(&state, &*self.quorum),
+            feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
             remove_down_nodes_after_secs: control::down_nodes::limit(&state)
                 .map_or(0, |d| d.as_secs()),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
@@ -223,14 +223,14 @@ impl pb::cluster_server::Cluster for ClusterApi {
         }))
     }
 
-    type BackupStream = backup::Chunks;
+    type BackupStream = state_backup::Chunks;
 
     async fn backup(
         &self,
         _: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let state = self.control.read().await?;
-        Ok(Response::new(backup::chunks(
+        Ok(Response::new(state_backup::chunks(
             state,
             &self.ledger,
             &*self.quorum,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::events::EventLog;
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::aside;
 use store::Resume;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;

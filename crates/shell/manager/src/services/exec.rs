@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use manager_store::Ledger;
 use manager_store::entropy::fresh_id;
-use manager_store::ledger::Ledger;
 use store::State;
 use tokio::sync::mpsc;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use leadership::roles::{Unwelcome, may_join};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use replica::net::Forks;
 use store::State;
@@ -103,7 +103,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
         let node = caller.node_id()?;
         let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
         check_may_join(&self.ledger.state(), node)?;
-        let known = crate::level::known_to(&request);
+        let known = crate::feature_level::known_to(&request);
         self.check_level(known).await?;
         let joined = self
             .quorum
@@ -120,8 +120,8 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
             members: self.quorum.members().iter().map(shown).collect(),
             removed_members: Vec::new(),
         });
-        crate::force::hand_on(&self.forks, answer.metadata_mut());
-        crate::services::keys::hand_on(&self.ledger.state(), answer.metadata_mut());
+        crate::force_new_cluster::hand_on(&self.forks, answer.metadata_mut());
+        crate::services::unlock_key::hand_on(&self.ledger.state(), answer.metadata_mut());
         Ok(answer)
     }
 

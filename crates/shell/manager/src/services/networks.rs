@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use control::{ControlError, attachment, data_path};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Cursor, FeedItem, Ledger};
-use manager_store::load::aside;
+use manager_store::offload::aside;
+use manager_store::{Cursor, FeedItem, Ledger};
 use overlay::{Receipts, Registry, Told};
 use store::Change;
 use tokio::sync::{mpsc, watch};
@@ -314,7 +314,7 @@ mod tests {
     use store::State;
 
     use super::*;
-    use manager_store::ledger::{Leadership, Log, Proposal};
+    use manager_store::{Leadership, Log, Proposal};
 
     struct Unused;
 

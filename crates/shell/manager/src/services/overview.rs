@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::aside;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use autoscale::{Controller, Order, Outcomes};
+use manager_store::Ledger;
 use manager_store::clock::{self, Steady};
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::offload::aside;
 use store::State;
 use tokio::sync::Notify;
 use tonic::codegen::BoxStream;

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::usage::{Reading, Usage};
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::aside;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use transport::Caller;

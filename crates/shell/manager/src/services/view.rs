@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authority::Knocks;
 use consensus::Role;
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use replica::{Disk, Status};
 use store::Change;
 use tokio::sync::watch;

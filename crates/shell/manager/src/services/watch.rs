@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use control::watch::Interest;
-use manager_store::ledger::{Cursor, FeedItem, Ledger};
+use manager_store::{Cursor, FeedItem, Ledger};
 use store::{Commit, Resume};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -20,7 +20,7 @@ use wire::api::ca_client::CaClient;
 use wire::api::node_ca_client::NodeCaClient;
 
 use crate::error::NodeError;
-use crate::identity::skew::Clocks;
+use crate::identity::clock_skew::Clocks;
 
 /// The timeout of each RPC, as in SwarmKit.
 const CALL_MAX: Duration = Duration::from_secs(5);

@@ -245,7 +245,7 @@ impl StoredFiles {
 
 /// Returns the error for a certificate that is outside its validity period.
 fn out_of_time(claimed: &Identity, now: Timestamp) -> NodeError {
-    let shown = crate::identity::skew::shown;
+    let shown = crate::identity::clock_skew::shown;
     match now < claimed.not_before {
         true => NodeError::NotYetValid {
             begin: shown(claimed.not_before),
@@ -272,7 +272,8 @@ mod tests {
         let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).unwrap();
         let (cluster, node) = (ClusterId::MIN, NodeId::MIN);
         let renewals = std::array::from_fn(|_| {
-            let (chain, key) = crate::identity::found::certificate(&root, cluster, node).unwrap();
+            let (chain, key) =
+                crate::identity::bootstrap::certificate(&root, cluster, node).unwrap();
             NodeCredentials::check(root.certificate_pem(), &chain, key, now).unwrap()
         });
         let temporary = tempfile::tempdir().unwrap();

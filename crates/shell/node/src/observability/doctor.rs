@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::BoxFuture;
+use manager::Ledger;
 use manager::clock;
-use manager::ledger::Ledger;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};

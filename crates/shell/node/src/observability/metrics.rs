@@ -1,11 +1,9 @@
 //! Metrics for Prometheus, with SwarmKit's names where it has them.
 
 mod alerts;
-mod routes;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +13,8 @@ use hyper::body::Bytes;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use manager::Ledger;
 use manager::health::Problem;
-use manager::ledger::Ledger;
 use store::State;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -26,6 +24,7 @@ use types::{ClusterId, NodeId, NodeState};
 
 use crate::error::NodeError;
 use crate::ingress::Traffic;
+use crate::prometheus::gauge;
 
 /// The node that the metrics describe.
 #[derive(Clone, Copy)]
@@ -37,7 +36,7 @@ pub(crate) struct Subject {
 }
 
 type Tables = watch::Receiver<Option<Arc<Ledger>>>;
-type Bearing = watch::Receiver<Option<crate::supervisor::Bearing>>;
+type ManagerWatch = watch::Receiver<Option<crate::handle::Bearing>>;
 
 /// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
@@ -68,7 +67,7 @@ pub(crate) async fn serve(
     listener: Option<TcpListener>,
     subject: Subject,
     tables: Tables,
-    bearing: Bearing,
+    bearing: ManagerWatch,
     traffic: Arc<Traffic>,
 ) -> Infallible {
     let Some(listener) = listener else {
@@ -107,7 +106,7 @@ async fn answer(
     stream: TcpStream,
     subject: Subject,
     tables: Tables,
-    bearing: Bearing,
+    bearing: ManagerWatch,
     traffic: Arc<Traffic>,
 ) {
     let service = service_fn(move |request| {
@@ -125,7 +124,7 @@ fn respond<B>(
     request: &Request<B>,
     subject: Subject,
     tables: &Tables,
-    bearing: &Bearing,
+    bearing: &ManagerWatch,
     traffic: &Traffic,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match request.uri().path() {
@@ -136,7 +135,7 @@ fn respond<B>(
                 health(&mut text, &ledger, bearing.voter_progress.problems());
                 alerts::render(&mut text, &ledger.state(), &bearing.local.alerts);
             }
-            routes::render(&mut text, traffic);
+            crate::ingress::metrics::render(&mut text, traffic);
             (200, text)
         }
         _ => (404, "metrics are at /metrics\n".to_owned()),
@@ -178,7 +177,7 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
     let state = ledger.state();
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
-    backups(&mut out, &state);
+    crate::volumes::metrics::render(&mut out, &state);
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
     let help = "Transactions applied to the cluster state.";
     gauge(
@@ -246,48 +245,6 @@ fn objects(out: &mut String, state: &State) {
     ] {
         let name = format!("swarm_manager_{kind}_total");
         gauge(out, &name, help, [(String::new(), count)]);
-    }
-}
-
-fn backups(out: &mut String, state: &State) {
-    let all = control::backup::health(state, manager::clock::now());
-    let labels = |health: &wire::swarm::v1::BackupHealth| {
-        let target = health.target.replace(['"', '\\', '\n'], "_");
-        let (volume, slot) = (&health.volume, health.slot);
-        format!("volume=\"{volume}\",slot=\"{slot}\",target=\"{target}\"")
-    };
-    let times = all.iter().map(|health| {
-        let secs = types::Timestamp(health.last_success_ns).secs();
-        (format!("{{{}}}", labels(health)), secs as usize)
-    });
-    let help = "When the last successful backup began; 0 if there is none.";
-    gauge(
-        out,
-        "swarm_backup_last_success_timestamp_seconds",
-        help,
-        times,
-    );
-    let troubled = all.iter().filter(|health| !health.problem.is_empty());
-    let problems = troubled.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
-    let help = "1 for each backup that has failed, is overdue or cannot run.";
-    gauge(out, "swarm_backup_problem", help, problems);
-}
-
-/// The lines that precede the series of a metric.
-fn head(out: &mut String, name: &str, kind: &str, help: &str) {
-    // Writing to a string cannot fail.
-    let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-}
-
-fn gauge(
-    out: &mut String,
-    name: &str,
-    help: &str,
-    values: impl IntoIterator<Item = (String, usize)>,
-) {
-    head(out, name, "gauge", help);
-    for (labels, value) in values {
-        let _infallible = writeln!(out, "{name}{labels} {value}");
     }
 }
 

@@ -8,8 +8,8 @@ use storage::{StateDir, Vault};
 
 use crate::error::NodeError;
 use crate::recovery::repair;
-use crate::recovery::unlocker::Unlocker;
 use crate::serve::{self, Serving};
+use crate::unlocker::Unlocker;
 
 /// A locked state directory, held by this process, and the control socket that takes its key.
 pub struct Locked {

@@ -14,9 +14,9 @@ use pki::files::{KEY_FILE, NodeCredentials};
 use storage::{StateDir, StateDirError};
 use types::NodeId;
 
-use crate::config::{MEMORY_FILE, Memory};
 use crate::error::{LEAVING_DELETES, NodeError, RESTORE};
-use crate::identity::{files, found};
+use crate::identity::{bootstrap, files};
+use crate::saved_state::{MEMORY_FILE, Memory};
 
 /// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
 /// the node whose identity is kept, since their files are moved away; otherwise it is empty.
@@ -125,7 +125,7 @@ pub(crate) async fn credentials(
     let own = log
         .node_of(&dir.raft())
         .or_else(|| node(dir).filter(is_member));
-    let credentials = found::recertify(&log.tables, own.ok_or(error)?).await?;
+    let credentials = bootstrap::recertify(&log.tables, own.ok_or(error)?).await?;
     tracing::warn!("{lost}; this manager has made new certificate files from its log");
     Ok(credentials)
 }

@@ -8,9 +8,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use manager::entropy::SystemEntropy;
-use manager::force;
+use manager::force_new_cluster;
 use manager::offline::{Replayed, last_entry};
-use manager::survey;
+use manager::peer_status;
 use pki::files::NodeCredentials;
 use seal::{Key, Protection};
 use storage::StateDir;
@@ -20,10 +20,11 @@ use types::{Availability, NodeId, NodeRole};
 use wire::backup::Header;
 
 use self::directory::Previous;
-use crate::config::{Memory, NodeConfig, RestoreOptions};
+use crate::config::{NodeConfig, RestoreOptions};
 use crate::error::NodeError;
-use crate::identity::{files, found, key_files, skew};
+use crate::identity::{bootstrap, clock_skew, files, key_files};
 use crate::recovery::locked;
+use crate::saved_state::Memory;
 
 /// The summary of a restore, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl Backup {
             managers,
             ..
         } = &self.header;
-        let (taken_at, managers) = (skew::shown(*taken_at), managers.join(", "));
+        let (taken_at, managers) = (clock_skew::shown(*taken_at), managers.join(", "));
         let tables = describe(&self.tables);
         format!("Taken:     {taken_at} by version {version}\n{tables}\nManagers:  {managers}")
     }
@@ -86,7 +87,7 @@ impl Backup {
         let mut former = BTreeSet::new();
         let (own, seed, availability, kept) = if options.drill {
             // Drain the node, because the restored tasks would contact production systems.
-            let founded = found::generate(Availability::Drain)?;
+            let founded = bootstrap::generate(Availability::Drain)?;
             (founded.node, Some(founded.seed), Availability::Drain, None)
         } else {
             former.extend(self.header.managers.iter().cloned());
@@ -101,10 +102,11 @@ impl Backup {
             let stated = before.node.or(remembered);
             let kept = identity::of_machine(&self.tables, stated, config).await?;
             let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
-            let own = found::recertify(&self.tables, id).await?;
+            let own = bootstrap::recertify(&self.tables, id).await?;
             (own, None, config.availability, kept)
         };
-        let tables = manager::backup::adopted(&self.tables, seed.as_ref(), &own, availability);
+        let tables =
+            manager::state_backup::adopted(&self.tables, seed.as_ref(), &own, availability);
         let tables = tables.map_err(|why| NodeError::Identity(why.to_string()))?;
         let replaced = directory::begin(dir, cluster.zip(kept))?;
         (memory.managers, memory.joined_through) = Default::default();
@@ -114,7 +116,7 @@ impl Backup {
         }
         directory::finish(dir)?;
         let restored = Restored {
-            taken_at: skew::shown(self.header.taken_at),
+            taken_at: clock_skew::shown(self.header.taken_at),
             is_drill: options.drill,
             kept_node: kept,
             replaced,
@@ -136,8 +138,9 @@ impl Backup {
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
         }
         let (id, addr) = (own.identity.node_id, memory.advertise_addr.clone());
-        manager::backup::write_log(dir, &self.header, tables, id, addr)?;
-        manager::former::remember(&dir.raft(), former).map_err(manager::StartError::from)?;
+        manager::state_backup::write_log(dir, &self.header, tables, id, addr)?;
+        manager::former_managers::remember(&dir.raft(), former)
+            .map_err(manager::StartError::from)?;
         files::store(dir, own)?;
         Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
@@ -151,9 +154,9 @@ impl Backup {
             return Ok(());
         };
         let dialer = Dialer::member(Credentials::new(
-            found::recertify(&self.tables, former).await?,
+            bootstrap::recertify(&self.tables, former).await?,
         )?);
-        match force::objection(&dialer, addrs, former).await {
+        match force_new_cluster::objection(&dialer, addrs, former).await {
             None => Ok(()),
             Some(alive) => Err(NodeError::NotLost(alive)),
         }
@@ -170,7 +173,9 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
     locked::unlock(&dir, key)?;
     let (last, log) = (last_entry(&dir)?, Replayed::read(&dir)?);
     let named = |(id, addr): (String, String)| {
-        let name = id.parse().map_or(id, |id| survey::name(&log.tables, id));
+        let name = id
+            .parse()
+            .map_or(id, |id| peer_status::name(&log.tables, id));
         format!("{name} ({addr})").escape_debug().to_string()
     };
     let managers: Vec<_> = log.managers().map(named).collect();
@@ -178,7 +183,7 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
         "Log:       term {}, index {}, last change {}\n{}\nManagers:  {}",
         last.term,
         last.index,
-        skew::shown(log.tables.time()),
+        clock_skew::shown(log.tables.time()),
         describe(&log.tables),
         managers.join(", ")
     ))

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use control::ControlError;
 use control::access::{self, Masked, Outcome, Principal, Replay};
 use manager_store::clock;
-use manager_store::load::aside;
+use manager_store::offload::aside;
 use store::{Draft, State};
 use tonic::Status;
 use types::access::Login;

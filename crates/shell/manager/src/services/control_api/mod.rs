@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use control::{ANSWER_BYTES_MAX, ControlError};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Leadership, Ledger, ProposeFailure, WriteError};
-use manager_store::load::aside;
+use manager_store::offload::aside;
 use manager_store::quorum::Quorum;
+use manager_store::{Leadership, Ledger, ProposeFailure, WriteError};
 use prost::Message;
 use store::{Draft, State};
 use tonic::{Response, Status};
@@ -163,7 +163,7 @@ impl ControlApi {
         loop {
             tokio::time::sleep(HELD_UP_AFTER).await;
             if let Some(problems) =
-                manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+                manager_store::peer_status::problems(&self.ledger.state(), &*self.quorum)
             {
                 return problems;
             }
@@ -183,7 +183,7 @@ impl ControlApi {
             }
             if waited >= HELD_UP_AFTER
                 && let Some(problems) =
-                    manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+                    manager_store::peer_status::problems(&self.ledger.state(), &*self.quorum)
             {
                 return problems;
             }

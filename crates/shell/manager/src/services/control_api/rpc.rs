@@ -317,7 +317,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateClusterRequest>,
     ) -> Reply<api::UpdateClusterResponse> {
-        let chosen = crate::services::keys::chosen(request.metadata())?;
+        let chosen = crate::services::unlock_key::chosen(request.metadata())?;
         let request = request.into_inner();
         let version = crud::version(request.cluster_version).or_refuse()?;
         let rotation = request.rotation.unwrap_or_default();

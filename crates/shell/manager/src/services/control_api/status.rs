@@ -1,7 +1,7 @@
 //! Converts errors of the control API to gRPC statuses.
 
 use control::ControlError;
-use manager_store::ledger::{ProposeFailure, WriteError};
+use manager_store::{ProposeFailure, WriteError};
 use store::{ApplyError, Dropped};
 use tonic::{Code, Status};
 use wire::Refusal;

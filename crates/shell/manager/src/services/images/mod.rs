@@ -5,8 +5,8 @@
 
 mod files;
 mod peers;
+mod reconcile;
 mod rpc;
-mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -17,9 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use control::ControlError;
 use image_archive::{Archive, ArchiveError};
+use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
-use manager_store::load::blocking;
+use manager_store::offload::blocking;
 use manager_store::quorum::Quorum;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use control::Member;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use manager_store::load::blocking;
+use manager_store::offload::blocking;
 use manager_store::quorum::Quorum;
 use store::State;
 use tokio::time::timeout;

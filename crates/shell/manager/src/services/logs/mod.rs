@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
+use manager_store::Ledger;
 use manager_store::entropy::fresh_id;
-use manager_store::ledger::Ledger;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -246,7 +246,7 @@ mod tests {
 
     use super::*;
     use control::certificate::new_node;
-    use manager_store::ledger::{Leadership, Log, Proposal, ProposeFailure};
+    use manager_store::{Leadership, Log, Proposal, ProposeFailure};
 
     struct NoLog;
 

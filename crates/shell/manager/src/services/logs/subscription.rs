@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leadership::logs::Relay;
-use manager_store::ledger::Cursor;
+use manager_store::Cursor;
 use store::State;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

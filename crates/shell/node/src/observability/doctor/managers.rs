@@ -10,7 +10,7 @@ use wire::api::ca_client::CaClient;
 use wire::swarm::v1::ManagerProbe;
 
 use super::{MEASUREMENT_TIME_MAX, too_slow};
-use crate::identity::skew::Clocks;
+use crate::identity::clock_skew::Clocks;
 
 pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
     let probes = addrs.iter().cloned().map(|addr| async move {

@@ -7,7 +7,7 @@ use manager::alerts::Alerts;
 use store::State;
 use types::Timestamp;
 
-use super::{gauge, head};
+use crate::prometheus::{gauge, head};
 
 /// Most services and problems that get series of their own.
 const SERIES_MAX: usize = 5_000;

@@ -1,0 +1,39 @@
+//! Frees memory after many objects were removed from the cluster state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leadership::HISTORY_CHANGES_MAX;
+use tokio::time::sleep;
+
+use crate::replicated::Ledger;
+
+/// A mass removal stays in the feed for between one and two of these periods.
+const REMOVALS_KEPT: Duration = Duration::from_secs(10);
+
+/// This many removals in the feed indicate a mass removal. Normally, one in eight changes of a task
+/// is its removal.
+const REMOVALS_MANY: usize = HISTORY_CHANGES_MAX / 4;
+
+/// A mass removal has ended when only this many removals remain in the feed.
+const REMOVALS_FEW: usize = 256;
+
+/// Evicts mass removals from the feed. Never returns. In an idle cluster no new commits would
+/// displace them, and the objects that they retain fragment the heap.
+///
+/// After each mass removal, `compact` frees the log entries of those objects.
+pub async fn shed_removals<F: Future>(ledger: Arc<Ledger>, compact: impl Fn() -> F) {
+    let mut limit = REMOVALS_MANY;
+    loop {
+        let is_due = ledger.feed().removals() > limit;
+        let version = ledger.feed().version();
+        if !is_due && limit == REMOVALS_FEW {
+            compact().await;
+        }
+        sleep(REMOVALS_KEPT).await;
+        if is_due {
+            ledger.feed().forget(version);
+        }
+        limit = if is_due { REMOVALS_FEW } else { REMOVALS_MANY };
+    }
+}

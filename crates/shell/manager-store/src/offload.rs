@@ -1,0 +1,23 @@
+//! Runs long work without stalling the async runtime.
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Reading this many rows takes a few milliseconds.
+const ROWS_MAX: usize = 2_000;
+
+/// Runs CPU-heavy or blocking work, after moving this thread's other tasks elsewhere. A blocked
+/// runtime thread can stall all sockets and timers, including those of raft.
+pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Runs work that reads up to `rows` rows, through [`blocking`] if that may take long.
+pub fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
+    match rows > ROWS_MAX {
+        true => blocking(work),
+        false => work(),
+    }
+}

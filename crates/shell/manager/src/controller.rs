@@ -1,0 +1,147 @@
+//! Controllers: the leader's reconciliation loops.
+//!
+//! A controller runs one pass and returns when the next is due. [`drive`] owns the loop, the change
+//! feed and the retry policy. The decisions are pure functions in other crates.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backoff::Backoff;
+use manager_store::{Cursor, Ledger};
+use store::{Change, State};
+use tokio::time::sleep;
+
+/// The delay after a failed pass. It doubles with each consecutive failure.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
+
+/// A reconciliation loop. It lives for one leadership, and may be dropped at any await point.
+pub(crate) trait Controller: Send + 'static {
+    /// The name that is logged if the controller exits and so ends the leadership.
+    const NAME: &'static str;
+
+    /// Pause before the first pass.
+    const START_DELAY: Duration = Duration::ZERO;
+
+    /// One pass over the committed state.
+    fn reconcile(
+        &mut self,
+        ledger: &Arc<Ledger>,
+        state: Arc<State>,
+    ) -> impl Future<Output = Next> + Send;
+
+    /// Completes when something outside the cluster state calls for a pass. Must be cancel-safe.
+    fn woken(&mut self) -> impl Future<Output = ()> + Send {
+        pending()
+    }
+}
+
+/// When the next pass is due, unless the controller is [woken](Controller::woken) first.
+#[derive(Clone, Copy)]
+pub(crate) struct Next {
+    timer: Timer,
+    matters: Option<fn(&Change) -> bool>,
+    debounce: Duration,
+}
+
+#[derive(Clone, Copy)]
+enum Timer {
+    Never,
+    After(Duration),
+    Retry,
+}
+
+impl Next {
+    /// There is nothing to do.
+    pub(crate) const IDLE: Self = Self::with(Timer::Never);
+
+    /// The pass may have led to more work.
+    pub(crate) const NOW: Self = Self::after(Duration::ZERO);
+
+    /// The pass failed.
+    pub(crate) const RETRY: Self = Self::with(Timer::Retry);
+
+    const fn with(timer: Timer) -> Self {
+        Self {
+            timer,
+            matters: None,
+            debounce: Duration::ZERO,
+        }
+    }
+
+    pub(crate) const fn after(pause: Duration) -> Self {
+        Self::with(Timer::After(pause))
+    }
+
+    /// Also runs the next pass when a matching change commits, including one during this pass.
+    pub(crate) fn or_change(self, matters: fn(&Change) -> bool) -> Self {
+        let matters = Some(matters);
+        Self { matters, ..self }
+    }
+
+    /// Delays the reaction to changes, so that a burst of them causes few passes.
+    pub(crate) fn debounced(self, debounce: Duration) -> Self {
+        Self { debounce, ..self }
+    }
+}
+
+/// Runs a controller until the future is dropped or the manager is gone. Returns its name.
+pub(crate) async fn drive<C: Controller>(mut controller: C, ledger: Arc<Ledger>) -> &'static str {
+    elapsed(Some(C::START_DELAY)).await;
+    let mut backoff = RETRY_BACKOFF;
+    loop {
+        // The pass consumes the state, so that an idle controller does not retain an old one.
+        let (state, cursor) = ledger.subscribe();
+        let next = controller.reconcile(&ledger, state).await;
+        let pause = pause(next.timer, &mut backoff);
+        tokio::select! {
+            is_alive = changed(cursor, next) => if !is_alive { return C::NAME },
+            () = controller.woken() => {}
+            () = elapsed(pause) => {}
+        }
+    }
+}
+
+/// The retry policy of all controllers.
+fn pause(timer: Timer, backoff: &mut Backoff) -> Option<Duration> {
+    let pause = match timer {
+        Timer::Retry => return Some(backoff.next_delay()),
+        Timer::Never => None,
+        Timer::After(pause) => Some(pause),
+    };
+    backoff.reset();
+    pause
+}
+
+async fn elapsed(pause: Option<Duration>) {
+    match pause {
+        None => pending().await,
+        Some(Duration::ZERO) => tokio::task::consume_budget().await,
+        Some(pause) => sleep(pause).await,
+    }
+}
+
+/// Waits for a change that matters. Returns `false` if the manager is gone.
+async fn changed(mut cursor: Cursor, next: Next) -> bool {
+    let Some(matters) = next.matters else {
+        return pending().await;
+    };
+    elapsed(Some(next.debounce)).await;
+    cursor.next_where(matters).await.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_back_off_to_a_limit_and_start_over_after_a_success() {
+        let mut backoff = RETRY_BACKOFF;
+        let mut millis = |next: Next| pause(next.timer, &mut backoff).map(|p| p.as_millis());
+        let failures = [Next::RETRY; 5].map(&mut millis);
+        assert_eq!(failures, [250, 500, 1_000, 2_000, 2_000].map(Some));
+        assert_eq!(millis(Next::IDLE), None);
+        assert_eq!(millis(Next::RETRY), Some(250));
+        assert_eq!(millis(Next::NOW), Some(0));
+    }
+}

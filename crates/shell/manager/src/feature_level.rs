@@ -1,0 +1,64 @@
+//! The feature levels that managers support, and why the cluster's level has not risen.
+
+use leadership::level::{GRACE, Outlook, Support, outlook};
+use manager_store::peer_status;
+use manager_store::quorum::Quorum;
+use store::State;
+use types::level::{NEWEST, OLDEST};
+
+/// The metadata key of a join request for the newest level that the caller supports.
+const LEVEL_MAX: &str = "swarm-feature-level-max";
+
+/// Creates a request that announces this release's newest level.
+pub(crate) fn announced<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert(LEVEL_MAX, NEWEST.into());
+    request
+}
+
+/// Returns the newest level that a caller supports.
+pub(crate) fn known_to<T>(request: &tonic::Request<T>) -> u32 {
+    let said = request.metadata().get(LEVEL_MAX);
+    said.and_then(|said| said.to_str().ok()?.parse().ok())
+        .unwrap_or(OLDEST)
+}
+
+/// Returns the newest level that each manager supports.
+pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
+    let reports = quorum.reports();
+    let of = |member: &control::Member| Support {
+        node: member.node_id,
+        level_max: reports.get(&member.raft_id).map(|report| report.level_max),
+    };
+    quorum.members().iter().map(of).collect()
+}
+
+/// Explains why the cluster is not at the newest level. Returns an empty string if it is.
+pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
+    let next = state.feature_level() + 1;
+    let behind = |member: &Support| {
+        let name = peer_status::name(state, member.node);
+        match member.level_max {
+            Some(level) => format!("{name} (knows level {level}: upgrade it)"),
+            None => format!("{name} (does not answer: start it, or `swarmctl node demote` it)"),
+        }
+    };
+    match outlook(state, &support(quorum)) {
+        Outlook::Newest => String::new(),
+        Outlook::Held => {
+            "held; `swarmctl cluster update --feature-level auto` lets it rise".to_owned()
+        }
+        Outlook::HeldBackBy(members) => {
+            let members: Vec<_> = members.iter().map(behind).collect();
+            format!("held back by {}", members.join(", "))
+        }
+        Outlook::AfterGrace => {
+            let minutes = GRACE.as_secs() / 60;
+            format!(
+                "rises when all managers have known level {next} for {minutes} minutes; `swarmctl \
+                 cluster update --feature-level hold` keeps a downgrade possible"
+            )
+        }
+        Outlook::Now => format!("rises to {next} now"),
+    }
+}

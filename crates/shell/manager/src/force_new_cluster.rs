@@ -1,0 +1,153 @@
+//! Safety checks for `--force-new-cluster`. Verifies that the cluster is really lost, and records
+//! where the log forks, so that removed managers can tell whether rejoining would lose writes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use consensus::{LogPosition, RaftId};
+use control::recovery;
+pub use control::recovery::Alive;
+use futures_util::future::join_all;
+use manager_store::{former_managers, peer_status};
+use replica::Storage;
+use replica::net::Forks;
+use tonic::Code;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use transport::{DialError, Dialer};
+use types::NodeId;
+
+pub use crate::config::Force;
+use crate::config::{ManagerConfig, StartError};
+
+/// The file in the raft directory with the raft ID, term and index of each forcibly removed member.
+const FORKS_FILE: &str = "forks";
+const FORKS_METADATA: &str = "swarm-forks-bin";
+
+/// Long enough for a leader without a quorum to step down, and for a quorum to elect a leader.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
+pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {
+    let round = || join_all(addrs.iter().map(|addr| ask(dialer, addr, own)));
+    if round()
+        .await
+        .iter()
+        .all(|answer| *answer == Answer::Silence)
+    {
+        return None;
+    }
+    // This manager may have only just stopped, so wait for the others to notice.
+    tokio::time::sleep(SETTLE).await;
+    round().await.into_iter().find_map(|answer| match answer {
+        Answer::Objection(alive) => Some(alive),
+        Answer::Silence | Answer::Leaderless => None,
+    })
+}
+
+#[derive(PartialEq)]
+enum Answer {
+    Silence,
+    Leaderless,
+    Objection(Alive),
+}
+
+async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
+    let channel = match dialer.connect(addr).await {
+        Ok(channel) => channel,
+        Err(error) => {
+            return failed_handshake(addr, &error).map_or(Answer::Silence, Answer::Objection);
+        }
+    };
+    let objection = match peer_status::ask(channel).await {
+        Ok(status) => recovery::objection(&status, addr, own),
+        Err(refusal) if refusal.code() == Code::PermissionDenied => {
+            Some(Alive::Excluded(addr.to_owned()))
+        }
+        Err(_) => return Answer::Silence,
+    };
+    objection.map_or(Answer::Leaderless, Answer::Objection)
+}
+
+/// A manager that is running but fails the handshake may be the leader.
+fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
+    match error {
+        _ if error.is_other_root() => Some(Alive::OtherRoot(addr.to_owned())),
+        DialError::Clock { .. } | DialError::CertificateRefused { .. } => {
+            Some(Alive::Unverified(error.to_string()))
+        }
+        _ => None,
+    }
+}
+
+/// Checks that the cluster is lost, then records the fork position. A failed check changes nothing.
+pub(crate) async fn prepare(
+    force: &Force,
+    config: &ManagerConfig,
+    id: RaftId,
+    storage: &mut Storage,
+) -> Result<(), StartError> {
+    let (end, mut membership) = storage.end()?;
+    membership.members.remove(&id);
+    let logged = membership.members.values().map(|member| &member.addr);
+    let mut addrs: BTreeSet<_> = logged.chain(&force.managers).cloned().collect();
+    addrs.remove(&config.advertise_addr);
+    if !force.allow_second_cluster {
+        let dialer = Dialer::member(config.credentials.clone());
+        if let Some(alive) = objection(&dialer, &addrs, config.node_id).await {
+            return Err(StartError::NotLost(alive));
+        }
+    }
+    former_managers::remember(&config.raft_dir, &addrs)?;
+    let mut forks = forks(&config.raft_dir);
+    forks.extend(membership.members.keys().map(|id| (*id, end)));
+    Ok(storage::write_atomic(
+        &config.raft_dir.join(FORKS_FILE),
+        &encode(&forks),
+    )?)
+}
+
+fn encode(forks: &Forks) -> Vec<u8> {
+    let numbers = forks
+        .iter()
+        .flat_map(|(id, at)| [id.get(), at.term, at.index]);
+    numbers.flat_map(u64::to_be_bytes).collect()
+}
+
+/// Adds the fork positions to a join response, since a removed member may contact the new manager
+/// first.
+pub(crate) fn hand_on(forks: &Forks, answer: &mut MetadataMap) {
+    if !forks.is_empty() {
+        answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode(forks)));
+    }
+}
+
+/// Saves the fork positions from a join response.
+pub(crate) fn take_over(answer: &MetadataMap, raft_dir: &Path) -> std::io::Result<()> {
+    match answer
+        .get_bin(FORKS_METADATA)
+        .and_then(|note| note.to_bytes().ok())
+    {
+        Some(note) => storage::write_atomic(&raft_dir.join(FORKS_FILE), &note),
+        None => Ok(()),
+    }
+}
+
+/// Loads the fork positions. Without the file, forcibly removed members are treated like any other
+/// removed member.
+pub(crate) fn forks(raft_dir: &Path) -> Forks {
+    let read = storage::read_small_file(&raft_dir.join(FORKS_FILE));
+    let read =
+        read.inspect_err(|error| tracing::warn!(%error, "a note of forced removals is lost"));
+    let bytes = read.ok().flatten().unwrap_or_default();
+    let numbers: Vec<_> = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .copied()
+        .map(u64::from_be_bytes)
+        .collect();
+    let fork =
+        |&[id, term, index]: &[u64; 3]| Some((RaftId::new(id)?, LogPosition { term, index }));
+    numbers.as_chunks().0.iter().filter_map(fork).collect()
+}

@@ -1,0 +1,174 @@
+//! Serves `swarm.v1.Ingress`. The rules are in `control::ingress`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::ingress::{self, status, table};
+use manager_store::clock;
+use manager_store::entropy::SystemEntropy;
+use manager_store::offload::aside;
+use manager_store::{Cursor, Ledger};
+use store::{Change, State};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use types::NodeId;
+use types::ingress::Settings;
+use wire::swarm::v1 as pb;
+
+use crate::services::control_api::ControlApi;
+use crate::services::scaling::{Scaling, ScalingApi};
+
+/// Changes within this interval are sent as one routing table.
+const COALESCING_PAUSE: Duration = Duration::from_millis(50);
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Serves `swarm.v1.Ingress`.
+#[derive(Clone)]
+pub(crate) struct IngressApi {
+    control: ControlApi,
+    ledger: Arc<Ledger>,
+    scaling: Arc<Scaling>,
+}
+
+impl IngressApi {
+    pub(crate) fn new(control: &ControlApi, ledger: &Arc<Ledger>, scaling: &Arc<Scaling>) -> Self {
+        Self {
+            control: control.clone(),
+            ledger: ledger.clone(),
+            scaling: scaling.clone(),
+        }
+    }
+
+    /// Returns the service that receives the traffic statistics for the route list.
+    pub(crate) fn scaling_api(&self) -> ScalingApi {
+        let Self {
+            control,
+            ledger,
+            scaling,
+        } = self.clone();
+        ScalingApi {
+            control,
+            ledger,
+            scaling,
+        }
+    }
+}
+
+fn encoded(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
+    let json = table::of_node(state, node).map(|table| serde_json::to_vec(&table));
+    let json = json.unwrap_or(Ok(Vec::new()));
+    json.map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Sends a node its routing table after every change.
+async fn tell(
+    node: NodeId,
+    (mut state, mut cursor): (Arc<State>, Cursor),
+    out: mpsc::Sender<Result<pb::ProxyTable, Status>>,
+) {
+    let mut sent = None;
+    loop {
+        let routed = state.enabled_ingress().map(|_| table::routed(&state));
+        let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
+        let json = aside(rows, || encoded(&state, node));
+        // Do not retain an old state while waiting.
+        drop(state);
+        if sent.as_ref() != json.as_ref().ok() {
+            sent = json.as_ref().ok().cloned();
+            let message = json.map(|json| pb::ProxyTable { json: json.into() });
+            if out.send(message).await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(COALESCING_PAUSE).await;
+        let matters = |change: &Change| match &routed {
+            Some(routed) => table::is_affected_by(change, routed),
+            None => matches!(change, Change::Ingress(_)),
+        };
+        let next = tokio::select! {
+            next = cursor.next_where(matters) => next,
+            () = out.closed() => None,
+        };
+        let Some(next) = next else { return };
+        state = next;
+    }
+}
+
+#[tonic::async_trait]
+impl pb::ingress_server::Ingress for IngressApi {
+    type ListRoutesStream = BoxStream<pb::RouteStatus>;
+    type WatchStream = ReceiverStream<Result<pb::ProxyTable, Status>>;
+
+    async fn enable(
+        &self,
+        request: Request<pb::EnableIngressRequest>,
+    ) -> Reply<pb::EnableIngressResponse> {
+        let settings = Settings::from(request.into_inner().settings.unwrap_or_default());
+        if !settings.acme_roots.is_empty() && !acme::check_roots(&settings.acme_roots) {
+            let why = "the file for the ACME CA holds no PEM certificate";
+            return Err(Status::invalid_argument(why));
+        }
+        let enable = |draft: &mut _| ingress::enable(draft, settings, &mut SystemEntropy);
+        self.control.edit(enable).await?;
+        Ok(Response::new(pb::EnableIngressResponse {}))
+    }
+
+    async fn disable(
+        &self,
+        _: Request<pb::DisableIngressRequest>,
+    ) -> Reply<pb::DisableIngressResponse> {
+        self.control.edit(ingress::disable).await?;
+        Ok(Response::new(pb::DisableIngressResponse {}))
+    }
+
+    async fn publish_console(
+        &self,
+        request: Request<pb::PublishConsoleRequest>,
+    ) -> Reply<pb::PublishConsoleResponse> {
+        let console = request.into_inner().console.map(Into::into);
+        let publish = |draft: &mut _| ingress::console::publish(draft, console);
+        self.control.edit(publish).await
+    }
+
+    async fn get(&self, _: Request<pb::GetIngressRequest>) -> Reply<pb::IngressStatus> {
+        let state = self.control.read().await?;
+        Ok(Response::new(status::ingress(&state)))
+    }
+
+    async fn list_routes(
+        &self,
+        _: Request<pb::ListRoutesRequest>,
+    ) -> Reply<Self::ListRoutesStream> {
+        let state = self.control.read_unmasked().await?;
+        let traffic = |service, route: &str| self.scaling.of_route(service, route);
+        let all = aside(state.tasks().len(), || {
+            status::routes(&state, clock::now(), traffic)
+        });
+        Ok(Response::new(Box::pin(tokio_stream::iter(
+            all.into_iter().map(Ok),
+        ))))
+    }
+
+    async fn watch(
+        &self,
+        request: Request<pb::WatchProxyTableRequest>,
+    ) -> Reply<Self::WatchStream> {
+        let node = Caller::of(&request)?.node_id()?;
+        // A proxy must not go back to an older table.
+        self.control.read().await?;
+        let (out, stream) = mpsc::channel(1);
+        tokio::spawn(tell(node, self.ledger.subscribe(), out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn report(&self, request: Request<pb::ProxyReport>) -> Reply<pb::ReportProxyResponse> {
+        let (node, report) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let store = |draft: &mut _| ingress::report(draft, node, report);
+        self.control.edit(store).await?;
+        Ok(Response::new(pb::ReportProxyResponse {}))
+    }
+}

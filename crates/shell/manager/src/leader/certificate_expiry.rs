@@ -1,0 +1,47 @@
+//! Asks nodes to renew their certificates after the certificate expiry setting is shortened.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::certificate::{self, Shortening};
+use manager_store::Ledger;
+use store::{Change, Draft, State};
+use types::NodeId;
+
+use crate::controller::{Controller, Next};
+
+/// The delay after each node, so that they do not all renew at once.
+const PACE: Duration = Duration::from_millis(20);
+
+/// Applies the certificate expiry setting to existing certificates.
+#[derive(Default)]
+pub(super) struct CertificateLife(Shortening);
+
+impl CertificateLife {
+    /// Returns the next node that must renew, without advancing past it.
+    async fn next_node(&mut self, state: &State) -> Option<NodeId> {
+        loop {
+            if let (id, true) = self.0.peek(state)? {
+                return Some(id);
+            }
+            self.0.advance();
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+impl Controller for CertificateLife {
+    const NAME: &'static str = "life of certificates";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let Some(node) = self.next_node(&state).await else {
+            return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
+        };
+        let ask = |draft: &mut Draft| certificate::shorten(draft, node);
+        if ledger.write(ask).await.is_err() {
+            return Next::RETRY;
+        }
+        self.0.advance();
+        Next::after(PACE)
+    }
+}

@@ -1,0 +1,58 @@
+//! Raises the cluster's feature level according to [`leadership::level`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{ControlError, crud};
+use leadership::level::{GRACE, Rise};
+use manager_store::Ledger;
+use manager_store::quorum::Quorum;
+use store::{Draft, State};
+use types::level::NEWEST;
+
+use crate::controller::{Controller, Next};
+use crate::feature_level::support;
+
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
+
+/// Raises the feature level when it is due.
+pub(super) struct FeatureLevel {
+    quorum: Arc<dyn Quorum>,
+    rise: Rise,
+}
+
+impl FeatureLevel {
+    pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
+        let rise = Rise::new(GRACE);
+        Self { quorum, rise }
+    }
+}
+
+impl Controller for FeatureLevel {
+    const NAME: &'static str = "feature level";
+    const START_DELAY: Duration = LOOK_PERIOD;
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        if state.feature_level() >= NEWEST {
+            return Next::IDLE;
+        }
+        let raise = |draft: &mut Draft| -> Result<_, ControlError> {
+            // Read the members under the head's lock. See `leadership::level`.
+            let mut members = support(&*self.quorum);
+            // A report is seconds old, and its member may have been stopped since.
+            for (support, member) in members.iter_mut().zip(self.quorum.members()) {
+                support.level_max = support.level_max.filter(|_| member.reachable);
+            }
+            let due = self
+                .rise
+                .look(draft.state(), &members, draft.state().time());
+            due.map(|raise| crud::run(draft, raise)).transpose()
+        };
+        // The next pass or the next leader retries a failed write.
+        if let Ok(Some(_)) = ledger.write(raise).await {
+            let level = ledger.state().feature_level();
+            tracing::info!(level, "the feature level of the cluster has risen");
+        }
+        Next::after(LOOK_PERIOD)
+    }
+}

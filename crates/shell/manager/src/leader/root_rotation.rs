@@ -1,0 +1,61 @@
+//! Drives a root CA rotation according to [`pki::rotation`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::rotation::{advance, ask};
+use manager_store::Ledger;
+use manager_store::entropy::SystemEntropy;
+use pki::rotation::{Rotator, Step};
+use store::{Change, Draft, State};
+use tokio::time::Instant;
+use types::Timestamp;
+
+use crate::controller::{Controller, Next};
+
+/// The interval between steps. A step whose write failed is repeated later.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// Advances a rotation of the root.
+pub(super) struct RootRotation {
+    rotator: Rotator,
+    start: Instant,
+}
+
+impl RootRotation {
+    pub(super) fn new() -> Self {
+        Self {
+            rotator: Rotator::default(),
+            start: Instant::now(),
+        }
+    }
+}
+
+impl Controller for RootRotation {
+    const NAME: &'static str = "rotation of the root";
+
+    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+        let now = Timestamp::ZERO.plus(self.start.elapsed());
+        match step(&mut self.rotator, &state, now) {
+            None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
+            Some(Step::Wait) => {}
+            Some(Step::Ask(nodes)) => drop(ledger.write(|d: &mut Draft| ask(d, &nodes)).await),
+            Some(Step::Advance) => {
+                let written = ledger.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
+                if let Ok(Some(phase)) = written.await {
+                    tracing::info!(?phase, "a phase of the root's rotation has ended");
+                }
+            }
+        }
+        Next::after(PERIOD)
+    }
+}
+
+fn step(rotator: &mut Rotator, state: &State, now: Timestamp) -> Option<Step> {
+    let roots = &state.cluster()?.root_ca;
+    let nodes = state.nodes().iter().map(AsRef::as_ref);
+    roots
+        .root_rotation
+        .is_some()
+        .then(|| rotator.step(roots, nodes, now))
+}

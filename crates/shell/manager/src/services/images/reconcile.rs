@@ -1,0 +1,72 @@
+//! Reconciles a manager's blob files with the images in the cluster state.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use manager_store::offload::blocking;
+use store::{Change, State};
+use tonic::Status;
+use types::image::Blob;
+
+use super::ImageStore;
+
+/// The delay after an incomplete pass.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
+
+/// The interval of the periodic check for lost or damaged files.
+const CHECK_PERIOD: Duration = Duration::from_secs(60);
+
+impl ImageStore {
+    /// Runs as long as the manager does.
+    pub(crate) async fn keep_up(self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        let mut last_error = None;
+        loop {
+            let passed = self.pass(&self.ledger.state()).await;
+            let period = match passed {
+                Ok(true) => CHECK_PERIOD,
+                Ok(false) | Err(_) => RETRY_PERIOD,
+            };
+            let error = passed.err();
+            // The message may name the free space, which changes all the time.
+            if let Some(error) = error.as_ref().filter(|e| Some(e.code()) != last_error) {
+                let error = error.message();
+                tracing::warn!(error, "cannot fetch all stored images; retrying");
+            }
+            last_error = error.map(|error| error.code());
+            let changed = cursor.next_where(|change| matches!(change, Change::StoredImage(_)));
+            if let Ok(None) = tokio::time::timeout(period, changed).await {
+                return;
+            }
+        }
+    }
+
+    /// Deletes first, to free space, and then fetches. Returns whether no unreferenced file
+    /// remains.
+    async fn pass(&self, state: &State) -> Result<bool, Status> {
+        let held = blocking(|| self.peers.files.list());
+        let spare = &held - &control::image::blobs(state);
+        let is_tidy = spare.is_empty() || self.collect(spare).await;
+        let mut result = Ok(is_tidy);
+        for image in state.stored_images().iter() {
+            let missing = &image.manifest.blobs() - &held;
+            if !missing.is_empty() {
+                result = self.peers.fetch_missing(&missing).await.and(result);
+            }
+        }
+        result
+    }
+
+    /// Deletes the blobs that the leader confirms as unused, since a follower may lag and does not
+    /// know of pushes. Returns whether all were deleted.
+    async fn collect(&self, spare: BTreeSet<Blob>) -> bool {
+        let (files, count) = (&self.peers.files, spare.len());
+        let claims = files.claims();
+        let unused = match self.ledger.leadership() {
+            Some(_) => transport::as_manager(self.select_unused(spare)).await,
+            None => self.peers.ask_unused(spare).await,
+        };
+        let unused = unused.unwrap_or_default();
+        blocking(|| unused.iter().all(|blob| files.delete(*blob, claims))) && unused.len() == count
+    }
+}

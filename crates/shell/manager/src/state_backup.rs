@@ -1,0 +1,152 @@
+//! Backs up the cluster state, and creates a raft log from such a backup.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use control::{ControlError, recovery};
+use manager_store::Ledger;
+use manager_store::quorum::Quorum;
+use manager_store::state_machine::Captured;
+use manager_store::{clock, raft};
+use replica::Storage;
+use storage::StateDir;
+use store::State;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
+use types::NodeId;
+use wire::backup::Header;
+use wire::swarm::v1::BackupChunk;
+
+use crate::config::StartError;
+use crate::seed::{self, Seed};
+
+/// The number of chunks that are buffered for a slow reader. Most are 256 KiB.
+const QUEUE: usize = 4;
+
+/// During writes, a backup sleeps this many times as long as it works, so it uses 5% of one CPU.
+const REST_FACTOR: u32 = 19;
+
+/// Caps the sleep. A slow chunk was probably waiting for the CPU, and the reader has a timeout.
+const REST_MAX: Duration = Duration::from_millis(500);
+
+/// The store counts as busy for this long after a change. It exceeds the commit latency.
+const BUSY_FOR: Duration = Duration::from_millis(100);
+
+pub(crate) type Chunks = Pin<Box<dyn Stream<Item = Result<BackupChunk, tonic::Status>> + Send>>;
+
+/// Throttles a backup while the store is being written to.
+struct Pace {
+    version: u64,
+    changed_at: Option<Instant>,
+}
+
+impl Pace {
+    /// Returns how long to sleep after a chunk that took from `began` to `now`. `version` is the
+    /// store's current version.
+    fn rest(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
+        if std::mem::replace(&mut self.version, version) != version {
+            self.changed_at = Some(now);
+        }
+        match self.changed_at {
+            Some(at) if now < at + BUSY_FOR => ((now - began) * REST_FACTOR).min(REST_MAX),
+            _ => Duration::ZERO,
+        }
+    }
+}
+
+/// Streams a backup of `state`. A state is immutable, so this blocks no writes.
+pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
+    let header = Header {
+        taken_at: clock::now(),
+        term: quorum.standing().term,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        managers: quorum
+            .members()
+            .into_iter()
+            .map(|member| member.addr)
+            .collect(),
+    };
+    let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
+    let mut pace = Pace {
+        version: state.version(),
+        changed_at: None,
+    };
+    // Weak, so that a stalled reader does not keep a stopped manager's log open.
+    let (ledger, mut began) = (Arc::downgrade(ledger), Instant::now());
+    // This fails only if the reader or the manager is gone.
+    let send = move |data| {
+        let version = ledger.upgrade().ok_or(())?.state().version();
+        let rest = pace.rest(began, Instant::now(), version);
+        let sent = out.blocking_send((data, rest)).map_err(drop);
+        began = Instant::now();
+        sent
+    };
+    tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
+    // The queue is short, so sleeping here also throttles the writer.
+    Box::pin(ReceiverStream::new(chunks).then(|(data, rest)| async move {
+        if !rest.is_zero() {
+            tokio::time::sleep(rest).await;
+        }
+        Ok(BackupChunk { data })
+    }))
+}
+
+/// Returns the state of a backup with the node `own` as a manager. For a drill, `seed` replaces the
+/// cluster ID, root CA and join tokens, so that no node of the original cluster can connect.
+///
+/// # Errors
+/// If the changes cannot be applied to the state.
+pub fn adopted(
+    state: &State,
+    seed: Option<&Seed>,
+    own: &pki::files::NodeCredentials,
+    availability: types::Availability,
+) -> Result<State, ControlError> {
+    let drill = seed.map(seed::cluster).map(|c| (c.id, c.root_ca));
+    let (id, chain) = (own.identity.node_id, own.chain.pem().as_bytes());
+    let manager = recovery::first_manager(id, chain, availability);
+    recovery::restored(state, manager, drill, clock::now())
+}
+
+/// Writes a raft log that contains `state` and has `own` at `addr` as its only member.
+///
+/// # Errors
+/// If the directory already has a log, or cannot be written.
+pub fn write_log(
+    dir: &StateDir,
+    header: &Header,
+    state: State,
+    own: NodeId,
+    addr: String,
+) -> Result<(), StartError> {
+    let founder = consensus::Member {
+        raft_id: raft::fresh_raft_id(),
+        node_id: own.to_string(),
+        addr,
+    };
+    let storage = Storage::open(&dir.raft(), founder.raft_id, dir.vault().keys())?;
+    Ok(storage.import(founder, header.term.max(1), &Captured(Arc::new(state)))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_rests_while_the_tables_change_and_only_then() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut pace = Pace {
+            version: 7,
+            changed_at: None,
+        };
+        let mut rest = |began, now, version| pace.rest(at(began), at(now), version).as_millis();
+        assert_eq!(rest(0, 2, 7), 0);
+        assert_eq!(rest(2, 4, 8), 38);
+        assert_eq!(rest(42, 43, 8), 19, "the next commit is under way");
+        assert_eq!(rest(200, 202, 8), 0);
+        assert_eq!(rest(202, 900, 9), 500);
+    }
+}

@@ -1,0 +1,176 @@
+//! Serves `swarm.v1.Backups`: backups, restores and moves of volumes. The rules are in
+//! `control::backup`.
+
+use std::sync::Arc;
+
+use control::backup;
+use manager_store::clock;
+use manager_store::entropy::SystemEntropy;
+use manager_store::offload::aside;
+use manager_store::{Cursor, Ledger};
+use store::{Change, State};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status, Streaming};
+use transport::Caller;
+use types::NodeId;
+use wire::swarm::v1 as pb;
+
+use crate::services::control_api::ControlApi;
+use crate::services::control_api::status::OrRefuse;
+use crate::volumes::move_relay::{Frames, Transfers};
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Serves `swarm.v1.Backups`.
+#[derive(Clone)]
+pub(crate) struct BackupsApi {
+    pub(crate) control: ControlApi,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) transfers: Transfers,
+}
+
+fn stream<T: Send + 'static>(all: Vec<T>) -> Response<BoxStream<T>> {
+    Response::new(Box::pin(tokio_stream::iter(all.into_iter().map(Ok))))
+}
+
+/// Sends a node all of its orders whenever one may have changed.
+async fn tell(
+    node: NodeId,
+    (mut state, mut cursor): (Arc<State>, Cursor),
+    out: mpsc::Sender<Result<pb::OperationOrders, Status>>,
+) {
+    let is_its =
+        |change: &Change| matches!(change, Change::Operation(d) if d.latest().involves(node));
+    loop {
+        let orders = backup::orders(&state, node);
+        // Do not retain an old state while waiting.
+        drop(state);
+        if out.send(Ok(orders)).await.is_err() {
+            return;
+        }
+        let next = tokio::select! {
+            next = cursor.next_where(is_its) => next,
+            () = out.closed() => None,
+        };
+        let Some(next) = next else { return };
+        state = next;
+    }
+}
+
+#[tonic::async_trait]
+impl pb::backups_server::Backups for BackupsApi {
+    type ListOperationsStream = BoxStream<pb::OperationStatus>;
+    type ListHealthStream = BoxStream<pb::BackupHealth>;
+    type WatchStream = ReceiverStream<Result<pb::OperationOrders, Status>>;
+    type TransferStream = Frames;
+
+    async fn add_target(
+        &self,
+        request: Request<pb::AddTargetRequest>,
+    ) -> Reply<pb::TargetResponse> {
+        let add = |draft: &mut _| backup::add_target(draft, request.get_ref(), &mut SystemEntropy);
+        self.control.edit(add).await?;
+        Ok(Response::new(pb::TargetResponse {}))
+    }
+
+    async fn update_target(
+        &self,
+        request: Request<pb::UpdateTargetRequest>,
+    ) -> Reply<pb::TargetResponse> {
+        let update = |draft: &mut _| backup::update_target(draft, request.get_ref());
+        self.control.edit(update).await?;
+        Ok(Response::new(pb::TargetResponse {}))
+    }
+
+    async fn remove_target(
+        &self,
+        request: Request<pb::RemoveTargetRequest>,
+    ) -> Reply<pb::TargetResponse> {
+        let remove = |draft: &mut _| backup::remove_target(draft, &request.get_ref().name);
+        self.control.edit(remove).await?;
+        Ok(Response::new(pb::TargetResponse {}))
+    }
+
+    async fn list_targets(
+        &self,
+        _: Request<pb::ListTargetsRequest>,
+    ) -> Reply<pb::ListTargetsResponse> {
+        let state = self.control.read().await?;
+        Ok(Response::new(backup::list_targets(&state)))
+    }
+
+    async fn get_repository(
+        &self,
+        request: Request<pb::GetRepositoryRequest>,
+    ) -> Reply<pb::Repository> {
+        let state = self.control.read().await?;
+        let found = backup::repository(&state, request.get_ref()).or_refuse()?;
+        Ok(Response::new(found))
+    }
+
+    async fn start(
+        &self,
+        request: Request<pb::StartOperationRequest>,
+    ) -> Reply<pb::OperationStatus> {
+        let start = |draft: &mut _| backup::start(draft, request.get_ref(), &mut SystemEntropy);
+        self.control.edit(start).await
+    }
+
+    async fn cancel(
+        &self,
+        request: Request<pb::CancelOperationRequest>,
+    ) -> Reply<pb::OperationStatus> {
+        let cancel = |draft: &mut _| backup::cancel(draft, &request.get_ref().id);
+        self.control.edit(cancel).await
+    }
+
+    async fn list_operations(
+        &self,
+        request: Request<pb::ListOperationsRequest>,
+    ) -> Reply<Self::ListOperationsStream> {
+        let state = self.control.read().await?;
+        let all = backup::operations(&state, &request.get_ref().id).or_refuse()?;
+        Ok(stream(all))
+    }
+
+    async fn list_health(
+        &self,
+        _: Request<pb::ListBackupHealthRequest>,
+    ) -> Reply<Self::ListHealthStream> {
+        let state = self.control.read().await?;
+        let rows = state.services().len() + state.claims().len();
+        Ok(stream(aside(rows, || backup::health(&state, clock::now()))))
+    }
+
+    async fn watch(
+        &self,
+        request: Request<pb::WatchOperationsRequest>,
+    ) -> Reply<Self::WatchStream> {
+        let node = Caller::of(&request)?.node_id()?;
+        // A node undoes operations that are not listed, so the first list must not be stale.
+        self.control.read().await?;
+        let (out, stream) = mpsc::channel(1);
+        tokio::spawn(tell(node, self.ledger.subscribe(), out));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn transfer(&self, request: Request<Streaming<pb::TransferFrame>>) -> Reply<Frames> {
+        let node = Caller::of(&request)?.node_id()?;
+        let mut frames = request.into_inner();
+        let id = frames.message().await?.unwrap_or_default().operation_id;
+        let party = backup::party(&self.ledger.state(), &id, node).or_refuse()?;
+        Ok(Response::new(self.transfers.join(party, frames)))
+    }
+
+    async fn report(
+        &self,
+        request: Request<pb::ReportOperationRequest>,
+    ) -> Reply<pb::ReportOperationResponse> {
+        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let report = |draft: &mut _| backup::report(draft, node, request, &mut SystemEntropy);
+        self.control.edit(report).await?;
+        Ok(Response::new(pb::ReportOperationResponse {}))
+    }
+}

@@ -1,0 +1,65 @@
+//! Serves `swarm.v1.Volumes`. The rules are in `control::volume`.
+
+use control::volume;
+use manager_store::entropy::SystemEntropy;
+use manager_store::offload::aside;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
+use transport::Caller;
+use wire::swarm::v1 as pb;
+
+use crate::services::control_api::ControlApi;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// Serves `swarm.v1.Volumes`.
+#[derive(Clone)]
+pub(crate) struct VolumesApi(pub(crate) ControlApi);
+
+#[tonic::async_trait]
+impl pb::volumes_server::Volumes for VolumesApi {
+    type ListStream = BoxStream<pb::LocalVolume>;
+
+    async fn list(&self, request: Request<pb::ListLocalVolumesRequest>) -> Reply<Self::ListStream> {
+        let state = self.0.read().await?;
+        let rows = state.tasks().len() + state.services().len() + state.claims().len();
+        let all = aside(rows, || volume::list(&state, request.get_ref()));
+        let stream = tokio_stream::iter(all.into_iter().map(Ok));
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn pin(&self, request: Request<pb::PinVolumeRequest>) -> Reply<pb::PinVolumeResponse> {
+        let pin = |draft: &mut _| volume::pin(draft, request.get_ref(), &mut SystemEntropy);
+        self.0.edit(pin).await
+    }
+
+    async fn release(
+        &self,
+        request: Request<pb::ReleaseVolumeRequest>,
+    ) -> Reply<pb::ReleaseVolumeResponse> {
+        let release = |draft: &mut _| volume::release(draft, request.get_ref());
+        self.0.edit(release).await?;
+        Ok(Response::new(pb::ReleaseVolumeResponse {}))
+    }
+
+    async fn set_policy(
+        &self,
+        request: Request<pb::SetVolumePolicyRequest>,
+    ) -> Reply<pb::SetVolumePolicyResponse> {
+        let policy = pb::VolumePolicy::try_from(request.get_ref().policy);
+        let policy = policy.map_err(|_| Status::invalid_argument("unknown volume policy"))?;
+        let set = |draft: &mut _| volume::set_policy(draft, policy.into());
+        self.0.edit(set).await?;
+        Ok(Response::new(pb::SetVolumePolicyResponse {}))
+    }
+
+    async fn report(
+        &self,
+        request: Request<pb::ReportVolumesRequest>,
+    ) -> Reply<pb::ReportVolumesResponse> {
+        let (node, request) = (Caller::of(&request)?.node_id()?, request.into_inner());
+        let report = |draft: &mut _| volume::report(draft, node, request);
+        self.0.edit(report).await?;
+        Ok(Response::new(pb::ReportVolumesResponse {}))
+    }
+}

@@ -1,0 +1,62 @@
+//! Notifies the managers when this node's machine shuts down, or the node leaves the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use transport::{Credentials, Dialer};
+use types::container::MountKind;
+use types::node::ABSENCE_LEFT;
+use types::{NodeId, Task};
+use wire::api::HeartbeatRequest;
+use wire::api::dispatcher_client::DispatcherClient;
+
+/// How long a leaving node tries to notify the leader. There is no retry.
+const GOODBYE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Why a machine's shutdown was not announced to the managers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unannounced {
+    /// The node has had no session.
+    #[error("no manager is known")]
+    NoManager,
+    /// A cluster without a quorum replaces nothing, so the tasks restart here, with their data.
+    #[error(
+        "the cluster has no quorum without this node, and tasks here have volumes or bind mounts"
+    )]
+    KeepsData,
+}
+
+/// See [`crate::Node::announce_shutdown`].
+pub(crate) async fn announce_shutdown(
+    departure: &agent::Departure,
+    own: NodeId,
+    managers: &[(Option<NodeId>, String)],
+    tasks: &[(Arc<Task>, i32)],
+) -> Result<(), Unannounced> {
+    let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(own));
+    let containers = tasks.iter().filter_map(|(task, _)| task.spec().container());
+    let mut mounts = containers.flat_map(|container| &container.mounts);
+    if ends_quorum && mounts.any(|mount| mount.kind != MountKind::Tmpfs && !mount.readonly) {
+        return Err(Unannounced::KeepsData);
+    }
+    let is_heard = departure.announce("the machine is shutting down").await;
+    is_heard.then_some(()).ok_or(Unannounced::NoManager)
+}
+
+/// Tells the managers that this node is leaving, so that it can be removed before its heartbeat
+/// times out. Failures are ignored.
+pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[String], machine: u64) {
+    let mut calls = JoinSet::new();
+    for addr in managers {
+        let (addr, dialer) = (addr.clone(), Dialer::member(credentials.clone()));
+        let session_id = format!("{ABSENCE_LEFT}{machine}");
+        calls.spawn(async move {
+            let mut client = DispatcherClient::new(dialer.connect(&addr).await.ok()?);
+            client.heartbeat(HeartbeatRequest { session_id }).await.ok()
+        });
+    }
+    let heard = async { while let Some(Ok(None)) = calls.join_next().await {} };
+    let _unheard = timeout(GOODBYE_TIME_MAX, heard).await;
+}

@@ -1,0 +1,123 @@
+//! Reconciles a manager's encryption at rest and storage format with the cluster state. The format
+//! version follows the feature level, so that an older release fails with a clear error.
+//!
+//! A key rotation has three idempotent steps: add the new key to the vault, re-encrypt all data,
+//! and remove the old key.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backoff::Backoff;
+use manager::Ledger;
+use manager::Manager;
+use seal::Protection;
+use storage::Vault;
+use store::{Change, State};
+use tokio::sync::watch;
+use transport::Leader;
+use types::level::NEWEST;
+
+use crate::identity::key_files;
+
+const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
+
+/// The delay after a failed write, most likely on a full disk. It backs off, because each attempt
+/// may copy much data.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// Applies the cluster's encryption settings to one state directory.
+pub(crate) struct Protector {
+    vault: Vault,
+    ledger: Arc<Ledger>,
+    replica: manager::Replica,
+    leader: watch::Receiver<Leader>,
+}
+
+async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+impl Protector {
+    pub(crate) fn new(vault: Vault, manager: &Manager) -> Self {
+        Self {
+            vault,
+            ledger: manager.ledger().clone(),
+            replica: manager.replica().clone(),
+            leader: manager.leader(),
+        }
+    }
+
+    /// Runs until the manager ends.
+    pub(crate) async fn run(mut self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            let leads = *self.leader.borrow_and_update() == Leader::Here;
+            let pause = match self.follow(leads).await {
+                Ok(is_done) => {
+                    backoff.reset();
+                    (!is_done).then(|| backoff.next_delay())
+                }
+                Err(error) => {
+                    let pause = backoff.next_delay();
+                    tracing::warn!(%error, ?pause, "cannot encrypt or mark the state directory");
+                    Some(pause)
+                }
+            };
+            let goes_on = tokio::select! {
+                state = cursor.next_where(|c| matches!(c, Change::Cluster(_))) => state.is_some(),
+                changed = self.leader.changed() => changed.is_ok(),
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => true,
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether nothing is left to do.
+    async fn follow(&self, leads: bool) -> io::Result<bool> {
+        let (vault, state) = (self.vault.clone(), self.ledger.state());
+        blocking(move || take_on(&vault, &state, leads)).await?;
+        let Some(key) = self.vault.resealing() else {
+            return Ok(true);
+        };
+        if !self.replica.reseal().await? {
+            return Ok(false);
+        }
+        let vault = self.vault.clone();
+        blocking(move || {
+            // Delete retired logs only with autolock. Without it, anyone with the disk can read
+            // everything anyway.
+            let retired = match vault.unlock_key() {
+                Some(_) => storage::retired_logs(vault.root())?,
+                None => Vec::new(),
+            };
+            for log in retired {
+                std::fs::remove_dir_all(&log)?;
+                tracing::info!(log = %log.display(), "a log that was set aside is removed");
+            }
+            vault.resealed(&key)
+        })
+        .await?;
+        tracing::info!("log and snapshots are encrypted with a new key");
+        Ok(true)
+    }
+}
+
+/// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
+/// key.
+fn take_on(vault: &Vault, state: &State, leads: bool) -> io::Result<()> {
+    storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
+    let before = vault.unlock_key();
+    if let Some(wanted) = state.cluster().and_then(|c| Protection::of(c)) {
+        vault.follow(&wanted, leads)?;
+    }
+    match vault.unlock_key() {
+        now if now == before => {}
+        Some(_) => tracing::info!("this manager needs the new unlock key after a restart"),
+        None => tracing::info!("this manager needs no unlock key any more"),
+    }
+    key_files::reseal(vault).map_err(io::Error::other)
+}

@@ -1,0 +1,180 @@
+//! Detects clock skew between this node and the managers.
+//!
+//! Raft, heartbeats and delays use monotonic time and are unaffected, but certificates are not. A
+//! manager with a wrong clock signs certificates that others reject, and a node with a wrong clock
+//! rejects valid ones. To fail early with a clear error, a node checks its clock before it joins,
+//! and a manager also checks at every start.
+
+use std::time::Duration;
+
+use manager::clock::{self, Steady};
+use tokio::task::JoinSet;
+use tonic::metadata::MetadataMap;
+use transport::Dialer;
+use types::Timestamp;
+use types::node::MANAGER_TIME_KEY;
+use wire::api::GetRootCaCertificateRequest;
+use wire::api::ca_client::CaClient;
+
+use crate::error::{NodeError, Skew};
+
+/// The maximum skew. It is half of what certificates tolerate, to leave a margin for later steps.
+pub(crate) const SKEW_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// How long a starting manager waits for the others' time. Unreachable ones must not delay the
+/// start.
+const ASK_MAX: Duration = Duration::from_secs(1);
+
+/// Simultaneous readings of two clocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Clocks {
+    /// The local time.
+    pub own: Timestamp,
+    /// The manager's time.
+    pub other: Timestamp,
+}
+
+/// Formats a time to the second.
+pub(crate) fn shown(at: Timestamp) -> String {
+    let text = at.to_string();
+    text.split('.').next().unwrap_or_default().replace('T', " ") + " UTC"
+}
+
+impl Clocks {
+    /// Reads the manager's time from response metadata, if it is present.
+    pub(crate) fn of(metadata: &MetadataMap) -> Option<Self> {
+        let other = metadata.get(MANAGER_TIME_KEY)?.to_str().ok()?;
+        Some(Self {
+            own: clock::now(),
+            other: Timestamp(other.parse().ok()?),
+        })
+    }
+
+    fn error(&self, who: &'static str) -> Skew {
+        let (own, other) = (shown(self.own), shown(self.other));
+        Skew { own, other, who }
+    }
+
+    fn is_ahead(&self) -> bool {
+        self.own.since(self.other) > SKEW_MAX
+    }
+
+    fn is_behind(&self) -> bool {
+        self.other.since(self.own) > SKEW_MAX
+    }
+
+    /// Checks that the skew is small enough for a node to join.
+    ///
+    /// # Errors
+    /// If the clocks are too far apart.
+    pub(crate) fn check(self) -> Result<(), Skew> {
+        let who = "the manager";
+        match self.is_ahead() || self.is_behind() {
+            true => Err(self.error(who)),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Fails if the local clock is ahead of most responding managers, or behind most of them.
+fn judge(answers: &[Clocks]) -> Result<(), Skew> {
+    let who = "most other managers";
+    for off in [Clocks::is_ahead, Clocks::is_behind] {
+        let wrong: Vec<_> = answers.iter().filter(|clocks| off(clocks)).collect();
+        if let Some(first) = wrong.first().filter(|_| wrong.len() * 2 > answers.len()) {
+            return Err(first.error(who));
+        }
+    }
+    Ok(())
+}
+
+/// Compares this manager's clock with those of the other managers that respond.
+///
+/// # Errors
+/// If most of them agree that it is wrong.
+pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> {
+    // Skip certificate verification, which needs a correct clock. Only the time is read.
+    let dialer = Dialer::root_download()?;
+    let mut asked = JoinSet::new();
+    for addr in others {
+        let dialer = dialer.clone();
+        asked.spawn(async move {
+            let channel = dialer.connect(&addr).await.ok()?;
+            let mut client = CaClient::new(channel);
+            let request = GetRootCaCertificateRequest {};
+            let reply = client.get_root_ca_certificate(request).await.ok()?;
+            Clocks::of(reply.metadata())
+        });
+    }
+    let mut answers = Vec::new();
+    let all = async {
+        while let Some(answer) = asked.join_next().await {
+            answers.extend(answer.ok().flatten());
+        }
+    };
+    // Late responses are ignored.
+    drop(tokio::time::timeout(ASK_MAX, all).await);
+    judge(&answers).map_err(NodeError::Clock)
+}
+
+/// How often the wall clock is checked for jumps.
+pub(crate) const LOOK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Smaller jumps are routine NTP corrections, and are ignored.
+const STEP_MIN: Duration = Duration::from_secs(60);
+
+/// Detects jumps of the wall clock.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    expected: Steady,
+}
+
+impl Watch {
+    pub(crate) fn start() -> Self {
+        let expected = Steady::at(clock::now());
+        Self { expected }
+    }
+
+    /// Returns the expected and the actual time if the clock has jumped since the last check.
+    pub(crate) fn look(&mut self) -> Option<(Timestamp, Timestamp)> {
+        let (expected, found) = (self.expected.now(), clock::now());
+        let step = expected.since(found).max(found.since(expected));
+        if step < STEP_MIN {
+            return None;
+        }
+        *self = Self::start();
+        Some((expected, found))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn clocks(own_hours: u64, other_hours: u64) -> Clocks {
+        let at = |hours: u64| Timestamp::from_secs(1_700_000_000 + hours * 3600);
+        Clocks {
+            own: at(own_hours),
+            other: at(other_hours),
+        }
+    }
+
+    #[test]
+    fn clocks_hours_apart_are_named_both() {
+        assert_eq!(clocks(1, 1).check(), Ok(()));
+        let text = clocks(6, 1).check().unwrap_err().to_string();
+        assert!(text.contains("2023-11-15 04:13:20 UTC"), "{text}");
+        assert!(text.contains("2023-11-14 23:13:20 UTC"), "{text}");
+        assert!(clocks(1, 6).check().is_err());
+    }
+
+    #[test]
+    fn a_manager_is_wrong_only_if_most_others_agree_on_it() {
+        let (right, wrong) = (clocks(1, 1), clocks(6, 1));
+        assert!(judge(&[]).is_ok());
+        assert!(judge(&[wrong]).is_err());
+        assert!(judge(&[wrong, right]).is_ok(), "one word against another");
+        assert!(judge(&[wrong, wrong, right]).is_err());
+        assert!(judge(&[wrong, clocks(1, 6)]).is_ok(), "they do not agree");
+    }
+}

@@ -1,0 +1,115 @@
+//! Replaces an expired certificate. The leader issues a new one if the node proves that it has the
+//! key. If no leader responds, a manager signs its own with the root CA in its cluster state.
+
+use std::time::Duration;
+
+use manager::clock;
+use manager::offline::Replayed;
+use pki::files::NodeCredentials;
+use storage::StateDir;
+use tokio::task::JoinSet;
+use tonic::Code;
+use transport::Dialer;
+use types::NodeRole;
+use wire::swarm::v1::ComeBackRequest;
+use wire::swarm::v1::authority_client::AuthorityClient;
+
+use crate::error::NodeError;
+use crate::identity::{bootstrap, clock_skew};
+
+/// The request timeout. A manager without a leader reports that after five seconds.
+const ASK_MAX: Duration = Duration::from_secs(7);
+
+/// Returns whether a certificate has expired according to the local clock.
+pub(crate) fn has_expired(own: &pki::Identity) -> bool {
+    clock::now() > own.not_after
+}
+
+/// Requests new credentials from the leader. Returns `None` if no leader is reachable.
+///
+/// # Errors
+/// If the cluster rejects this node, or the local clock disagrees with the managers'.
+pub(crate) async fn ask(
+    own: &NodeCredentials,
+    managers: Vec<String>,
+) -> Result<Option<NodeCredentials>, NodeError> {
+    let (end, now) = (
+        clock_skew::shown(own.identity.not_after),
+        clock_skew::shown(clock::now()),
+    );
+    if clock_skew::check_manager(managers.clone()).await.is_err() {
+        return Err(NodeError::Expired { end, now });
+    }
+    let csr = pki::comeback::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
+    let request = ComeBackRequest {
+        chain: own.chain.pem().to_owned(),
+        csr: csr.pem().to_owned(),
+    };
+    let dialer = Dialer::first_certificate(own.roots.clone())?;
+    // Ask all managers concurrently, since most may be down. All responses are for the same key.
+    let mut asked = JoinSet::new();
+    for addr in managers {
+        let (dialer, request) = (dialer.clone(), request.clone());
+        asked.spawn(tokio::time::timeout(ASK_MAX, async move {
+            let channel = dialer.connect(&addr).await;
+            let channel = channel.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
+            AuthorityClient::new(channel).come_back(request).await
+        }));
+    }
+    let mut outcome = Ok(None);
+    while let Some(answer) = asked.join_next().await {
+        let Ok(Ok(answer)) = answer else { continue };
+        match answer {
+            Ok(reply) => {
+                let (roots, chain) = (own.roots.pem(), reply.into_inner().chain);
+                let checked = NodeCredentials::check(roots, &chain, own.key.clone(), clock::now());
+                return checked.map(Some).map_err(NodeError::Credentials);
+            }
+            Err(status)
+                if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
+            {
+                let (end, why) = (end.clone(), status.message().to_owned());
+                outcome = Err(NodeError::NotTakenBack { end, why });
+            }
+            Err(status) => tracing::info!(why = status.message(), "no new certificate yet"),
+        }
+    }
+    outcome
+}
+
+/// Replaces an expired certificate at startup. A worker that reaches no leader starts with the
+/// expired one and keeps retrying, because the managers may start later.
+///
+/// # Errors
+/// As [`ask`], or if a manager cannot sign for itself.
+pub(crate) async fn at_start(
+    dir: &StateDir,
+    own: NodeCredentials,
+    managers: Vec<String>,
+) -> Result<NodeCredentials, NodeError> {
+    if let Some(renewed) = ask(&own, managers).await? {
+        tracing::warn!("the certificate had expired; the cluster has taken this node back");
+        return Ok(renewed);
+    }
+    match own.identity.role {
+        NodeRole::Manager => from_log(dir, own).await,
+        NodeRole::Worker => Ok(own),
+    }
+}
+
+/// Lets a manager sign its own replacement certificate, since no other signer may be left. As with
+/// any certificate, the cluster state still determines the node's permissions.
+///
+/// # Errors
+/// If the log cannot be read or signing fails.
+pub(crate) async fn from_log(
+    dir: &StateDir,
+    own: NodeCredentials,
+) -> Result<NodeCredentials, NodeError> {
+    if !has_expired(&own.identity) || !dir.raft_log().exists() {
+        return Ok(own);
+    }
+    let log = Replayed::read(dir)?;
+    tracing::warn!("the certificate has expired; this manager renews its own");
+    bootstrap::recertify(&log.tables, own.identity.node_id).await
+}

@@ -1,0 +1,100 @@
+//! Copies the registry images of services from the leader's engine into the image store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backoff::Backoff;
+use executor::Executor;
+use futures_util::future::try_join;
+use manager::Ledger;
+use manager::Manager;
+use manager::images::ImageStore;
+use store::Change;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use types::ContainerSpec;
+
+/// The polling interval. A new leader starts copying within this time.
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
+
+/// The delay after a failure. It grows large because registries rate-limit pulls.
+const RETRY_BACKOFF: Backoff = Backoff::new(CHECK_PERIOD, Duration::from_secs(60 * 60));
+
+/// The number of chunks that are buffered between the engine and the disk.
+const CHUNKS_MAX: usize = 4;
+
+/// Keeps copies while the cluster's settings ask for them.
+pub(crate) struct Copier {
+    store: ImageStore,
+    ledger: Arc<Ledger>,
+    executor: Arc<dyn Executor>,
+    failures: BTreeMap<String, Failure>,
+}
+
+struct Failure {
+    why: String,
+    at: Instant,
+    retries: u32,
+}
+
+impl Copier {
+    pub(crate) fn new(manager: &Manager, executor: Arc<dyn Executor>) -> Self {
+        Self {
+            store: manager.images(),
+            ledger: manager.ledger().clone(),
+            executor,
+            failures: BTreeMap::new(),
+        }
+    }
+
+    /// Runs as long as the manager does.
+    pub(crate) async fn run(mut self) {
+        let (_, mut cursor) = self.ledger.subscribe();
+        loop {
+            let changed =
+                cursor.next_where(|c| matches!(c, Change::Service(_) | Change::Cluster(_)));
+            if let Ok(None) = tokio::time::timeout(CHECK_PERIOD, changed).await {
+                return;
+            }
+            self.pass().await;
+        }
+    }
+
+    async fn pass(&mut self) {
+        let state = self.ledger.state();
+        let due = control::image::copies_due(&state);
+        self.failures
+            .retain(|image, _| due.contains_key(image.as_str()));
+        for (image, spec) in due {
+            let last = self.failures.get(image);
+            let is_backing_off = |f: &Failure| f.at.elapsed() < RETRY_BACKOFF.delay(f.retries);
+            if self.ledger.leadership().is_none() || last.is_some_and(is_backing_off) {
+                continue;
+            }
+            let retries = last.map_or(0, |last| last.retries.saturating_add(1));
+            if let Err(why) = Box::pin(self.copy(spec)).await {
+                tracing::warn!(image, error = why, "cannot keep a copy of the image");
+                let at = Instant::now();
+                self.failures
+                    .insert(image.to_owned(), Failure { why, at, retries });
+            }
+            let errors = self.failures.iter();
+            let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));
+            self.store.set_copy_errors(errors.collect());
+        }
+    }
+
+    async fn copy(&self, spec: &ContainerSpec) -> Result<(), String> {
+        let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
+        let export = async {
+            let exported = self.executor.export_image(spec, sink).await;
+            exported.map_err(|why| why.to_string())
+        };
+        let import = async {
+            let imported = transport::as_manager(self.store.import(&spec.image, chunks)).await;
+            imported.map_err(|status| status.message().to_owned())
+        };
+        try_join(export, import).await.map(drop)
+    }
+}

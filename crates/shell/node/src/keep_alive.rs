@@ -1,0 +1,226 @@
+//! The keep-alive process, which sends heartbeats and serves DNS for a node's tasks while its
+//! daemon is stopped.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use dataplane::{LazyPlane, Names};
+use executor::Executor;
+use overlay::{Attached, News};
+use pki::PrivateKeyPem;
+use pki::files::NodeCredentials;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+use transport::{Credentials, Dialer};
+use types::node::{ABSENCE_OVER, ABSENCE_TASKS_RUN};
+use types::{NodeId, Task};
+use wire::api::HeartbeatRequest;
+use wire::api::dispatcher_client::DispatcherClient;
+use wire::swarm::v1::NetworkNews;
+
+/// The heartbeat interval: the shortest period that a cluster can configure.
+const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
+
+/// The timeout of a dial or a call. It can be generous, because managers are called independently.
+/// It must be, because the machine is busiest while the next daemon starts.
+const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The main process of a running task.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct TaskProcess {
+    /// The process ID.
+    pub pid: i32,
+    /// Whether the task belongs to a job, and so is expected to exit.
+    pub is_job: bool,
+}
+
+/// The state that a daemon passes to its keep-alive process. It contains the node's key, so it is
+/// sent through a pipe and never stored.
+#[derive(Serialize, Deserialize)]
+pub struct Handover {
+    /// The running tasks.
+    pub processes: Vec<TaskProcess>,
+    roots: Vec<u8>,
+    chain: String,
+    key: String,
+    managers: Vec<String>,
+    /// The node's networks, as encoded `NetworkNews` messages.
+    networks: Vec<Vec<u8>>,
+}
+
+/// Why a stopping node needs no keep-alive process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NoHandover {
+    /// No task is running.
+    #[error("no task runs on this node")]
+    NoTasks,
+    /// The processes cannot be watched.
+    #[error("the tasks are not processes of this machine")]
+    NotLocal,
+    /// Neither heartbeats nor DNS are needed.
+    #[error("this node is the only manager, and its tasks use no overlay network")]
+    NotMissed,
+}
+
+impl Handover {
+    pub(crate) fn of(
+        credentials: &Credentials,
+        executor: &dyn Executor,
+        plane: &LazyPlane,
+        managers: Vec<(Option<NodeId>, String)>,
+        tasks: &[(Arc<Task>, i32)],
+    ) -> Result<Self, NoHandover> {
+        if tasks.is_empty() {
+            return Err(NoHandover::NoTasks);
+        }
+        if !executor.is_local() {
+            return Err(NoHandover::NotLocal);
+        }
+        let attached = plane.attached();
+        let directories = attached.iter().flat_map(|all| all.networks.values());
+        let news = directories.flat_map(|directory| News::of(directory));
+        let networks: Vec<_> = news
+            .map(|news| NetworkNews::from(&news).encode_to_vec())
+            .collect();
+        let own = Some(credentials.identity().node_id);
+        let is_missed = managers.iter().any(|(node, _)| *node != own);
+        if !is_missed && networks.is_empty() {
+            return Err(NoHandover::NotMissed);
+        }
+        let process = |(task, pid): &(Arc<Task>, i32)| TaskProcess {
+            pid: *pid,
+            is_job: task.job_iteration.is_some(),
+        };
+        let current = credentials.current();
+        let node = current.node();
+        Ok(Self {
+            processes: tasks.iter().map(process).collect(),
+            roots: node.roots.pem().to_vec(),
+            chain: node.chain.pem().to_owned(),
+            key: node.key.expose().to_owned(),
+            managers: managers.into_iter().map(|(_, addr)| addr).collect(),
+            networks,
+        })
+    }
+
+    /// Serializes the handover.
+    ///
+    /// # Errors
+    /// If the pipe is broken.
+    pub fn write(&self, to: impl std::io::Write) -> std::io::Result<()> {
+        Ok(serde_json::to_writer(to, self)?)
+    }
+
+    /// Deserializes the output of [`Self::write`].
+    ///
+    /// # Errors
+    /// If the input is invalid.
+    pub fn read(from: impl std::io::Read) -> std::io::Result<Self> {
+        Ok(serde_json::from_reader(from)?)
+    }
+}
+
+/// State that the heartbeat loops share.
+#[derive(Debug, Default)]
+struct Shared {
+    is_over: AtomicBool,
+    /// The next daemon has started. Until then, any session belongs to the stopping daemon.
+    has_successor: AtomicBool,
+    /// According to the last response, the next daemon has a session.
+    has_session: AtomicBool,
+}
+
+/// Sends heartbeats and serves DNS until it is dropped.
+#[derive(Debug)]
+pub struct StandIn {
+    shared: Arc<Shared>,
+    calls: JoinSet<()>,
+    _names: Names,
+}
+
+impl StandIn {
+    /// Starts both. DNS is being served when this returns.
+    ///
+    /// # Errors
+    /// If the certificate has expired, or the handover cannot be read.
+    pub async fn start(handover: Handover) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let (key, now) = (PrivateKeyPem::new(handover.key), manager::clock::now());
+        let own = NodeCredentials::check(&handover.roots, &handover.chain, key, now)?;
+        let mut attached = Attached::new(own.identity.node_id);
+        for bytes in &handover.networks {
+            let news = wire::convert::network_news(NetworkNews::decode(bytes.as_slice())?)?;
+            news.into_iter().for_each(|news| attached.learn(news));
+        }
+        let credentials = Credentials::new(own)?;
+        let (shared, mut calls) = (Arc::<Shared>::default(), JoinSet::new());
+        // Call all managers concurrently, so that a hanging one cannot use up the grace period.
+        for addr in handover.managers {
+            let dialer = Dialer::member(credentials.clone());
+            calls.spawn(keep_calling(dialer, addr, shared.clone()));
+        }
+        Ok(Self {
+            shared,
+            calls,
+            _names: Names::answer(attached).await,
+        })
+    }
+
+    /// Tells the managers to stop waiting for the node.
+    pub fn give_up(&self) {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops sending heartbeats.
+    pub fn fall_silent(&mut self) {
+        self.calls.abort_all();
+    }
+
+    /// Records that the next daemon has started. It may take long to open a session.
+    pub fn expect_session(&self) {
+        self.shared.has_successor.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the next daemon has a session, according to the last response.
+    pub fn has_session(&self) -> bool {
+        self.shared.has_session.load(Ordering::Relaxed)
+    }
+}
+
+async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {
+    loop {
+        if let Ok(Ok(channel)) = timeout(CALL_TIME_MAX, dialer.connect(&addr)).await {
+            let mut client = DispatcherClient::new(channel);
+            while call(&mut client, &shared).await {
+                sleep(CALL_PAUSE).await;
+            }
+        }
+        sleep(CALL_PAUSE).await;
+    }
+}
+
+/// Sends one heartbeat, and returns whether the leader responded.
+async fn call(client: &mut DispatcherClient<tonic::transport::Channel>, shared: &Shared) -> bool {
+    let word = match shared.is_over.load(Ordering::Relaxed) {
+        true => ABSENCE_OVER,
+        false => ABSENCE_TASKS_RUN,
+    };
+    let has_successor = shared.has_successor.load(Ordering::Relaxed);
+    let session_id = word.to_owned();
+    let answer = timeout(
+        CALL_TIME_MAX,
+        client.heartbeat(HeartbeatRequest { session_id }),
+    )
+    .await;
+    let has_session = match answer.map(|answer| answer.map_err(|status| status.code())) {
+        Ok(Ok(_) | Err(Code::NotFound)) => false,
+        Ok(Err(Code::InvalidArgument)) => has_successor,
+        Ok(Err(_)) | Err(_) => return false,
+    };
+    shared.has_session.store(has_session, Ordering::Relaxed);
+    true
+}

@@ -1,0 +1,112 @@
+//! `state.json`: the settings and manager addresses that a node saves across restarts.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use agent::Peer;
+use serde::{Deserialize, Serialize};
+use storage::{StateDir, StateDirError};
+use types::NodeId;
+
+use crate::config::{AddressPool, Runner};
+use crate::error::NodeError;
+
+/// The file in the state directory that holds [`Memory`].
+///
+/// Despite its name, it is not plain JSON: a format number and a checksum take the first five bytes
+/// (`tail -c +6 state.json | jq` reads it). Release 0.1.0 would treat plain JSON as damaged, and a
+/// worker that is downgraded to it could not be given a manager's address. A second, plain file
+/// would invite edits that have no effect. Use the flags of `swarmd run` to change it.
+pub(crate) const MEMORY_FILE: &str = "state.json";
+
+/// The state that a node saves across restarts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// The manager's listen address.
+    pub listen_addr: String,
+    /// The manager's advertise address.
+    pub advertise_addr: String,
+    /// Whether the advertise address was detected, and so must be detected again at each start.
+    pub advertise_guessed: bool,
+    /// The network interface that was given as the advertise address, as `NAME[:PORT]`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advertise_interface: Option<String>,
+    /// The node ID, for finding the node's tasks if its certificate is lost.
+    pub node_id: String,
+    /// The address pool from `init`, in case the node crashes before the cluster object exists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address_pool: Option<AddressPool>,
+    /// The data path port from `init`, or 0 for the default.
+    pub data_path_port: u16,
+    /// Whether `init` enabled traffic encryption.
+    pub encrypts_traffic: bool,
+    /// The IP address or interface for the traffic of tasks, if one was chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_path_addr: Option<String>,
+    /// Managers by node id, with their addresses.
+    pub managers: BTreeMap<String, String>,
+    /// The manager address from the command line, for use until the full list is received.
+    pub joined_through: String,
+    /// The executor. A node that ran containers must not switch to host processes just because its
+    /// engine starts late.
+    pub runner: Runner,
+}
+
+impl Memory {
+    /// Loads the saved state. A damaged file is treated as missing, because flags can supply
+    /// everything in it again.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn load(dir: &StateDir) -> Result<Self, NodeError> {
+        let stored = match dir.read_small(MEMORY_FILE) {
+            Err(StateDirError::Damaged { .. }) => None,
+            read => read?,
+        };
+        Ok(stored
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+            .unwrap_or_default())
+    }
+
+    /// Reads the saved executor settings without locking the directory. The executor is chosen
+    /// before the lock is taken.
+    pub fn runner_of(root: &Path) -> Option<Runner> {
+        let bytes = storage::read_small_file(&root.join(MEMORY_FILE)).ok()??;
+        let memory: Self = serde_json::from_slice(&bytes).ok()?;
+        Some(memory.runner).filter(|runner| !runner.executor.is_empty())
+    }
+
+    /// Returns the managers' addresses, with their node IDs if known.
+    pub fn peers(&self) -> impl Iterator<Item = Peer> {
+        let known = self.managers.iter().map(|(node, addr)| Peer {
+            node: node.parse().ok(),
+            addr: addr.clone(),
+        });
+        let first = Some(&self.joined_through).filter(|a| !a.is_empty());
+        let first = first.filter(|_| self.managers.is_empty());
+        known.chain(first.map(|addr| Peer {
+            node: None,
+            addr: addr.clone(),
+        }))
+    }
+
+    /// Returns the addresses of the managers other than `own`.
+    pub fn others(&self, own: NodeId) -> Vec<String> {
+        let others = self.peers().filter(|peer| peer.node != Some(own));
+        others.map(|peer| peer.addr).collect()
+    }
+
+    /// Saves the state. An unchanged state is not written again, since the disk may be full.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn store(&self, dir: &StateDir) -> Result<(), NodeError> {
+        if Self::load(dir).is_ok_and(|known| known == *self) {
+            return Ok(());
+        }
+        let text = serde_json::to_vec_pretty(self)
+            .map_err(|e| NodeError::Identity(format!("cannot write {MEMORY_FILE}: {e}")))?;
+        Ok(dir.write_small(MEMORY_FILE, &text)?)
+    }
+}

@@ -1,0 +1,50 @@
+//! Runs calls to the managers over the connection of the agent's current session.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tonic::Status;
+use tonic::transport::Channel;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The retry delay if the managers run a release that lacks the call.
+const OLD_MANAGER_PAUSE: Duration = Duration::from_secs(15);
+
+/// The channel of the agent's session, or `None` while it has no session.
+pub(crate) type Session = watch::Receiver<Option<Channel>>;
+
+/// Runs `work` while there is a session. Restarts it when it returns or the session changes.
+pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
+    mut session: Session,
+    work: impl Fn(Channel) -> F,
+) -> Infallible {
+    loop {
+        let channel = session.borrow_and_update().clone();
+        let attempt = async {
+            let Some(channel) = channel else {
+                return std::future::pending().await;
+            };
+            let code = Box::pin(work(channel))
+                .await
+                .err()
+                .map(|status| status.code());
+            let is_old = matches!(
+                code,
+                Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied)
+            );
+            sleep(if is_old {
+                OLD_MANAGER_PAUSE
+            } else {
+                RETRY_PAUSE
+            })
+            .await;
+        };
+        tokio::select! {
+            Ok(()) = session.changed() => {}
+            () = attempt => {}
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Accepts the unlock key from an operator, and returns it on request while the manager runs.
+
+use seal::Key;
+use storage::{Vault, WrongKey};
+use tokio::sync::watch;
+use tonic::{Request, Response, Status};
+use wire::swarm::v1 as pb;
+
+/// The error message of a locked manager.
+pub const LOCKED: &str = "this manager is locked; give it the unlock key with `swarmctl cluster \
+                          unlock` on its machine";
+
+/// Accepts the key for a [`Locked`](crate::Locked).
+#[derive(Clone)]
+pub struct Unlocker {
+    vault: Vault,
+    given: watch::Sender<Option<Key>>,
+}
+
+/// Serves `swarm.v1.Lock`.
+pub(crate) enum LockApi {
+    Locked(Unlocker),
+    Running(Vault),
+}
+
+impl Unlocker {
+    pub(crate) fn new(vault: Vault) -> Self {
+        let given = watch::Sender::new(None);
+        Self { vault, given }
+    }
+
+    /// Waits until the right key was given.
+    pub(crate) async fn key(&self) -> Key {
+        let mut given = self.given.subscribe();
+        loop {
+            if let Some(key) = given.borrow_and_update().clone() {
+                return key;
+            }
+            // This cannot fail, because `self` holds the sender.
+            let _lives = given.changed().await;
+        }
+    }
+
+    /// Unlocks the vault, which lets the node start.
+    ///
+    /// # Errors
+    /// If the key is not the right one.
+    pub fn unlock(&self, key: Key) -> Result<(), WrongKey> {
+        let mut outcome = Ok(());
+        // Serialize attempts, because an unlocked vault accepts any key.
+        self.given.send_if_modified(|given| {
+            outcome = match given {
+                Some(right) if *right != key => Err(WrongKey),
+                _ => self.vault.unlock(&key),
+            };
+            outcome.is_ok() && given.replace(key).is_none()
+        });
+        match outcome {
+            Ok(()) => tracing::info!("this manager was unlocked"),
+            Err(_) => tracing::warn!("a wrong unlock key was refused"),
+        }
+        outcome
+    }
+}
+
+#[tonic::async_trait]
+impl pb::lock_server::Lock for LockApi {
+    async fn unlock(
+        &self,
+        request: Request<pb::UnlockRequest>,
+    ) -> Result<Response<pb::UnlockResponse>, Status> {
+        let Self::Locked(unlocker) = self else {
+            return Err(Status::failed_precondition("this manager is not locked"));
+        };
+        let key = Key::from_slice(&request.get_ref().unlock_key);
+        let key = key.ok_or_else(|| Status::invalid_argument("unlock_key: expected 32 bytes"))?;
+        let unlocked = unlocker.unlock(key);
+        unlocked.map_err(|wrong| Status::permission_denied(wrong.to_string()))?;
+        Ok(Response::new(pb::UnlockResponse {}))
+    }
+
+    async fn get_key(
+        &self,
+        _: Request<pb::GetKeyRequest>,
+    ) -> Result<Response<pb::GetKeyResponse>, Status> {
+        let Self::Running(vault) = self else {
+            return Err(wire::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
+        };
+        let key = vault.unlock_key().map(|key| key.expose().to_vec());
+        let unlock_key = key.unwrap_or_default().into();
+        Ok(Response::new(pb::GetKeyResponse { unlock_key }))
+    }
+}

@@ -1,0 +1,654 @@
+//! The authorization layer in front of all services of a manager.
+//!
+//! For each call, it identifies the peer and, for a forwarded call, the original caller. It then
+//! checks the policy, and serves the call locally or forwards it. Services find the [`Caller`] in
+//! the request's extensions, and never see certificates or forwarding metadata.
+//!
+//! Authorization continues during a call: streams end when their node is removed or demoted.
+//! Leader-only streams also end when this manager loses leadership, since they would stay silent.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::{Request, Response};
+use pki::Identity;
+use pki::renewal::{ClockProblem, validity_problem};
+use policy::{
+    Call, CallerKind, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Serve, Standing,
+    Subject, decide,
+};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::{Layer, Service};
+use types::access::{Login, Role};
+use types::{ClusterId, NodeId};
+
+use crate::anonymous::AnonymousCalls;
+use crate::clock;
+use crate::connection::PeerInfo;
+use crate::credentials::Credentials;
+use crate::forward::{ClusterView, Forwarder, Forwarding, Leader, Passed, once_leading};
+use crate::interruptible_body::{Over, UntilOver};
+use crate::login::on_behalf_of;
+use crate::metadata;
+
+/// The time for a deposed leader to be re-elected, or for its services to end their streams with
+/// their own status. It is longer than an election.
+const DEPOSED_MS: u64 = 2_000;
+
+/// How often a user's open calls are authorized again, because the credential may have expired.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(5);
+
+/// The authenticated caller. It is stored in the extensions of every authorized request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// The kind of caller.
+    pub kind: CallerKind,
+    /// The calling node, or `None` without a certificate. On the local socket, it is this node.
+    pub subject: Option<Subject>,
+    /// The manager that forwarded the call.
+    pub forwarded_by: Option<NodeId>,
+    /// The caller's address, or `None` on a local socket.
+    pub remote_addr: Option<SocketAddr>,
+}
+
+/// Puts a [`Gate`] in front of a server's services.
+#[derive(Clone, Debug)]
+pub struct GateLayer<V> {
+    shared: Arc<Shared<V>>,
+}
+
+/// Authorizes and routes the calls of one server.
+#[derive(Clone, Debug)]
+pub struct Gate<S, V> {
+    inner: S,
+    shared: Arc<Shared<V>>,
+}
+
+#[derive(Debug)]
+struct Shared<V> {
+    credentials: Arc<Credentials>,
+    forwarder: Forwarder,
+    anonymous: AnonymousCalls,
+    view: V,
+}
+
+/// The inputs of an authorization decision.
+#[derive(Clone, Debug)]
+struct Asked {
+    method: &'static str,
+    peer: Peer,
+    forwarded: Option<Forwarded>,
+    hops: usize,
+    remote_addr: Option<SocketAddr>,
+}
+
+/// An authorized call.
+struct Admitted {
+    asked: Asked,
+    decision: Decision,
+    /// Signals that the decision may have changed.
+    standings: watch::Receiver<u64>,
+}
+
+// === impl Caller ===
+
+impl Caller {
+    /// The caller of a request.
+    ///
+    /// # Errors
+    /// An internal error if the server has no authorization layer.
+    pub fn of<T>(request: &tonic::Request<T>) -> Result<&Self, Status> {
+        let missing = || Status::internal("the server has no gate in front of its services");
+        request.extensions().get::<Self>().ok_or_else(missing)
+    }
+
+    /// The calling node.
+    ///
+    /// # Errors
+    /// `Unauthenticated` if it has no certificate.
+    pub fn node_id(&self) -> Result<NodeId, Status> {
+        let missing = || Status::unauthenticated("the call needs a node certificate");
+        self.subject
+            .map(|subject| subject.node_id)
+            .ok_or_else(missing)
+    }
+
+    /// Whether it is a viewer or a deployer.
+    #[must_use]
+    pub fn is_confined(&self) -> bool {
+        matches!(self.kind, CallerKind::User(role) if role < Role::Admin)
+    }
+
+    /// Returns the identity to forward. A local caller needs none, because it acts as this node.
+    fn forwarded(&self) -> Option<Forwarded> {
+        match (self.kind, self.subject) {
+            (CallerKind::LocalSocket, _) => None,
+            (_, Some(subject)) => Some(Forwarded::Node(subject)),
+            (_, None) => Some(Forwarded::Anonymous),
+        }
+    }
+}
+
+// === impl GateLayer ===
+
+impl<V: ClusterView> GateLayer<V> {
+    /// Creates the layer for the node with these credentials. Clones share the connection to the
+    /// leader.
+    #[must_use]
+    pub fn new(credentials: Arc<Credentials>, view: V) -> Self {
+        let forwarder = Forwarder::new(credentials.clone());
+        Self {
+            shared: Arc::new(Shared {
+                credentials,
+                forwarder,
+                anonymous: AnonymousCalls::default(),
+                view,
+            }),
+        }
+    }
+}
+
+impl<S, V> Layer<S> for GateLayer<V> {
+    type Service = Gate<S, V>;
+
+    fn layer(&self, inner: S) -> Gate<S, V> {
+        Gate {
+            inner,
+            shared: self.shared.clone(),
+        }
+    }
+}
+
+// === impl Gate ===
+
+impl<S, V> Service<Request<Body>> for Gate<S, V>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+    S::Error: Send,
+    V: ClusterView,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, S::Error>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let admitted = match self.shared.admit(&mut request) {
+            Ok(admitted) => admitted,
+            Err(status) => return Box::pin(async move { Ok(status.into_http()) }),
+        };
+        // Use the instance that was polled ready, and keep a clone for the next call.
+        let fresh = self.inner.clone();
+        let inner = std::mem::replace(&mut self.inner, fresh);
+        let shared = self.shared.clone();
+        if admitted.asked.peer != Peer::Anonymous {
+            return route(shared, inner, request, admitted);
+        }
+        Box::pin(async move {
+            let answer = |request| route(shared.clone(), inner, request, admitted);
+            shared.anonymous.answer(request, answer).await
+        })
+    }
+}
+
+type Answer<S> = Result<Response<Body>, <S as Service<Request<Body>>>::Error>;
+
+/// Serves a call locally or forwards it.
+fn route<S, V>(
+    shared: Arc<Shared<V>>,
+    inner: S,
+    request: Request<Body>,
+    admitted: Admitted,
+) -> Pin<Box<dyn Future<Output = Answer<S>> + Send>>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Send + 'static,
+    S::Future: Send,
+    S::Error: Send,
+    V: ClusterView,
+{
+    match admitted.decision.route {
+        Route::Here => Box::pin(answer(shared, inner, request, admitted)),
+        Route::Leader => Box::pin(pass(shared, inner, request, admitted)),
+        Route::HereOnceLeading => Box::pin(async move {
+            match once_leading(shared.view.leader()).await {
+                Ok(()) => answer_anew(shared, inner, request, admitted).await,
+                Err(denied) => Ok(turned_away(&denied)),
+            }
+        }),
+    }
+}
+
+/// Serves a call until it completes, the caller loses access, or required leadership is lost.
+async fn answer<S, V>(
+    shared: Arc<Shared<V>>,
+    mut inner: S,
+    mut request: Request<Body>,
+    admitted: Admitted,
+) -> Answer<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    V: ClusterView,
+{
+    let caller = admitted.caller();
+    let is_revocable = !matches!(caller.kind, CallerKind::Anonymous | CallerKind::LocalSocket);
+    request.extensions_mut().insert(caller);
+    let serve = admitted.decision.row.serve;
+    let leader = serve.is_by_leader().then(|| shared.view.leader());
+    let answered = on_behalf_of(admitted.asked.call().login(), inner.call(request));
+    let answered = async {
+        let answer = answered.await?;
+        Ok(match leader {
+            Some(leader) => answer.map(|body| {
+                let over = Box::pin(deposed(leader));
+                Body::new(UntilOver::deposed(body, over))
+            }),
+            None => answer,
+        })
+    };
+    if !is_revocable {
+        return answered.await;
+    }
+    let mut over: Over = Box::pin(refused(shared, admitted));
+    tokio::select! {
+        biased;
+        answered = answered => Ok(answered?.map(|body| Body::new(UntilOver::refused(body, over)))),
+        refused = &mut over => Ok(refused.into_http()),
+    }
+}
+
+/// Authorizes a call again and serves it, after this manager has become the leader.
+async fn answer_anew<S, V>(
+    shared: Arc<Shared<V>>,
+    inner: S,
+    request: Request<Body>,
+    admitted: Admitted,
+) -> Answer<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    V: ClusterView,
+{
+    match shared.decide(admitted.asked) {
+        Ok(admitted) if admitted.decision.route == Route::Here => {
+            answer(shared, inner, request, admitted).await
+        }
+        Ok(_) => Ok(turned_away(&Denied::Loop)),
+        Err(denied) => Ok(status(&denied).into_http()),
+    }
+}
+
+/// Forwards a call to the leader, or serves it if this manager is elected meanwhile.
+async fn pass<S, V>(
+    shared: Arc<Shared<V>>,
+    inner: S,
+    request: Request<Body>,
+    admitted: Admitted,
+) -> Answer<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    V: ClusterView,
+{
+    let caller = admitted.caller();
+    let passed = Passed {
+        request,
+        caller: (admitted.asked.call().login())
+            .map_or(caller.forwarded(), |login| Some(Forwarded::User(login))),
+        remote_addr: caller.remote_addr,
+        repeatable: admitted.decision.row.serve == Serve::Read,
+    };
+    match shared.forwarder.pass(passed, shared.view.leader()).await {
+        Ok(Forwarding::Answer(answer)) => Ok(answer),
+        Ok(Forwarding::Here(request)) => answer_anew(shared, inner, request, admitted).await,
+        Err(status) => Ok(status.into_http()),
+    }
+}
+
+/// Completes with an error status when the caller loses access.
+async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> Status {
+    let Admitted {
+        asked,
+        mut standings,
+        ..
+    } = admitted;
+    let expires = asked.call().login().is_some();
+    loop {
+        let changed = tokio::select! {
+            changed = standings.changed() => changed,
+            () = async { sleep(EXPIRY_PERIOD).await }, if expires => Ok(()),
+        };
+        if changed.is_err() {
+            // The manager is stopping, which ends its streams anyway.
+            return std::future::pending().await;
+        }
+        if let Err(denied) = shared.decide(asked.clone()) {
+            return status(&denied);
+        }
+    }
+}
+
+/// Completes with an error status when this manager has lost leadership.
+async fn deposed(mut leader: watch::Receiver<Leader>) -> Status {
+    loop {
+        let lost = leader.wait_for(|now| *now != Leader::Here).await.is_ok();
+        if !lost {
+            // The manager is stopping, which ends its streams anyway.
+            return std::future::pending().await;
+        }
+        let again = async { leader.wait_for(|now| *now == Leader::Here).await.is_ok() };
+        tokio::select! {
+            true = again => {}
+            () = sleep(Duration::from_millis(DEPOSED_MS)) => {
+                return Status::unavailable(
+                    "this manager does not lead the cluster any more, and only the leader answers \
+                     this; try again",
+                );
+            }
+        }
+    }
+}
+
+/// Returns the response to a forwarded call when this manager is not the leader.
+fn turned_away(denied: &Denied) -> Response<Body> {
+    let mut answer = status(denied).into_http();
+    let yes = http::HeaderValue::from_static("true");
+    answer.headers_mut().insert(metadata::NOT_LEADING, yes);
+    answer
+}
+
+// === impl Asked ===
+
+impl Asked {
+    fn call(&self) -> Call<'static> {
+        Call {
+            method: self.method,
+            peer: self.peer,
+            forwarded: self.forwarded,
+            hops: self.hops,
+        }
+    }
+}
+
+// === impl Admitted ===
+
+impl Admitted {
+    fn caller(&self) -> Caller {
+        let policy::Caller {
+            kind,
+            subject,
+            forwarded_by,
+        } = self.decision.caller;
+        Caller {
+            kind,
+            subject,
+            forwarded_by,
+            remote_addr: self.asked.remote_addr,
+        }
+    }
+}
+
+// === impl Shared ===
+
+impl<V: ClusterView> Shared<V> {
+    /// Authorizes a call, and strips its forwarding metadata.
+    fn admit(&self, request: &mut Request<Body>) -> Result<Admitted, Status> {
+        let received = metadata::take(request.headers_mut());
+        let info = request
+            .extensions()
+            .get::<PeerInfo>()
+            .ok_or_else(|| Status::internal("the connection does not say who is calling"))?;
+        let peer = self.peer(info)?;
+        let trusted = peer.may_forward();
+        let forwarded = match received.forwarded.filter(|_| trusted).transpose() {
+            Ok(forwarded) => forwarded,
+            Err(unreadable) => return Err(Status::permission_denied(unreadable.to_string())),
+        };
+        let remote_addr = if forwarded.is_some() {
+            received.remote_addr
+        } else {
+            info.addr()
+        };
+        // Only methods in the policy table have a static name.
+        let path = request.uri().path();
+        let method = policy::row(path).map(|row| row.method).ok_or_else(|| {
+            let method = path.to_owned();
+            status(&Denied::UnknownMethod { method })
+        })?;
+        let asked = Asked {
+            method,
+            peer,
+            forwarded,
+            hops: received.hops,
+            remote_addr,
+        };
+        self.decide(asked).map_err(|denied| status(&denied))
+    }
+
+    fn decide(&self, asked: Asked) -> Result<Admitted, Denied> {
+        let mut standings = self.view.standings();
+        standings.mark_unchanged();
+        let call = asked.call();
+        let facts = GateFacts {
+            view: &self.view,
+            leads: *self.view.leader().borrow() == Leader::Here,
+        };
+        let decision = decide(&call, &facts)?;
+        Ok(Admitted {
+            asked,
+            decision,
+            standings,
+        })
+    }
+
+    fn peer(&self, info: &PeerInfo) -> Result<Peer, Status> {
+        match info {
+            PeerInfo::Anonymous { .. } => Ok(Peer::Anonymous),
+            PeerInfo::User { login, .. } => Ok(Peer::User(*login)),
+            PeerInfo::Local { .. } => Ok(Peer::LocalSocket(subject(&self.credentials.identity()))),
+            PeerInfo::Node { identity, .. } => {
+                // The handshake may have been long ago. Callers reconnect with a newer certificate.
+                match validity_problem(identity.not_before, identity.not_after, clock::now()) {
+                    Some(ClockProblem::Expired { .. }) => Err(Status::unauthenticated(
+                        "the certificate of this connection has expired; connect again with a \
+                         renewed one",
+                    )),
+                    _ => Ok(Peer::Node(subject(identity))),
+                }
+            }
+        }
+    }
+}
+
+/// Adapts the view for `policy`, with leadership read once per call.
+struct GateFacts<'a, V> {
+    view: &'a V,
+    leads: bool,
+}
+
+impl<V: ClusterView> policy::ClusterFacts for GateFacts<'_, V> {
+    fn cluster_id(&self) -> ClusterId {
+        self.view.cluster_id()
+    }
+
+    fn standing(&self, node_id: NodeId) -> Standing {
+        self.view.standing(node_id)
+    }
+
+    fn role(&self, login: Login) -> Option<Role> {
+        self.view.role(login)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leads
+    }
+}
+
+fn subject(identity: &Identity) -> Subject {
+    Subject {
+        node_id: identity.node_id,
+        role: identity.role,
+        cluster_id: identity.cluster_id,
+    }
+}
+
+fn status(denied: &Denied) -> Status {
+    let code = match denied.kind() {
+        DeniedKind::Unauthenticated => Code::Unauthenticated,
+        DeniedKind::PermissionDenied => Code::PermissionDenied,
+        DeniedKind::Unimplemented => Code::Unimplemented,
+        DeniedKind::Unavailable => Code::Unavailable,
+    };
+    let status = Status::new(code, denied.to_string());
+    match denied {
+        Denied::Removed { .. } => wire::Refusal::Removed.mark(status),
+        Denied::Demoted { .. } => wire::Refusal::NoManager.mark(status),
+        _ => status,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use http_body_util::BodyExt;
+    use pki::chain::NodeChain;
+    use pki::csr::CheckedCsr;
+    use pki::files::NodeCredentials;
+    use pki::{CertificateOrder, Csr, RootCa, Serial, issue};
+    use types::NodeRole;
+
+    use super::*;
+
+    const WATCH: &str = "/swarm.v1.Cluster/WatchService";
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    struct Led(watch::Sender<Leader>);
+
+    impl ClusterView for Led {
+        fn cluster_id(&self) -> ClusterId {
+            ClusterId::MIN
+        }
+
+        fn standing(&self, _: NodeId) -> Standing {
+            Standing::Known(NodeRole::Manager)
+        }
+
+        fn standings(&self) -> watch::Receiver<u64> {
+            watch::channel(0).1
+        }
+
+        fn leader(&self) -> watch::Receiver<Leader> {
+            self.0.subscribe()
+        }
+    }
+
+    fn credentials() -> Arc<Credentials> {
+        let ca = RootCa::generate(clock::now().minus(HOUR), Serial::new([5; 16])).expect("root");
+        let (csr, key) = Csr::generate().expect("request");
+        let csr = CheckedCsr::parse(csr.pem().as_bytes()).expect("own request");
+        let order = CertificateOrder {
+            csr: &csr,
+            node_id: NodeId::MIN,
+            role: NodeRole::Manager,
+            cluster_id: ClusterId::MIN,
+            now: clock::now(),
+            validity: HOUR,
+            serial: Serial::new([7; 16]),
+        };
+        let chain = NodeChain::parse(&issue(&ca, &order).expect("issue")).expect("chain");
+        let identity = chain.claimed_identity().expect("own certificate");
+        let node = NodeCredentials {
+            roots: ca.bundle().clone(),
+            chain,
+            key,
+            identity,
+        };
+        Credentials::new(node).expect("usable for TLS")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manager_that_ends_while_another_leads_ends_its_answers() {
+        let (says, leader) = watch::channel(Leader::Unknown);
+        drop(says);
+        let minute = Duration::from_secs(60);
+        let ended = tokio::time::timeout(minute, deposed(leader)).await;
+        assert!(ended.is_ok_and(|status| status.message().contains("does not lead")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_leader_to_reach_a_call_is_answered_within_five_seconds() {
+        let nowhere = Leader::Elsewhere(crate::LeaderAddress {
+            node_id: NodeId::MAX,
+            addr: "nowhere".to_owned(),
+            term: 1,
+        });
+        for (leader, why) in [
+            (Leader::Unknown, "no leader"),
+            (nowhere, "cannot be reached"),
+        ] {
+            let view = Arc::new(Led(watch::Sender::new(leader)));
+            let silent = tower::service_fn(|_: Request<Body>| {
+                std::future::pending::<Result<Response<Body>, Infallible>>()
+            });
+            let mut gate = GateLayer::new(credentials(), view).layer(silent);
+            let mut request = Request::new(Body::empty());
+            *request.uri_mut() = http::Uri::from_static(WATCH);
+            request
+                .extensions_mut()
+                .insert(PeerInfo::Local { uid: None });
+            let answer = tokio::time::timeout(Duration::from_secs(5), gate.call(request));
+            let answer = answer.await.expect("in time").expect("answered");
+            let status = Status::from_header_map(answer.headers()).expect("a status");
+            assert!(status.message().contains(why), "{status}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_was_passed_to_a_follower_is_turned_away_soon() {
+        let (_says, leader) = watch::channel(Leader::Elsewhere(crate::LeaderAddress {
+            node_id: NodeId::MAX,
+            addr: "nowhere".to_owned(),
+            term: 1,
+        }));
+        let led = tokio::time::timeout(Duration::from_secs(2), once_leading(leader)).await;
+        assert!(matches!(led, Ok(Err(Denied::Loop))));
+    }
+
+    #[tokio::test]
+    async fn a_local_reader_is_told_when_the_manager_that_answers_it_leads_no_more() {
+        let view = Arc::new(Led(watch::Sender::new(Leader::Here)));
+        // Sends one message, and then hangs.
+        let says_little = tower::service_fn(|_: Request<Body>| async {
+            let frames =
+                tokio_stream::once(Ok::<_, Status>(hyper::body::Frame::data("news".into())));
+            let frames = tokio_stream::StreamExt::chain(frames, tokio_stream::pending());
+            let body = Body::new(http_body_util::StreamBody::new(frames));
+            Ok::<_, Infallible>(Response::new(body))
+        });
+        let mut gate = GateLayer::new(credentials(), view.clone()).layer(says_little);
+        let mut request = Request::new(Body::empty());
+        *request.uri_mut() = http::Uri::from_static(WATCH);
+        request
+            .extensions_mut()
+            .insert(PeerInfo::Local { uid: None });
+        let mut body = gate.call(request).await.expect("answered").into_body();
+        let news = body.frame().await.expect("a frame").expect("whole");
+        assert_eq!(news.into_data().expect("data"), "news");
+        view.0.send_replace(Leader::Unknown);
+        let end = tokio::time::timeout(Duration::from_secs(10), body.frame());
+        let end = end.await.expect("in time").expect("a frame");
+        let trailers = end.expect("orderly").into_trailers().expect("trailers");
+        let status = Status::from_header_map(&trailers).expect("a status");
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.message().contains("does not lead"), "{status}");
+    }
+}
