@@ -76,7 +76,7 @@ pub(crate) enum Command {
     Dev(DevArgs),
     /// Watch the tasks of a daemon that has stopped; started by that daemon
     #[command(hide = true)]
-    StandIn(StandInArgs),
+    StandIn(KeepAliveArgs),
     /// Resume containers if the daemon dies during a snapshot; started by that daemon
     #[command(hide = true, name = node::GUARD_COMMAND)]
     PauseGuard(GuardArgs),
@@ -198,7 +198,7 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Args)]
-pub(crate) struct StandInArgs {
+pub(crate) struct KeepAliveArgs {
     /// How long at most
     #[arg(long)]
     pub seconds: u32,

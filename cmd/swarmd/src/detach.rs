@@ -11,7 +11,7 @@ use anyhow::Context;
 use node::Start;
 
 use crate::logging::open_log;
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 use crate::{exit, join_token};
 
 /// Tells a child that it has to leave its parent's session.
@@ -21,7 +21,7 @@ const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
 pub(crate) const READY: &str = "node ready";
 
 /// The prefix of the line that reports what the node is waiting for.
-pub(crate) const WAITS: &str = "not ready yet: ";
+pub(crate) const WAITING: &str = "not ready yet: ";
 
 /// The log file of a detached node, in the state directory.
 const LOG_FILE: &str = "swarmd.log";
@@ -53,8 +53,8 @@ pub(crate) fn is_child() -> bool {
 ///
 /// For `run`, the first "not ready" line is enough: the node may be waiting for others that are
 /// started only after this command returns.
-pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode> {
-    let start = &entry.start;
+pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::Result<ExitCode> {
+    let start = &start_options.start;
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(STATE_DIR_MODE)
@@ -71,7 +71,9 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
         _ => None,
     };
     let mut command = join_token::this_command(token)?;
-    if let (Some(key), Start::Run { .. } | Start::Restore { .. }) = (&entry.unlock_key, start) {
+    if let (Some(key), Start::Run { .. } | Start::Restore { .. }) =
+        (&start_options.unlock_key, start)
+    {
         join_token::pass_unlock_key(&mut command, key)?;
     }
     let mut child = command
@@ -87,7 +89,7 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
         if line.starts_with(READY) {
             return Ok(exit::DONE);
         }
-        if line.starts_with(WAITS) && matches!(start, Start::Run { .. }) {
+        if line.starts_with(WAITING) && matches!(start, Start::Run { .. }) {
             let log = path.display();
             println!("the node runs in the background and keeps waiting; its log is {log}");
             return Ok(exit::DONE);
@@ -96,7 +98,7 @@ pub(crate) fn detach(state_dir: &Path, entry: &Entry) -> anyhow::Result<ExitCode
     let status = child.wait().context("cannot wait for the child")?;
     let why = reason(&path, begin).unwrap_or_else(|| status.to_string());
     let (why, hints) = why.split_at(why.find('\n').unwrap_or(why.len()));
-    exit::say(&format!("{why}; the log is {}{hints}", path.display()));
+    exit::print_error(&format!("{why}; the log is {}{hints}", path.display()));
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(exit::FAILED, ExitCode::from))
 }
@@ -114,12 +116,12 @@ fn reason(path: &Path, begin: u64) -> Option<String> {
     log.seek(SeekFrom::Start(begin)).ok()?;
     let mut text = String::new();
     log.take(REASON_BYTES_MAX).read_to_string(&mut text).ok()?;
-    let said = text.lines().rev().find_map(|l| l.strip_prefix("swarmd: "));
-    let said = said.or_else(|| text.lines().next_back())?;
-    let after = text.rsplit_once(said)?.1.lines().skip(1);
+    let output = text.lines().rev().find_map(|l| l.strip_prefix("swarmd: "));
+    let output = output.or_else(|| text.lines().next_back())?;
+    let after = text.rsplit_once(output)?.1.lines().skip(1);
     let hints = after.take_while(|line| line.starts_with("hint: "));
     Some(
-        [said]
+        [output]
             .into_iter()
             .chain(hints)
             .collect::<Vec<_>>()

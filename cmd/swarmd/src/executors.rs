@@ -9,7 +9,7 @@ use executor::Executor;
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress, PatientDocker, PullPolicy};
 use executor_process::{ProcessConfig, ProcessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
-use node::{LazyPlane, Memory, Runner, Start};
+use node::{ExecutorSettings, LazyPlane, SavedState, Start};
 use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
@@ -34,19 +34,19 @@ pub(crate) fn become_shim() -> Option<PathBuf> {
 }
 
 /// The selected executor and its settings.
-pub(crate) struct Chosen {
+pub(crate) struct SelectedExecutor {
     pub executor: Arc<dyn Executor>,
     /// The node's data plane, which the executor shares.
     pub plane: Arc<LazyPlane>,
-    pub runner: Runner,
+    pub runner: ExecutorSettings,
 }
 
 /// Creates the requested executor. `auto` selects the saved one, or else detects one. A node that
 /// resumes with Docker waits for the engine, because its tasks are there.
-pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
+pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<SelectedExecutor> {
     let before = match start {
-        Start::Run { .. } => ran_before(&args.state_dir),
-        Start::Restore { options, .. } if !options.drill => ran_before(&args.state_dir),
+        Start::Run { .. } => saved_executor(&args.state_dir),
+        Start::Restore { options, .. } if !options.drill => saved_executor(&args.state_dir),
         Start::Init | Start::Join { .. } | Start::Restore { .. } => None,
     };
     let host = args.docker_host.clone();
@@ -80,7 +80,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
                  --executor process to run tasks as host processes"
             ),
             Err(_) => {
-                report::say(
+                report::print_line(
                     "Docker Engine is not installed: tasks run as host processes, now and after a \
                      restart",
                 );
@@ -95,13 +95,13 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
              is not stopped"
         );
     }
-    let runner = Runner {
+    let runner = ExecutorSettings {
         executor: executor.name().to_owned(),
         docker_host: host.map(str::to_owned),
         always_pulls,
         registry_config,
     };
-    Ok(Chosen {
+    Ok(SelectedExecutor {
         executor,
         plane,
         runner,
@@ -109,7 +109,10 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
 }
 
 /// Returns the file with the node's registry credentials. A newly given file must be readable.
-fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<Option<PathBuf>> {
+fn registry_config(
+    args: &NodeArgs,
+    before: Option<&ExecutorSettings>,
+) -> anyhow::Result<Option<PathBuf>> {
     match args.registry_config.as_deref() {
         None => Ok(before.and_then(|before| before.registry_config.clone())),
         Some("") => Ok(None),
@@ -132,14 +135,14 @@ fn is_installed(address: &EngineAddress) -> bool {
 
 /// Returns the saved executor. If that is lost, existing process records imply the process
 /// executor.
-fn ran_before(state_dir: &Path) -> Option<Runner> {
-    Memory::runner_of(state_dir).or_else(|| {
+fn saved_executor(state_dir: &Path) -> Option<ExecutorSettings> {
+    SavedState::executor_settings(state_dir).or_else(|| {
         std::fs::read_dir(processes_dir(state_dir))
             .ok()?
             .next()
-            .map(|_| Runner {
+            .map(|_| ExecutorSettings {
                 executor: ExecutorKind::Process.name().to_owned(),
-                ..Runner::default()
+                ..ExecutorSettings::default()
             })
     })
 }
@@ -149,7 +152,7 @@ fn processes_dir(state_dir: &Path) -> PathBuf {
 }
 
 /// Resolves `auto` to the saved executor, if there is one.
-fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
+fn kind(args: &NodeArgs, before: Option<&ExecutorSettings>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
     match args.executor {
         ExecutorKind::Auto => {
@@ -169,7 +172,7 @@ pub(crate) async fn of_stopped(
     state_dir: &Path,
     host: Option<&str>,
 ) -> anyhow::Result<Arc<dyn Executor>> {
-    let before = ran_before(state_dir).unwrap_or_default();
+    let before = saved_executor(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
         "docker" => Arc::new(PatientDocker::new(docker(host, false)?, Arc::default())),

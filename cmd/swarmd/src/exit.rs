@@ -26,10 +26,10 @@ pub(crate) const REMOVED: u8 = 4;
 /// violate its durability guarantees.
 pub(crate) const STATE_LOST: u8 = 5;
 
-type Covers = fn(&NodeError) -> bool;
+type Predicate = fn(&NodeError) -> bool;
 
 /// The errors that a restart cannot fix, with their exit codes.
-const FINAL: [(u8, Covers); 3] = {
+const FINAL: [(u8, Predicate); 3] = {
     use NodeError as E;
     [
         (USAGE, |e| {
@@ -44,7 +44,7 @@ const FINAL: [(u8, Covers); 3] = {
                     | E::DamagedLog { .. }
                     | E::LostLog { .. }
                     | E::KeysLost { .. }
-                    | E::Remains { .. }
+                    | E::UnidentifiedCluster { .. }
                     | E::RestoreInterrupted { .. }
                     | E::Duplicate(_)
             )
@@ -61,7 +61,7 @@ pub(crate) fn of(error: &anyhow::Error) -> ExitCode {
 }
 
 /// Formats an error with its causes. The message of a `NodeError` already includes them.
-pub(crate) fn sentence(error: &anyhow::Error) -> String {
+pub(crate) fn format_error(error: &anyhow::Error) -> String {
     match error.downcast_ref::<NodeError>() {
         Some(whole) => whole.to_string(),
         None => format!("{error:#}"),
@@ -69,12 +69,12 @@ pub(crate) fn sentence(error: &anyhow::Error) -> String {
 }
 
 /// Prints the final error to standard error, and ignores write failures.
-pub(crate) fn say(sentence: &str) {
-    let mut text = format!("swarmd: {sentence}\n").into_bytes();
+pub(crate) fn print_error(message: &str) {
+    let mut text = format!("swarmd: {message}\n").into_bytes();
     if journal::is_stderr() {
         text = journal::with_priority(tracing::Level::ERROR, &text);
     }
-    let _unread = std::io::stderr().write_all(&text);
+    let _ignored = std::io::stderr().write_all(&text);
 }
 
 #[cfg(test)]

@@ -12,13 +12,13 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use executor_process::ProcessRef;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use node::{Handover, NoHandover, Node, StandIn};
+use node::{Handover, KeepAlive, KeepAliveNotNeeded, Node};
 use storage::StateDir;
 use tokio::task::spawn_blocking;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cli::{NodeArgs, StandInArgs};
+use crate::cli::{KeepAliveArgs, NodeArgs};
 use crate::{exit, shutdown};
 
 /// The PID file, in the state directory. The process exits when the file no longer has its PID.
@@ -38,22 +38,22 @@ const LAUNCH_TIME_MAX_UNDER_SYSTEMD: Duration = Duration::from_secs(20);
 const COPY_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// How often the process checks the tasks and looks for the next daemon.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long DNS is still served after the next daemon has a session, while it loads its networks.
-const NAMES_OVERLAP: Duration = Duration::from_secs(3);
+const DNS_OVERLAP: Duration = Duration::from_secs(3);
 
 /// The time for telling the managers to stop waiting for the node.
-const LAST_CALLS: Duration = Duration::from_secs(1);
+const FINAL_HEARTBEATS: Duration = Duration::from_secs(1);
 
 /// The settings of the keep-alive process.
 #[derive(Debug, Clone)]
-pub(crate) struct Absence {
+pub(crate) struct KeepAliveConfig {
     state_dir: PathBuf,
     seconds: u32,
 }
 
-impl Absence {
+impl KeepAliveConfig {
     pub(crate) fn of(args: &NodeArgs) -> Self {
         Self {
             state_dir: args.state_dir.clone(),
@@ -65,7 +65,7 @@ impl Absence {
     /// is shutting down, takes the tasks out of load balancing instead.
     pub(crate) async fn begin(self, node: &Node) {
         let seconds = self.seconds;
-        if shutdown::is_under_way().await {
+        if shutdown::is_in_progress().await {
             log_none("the machine is shutting down");
             return shutdown::withdraw(node).await;
         }
@@ -74,7 +74,7 @@ impl Absence {
         }
         match self.start(node).await {
             Ok(pid) => tracing::info!(pid, seconds, "started the keep-alive process"),
-            Err(error) if error.is::<NoHandover>() => log_none(&error.to_string()),
+            Err(error) if error.is::<KeepAliveNotNeeded>() => log_none(&error.to_string()),
             Err(error) if error.is::<Elapsed>() => {
                 tracing::warn!("the keep-alive process is not ready in time");
             }
@@ -148,7 +148,7 @@ pub(crate) fn dismiss(state_dir: &Path) {
 }
 
 /// The entry point of the keep-alive process.
-pub(crate) fn main(args: &StandInArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn main(args: &KeepAliveArgs) -> anyhow::Result<ExitCode> {
     executor_process::inherited::close();
     nix::unistd::setsid().context("cannot leave the daemon's session")?;
     let _only_a_name = nix::sys::prctl::set_name(c"swarmd-stand-in");
@@ -156,12 +156,12 @@ pub(crate) fn main(args: &StandInArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(stand_in(args, handover))?;
+    runtime.block_on(run(args, handover))?;
     runtime.shutdown_background();
     Ok(exit::DONE)
 }
 
-async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> {
+async fn run(args: &KeepAliveArgs, handover: Handover) -> anyhow::Result<()> {
     let dir = &args.state_dir;
     let seen = |task: &node::TaskProcess| Some((ProcessRef::of(task.pid).ok()?, task.is_job));
     let tasks: Vec<_> = handover.processes.iter().filter_map(seen).collect();
@@ -174,7 +174,7 @@ async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> 
         .iter()
         .any(|task| !task.is_job && seen(task).is_none());
     let stopping = StateDir::holder(dir)?;
-    let mut stand_in = StandIn::start(handover).await.map_err(|e| anyhow!(e))?;
+    let mut keep_alive = KeepAlive::start(handover).await.map_err(|e| anyhow!(e))?;
     let own = std::process::id().to_string();
     fs::write(dir.join(PID_FILE), &own).context("cannot write to the state directory")?;
     nix::unistd::dup2_stderr(File::options().write(true).open("/dev/null")?)?;
@@ -183,28 +183,28 @@ async fn stand_in(args: &StandInArgs, handover: Handover) -> anyhow::Result<()> 
     // A daemon of 0.1.0 does not remove the PID file.
     let has_daemon = || StateDir::holder(dir).is_ok_and(|pid| pid.is_some() && pid != stopping);
     let until = Instant::now() + Duration::from_secs(args.seconds.into());
-    let last_words = loop {
+    let linger = loop {
         if has_daemon() {
-            stand_in.expect_session();
+            keep_alive.expect_session();
         }
-        if !is_wanted() || stand_in.has_session() {
-            stand_in.fall_silent();
-            break NAMES_OVERLAP;
+        if !is_wanted() || keep_alive.has_session() {
+            keep_alive.stop_heartbeats();
+            break DNS_OVERLAP;
         }
         let (run, ended): (Vec<_>, Vec<_>) = tasks.iter().partition(|(task, _)| task.is_alive());
         let is_over = run.is_empty() || Instant::now() >= until;
         // A failed task would not be replaced while the managers wait for the node.
         if is_over || has_lost_one || ended.iter().any(|(_, is_job)| !is_job) {
-            stand_in.give_up();
+            keep_alive.give_up();
         }
         if is_over {
-            break LAST_CALLS;
+            break FINAL_HEARTBEATS;
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     };
     if is_wanted() {
         dismiss(dir);
     }
-    sleep(last_words).await;
+    sleep(linger).await;
     Ok(())
 }

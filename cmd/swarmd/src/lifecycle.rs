@@ -8,23 +8,23 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use types::node::Availability;
 
 use crate::cli::{AvailabilityArg, NodeArgs};
-use crate::executors::Chosen;
-use crate::keep_alive::{self, Absence};
+use crate::executors::SelectedExecutor;
+use crate::keep_alive::{self, KeepAliveConfig};
 use crate::ready::announce;
 use crate::report::{self, Reporter};
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 use crate::{detach, systemd_launch};
 
 /// The shutdown timeout. The daemon is documented to exit within ten seconds of SIGTERM.
-const STOP_MAX: Duration = Duration::from_secs(9);
+const STOP_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// The minimum time for stopping the node, if a slow machine under systemd has used up `STOP_MAX`.
-const STOP_MIN: Duration = Duration::from_secs(2);
+/// The minimum time for stopping the node, if a slow machine under systemd has used up `STOP_TIMEOUT`.
+const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// How often the node's status is polled.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 
-fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
+fn config(args: NodeArgs, start_options: StartOptions, chosen: SelectedExecutor) -> NodeConfig {
     NodeConfig {
         state_dir: args.state_dir,
         listen_addr: args.listen_addr,
@@ -40,15 +40,15 @@ fn config(args: NodeArgs, entry: Entry, chosen: Chosen) -> NodeConfig {
             AvailabilityArg::Pause => Availability::Pause,
             AvailabilityArg::Drain => Availability::Drain,
         },
-        start: entry.start,
-        managers: entry.managers,
-        address_pool: entry.address_pool,
+        start: start_options.start,
+        managers: start_options.managers,
+        address_pool: start_options.address_pool,
         data_path: node::DataPathOptions {
             addr: args.data_path_addr,
-            port: entry.data_path_port,
-            encrypt: entry.encrypt_traffic,
+            port: start_options.data_path_port,
+            encrypt: start_options.encrypt_traffic,
         },
-        unlock_key: entry.unlock_key,
+        unlock_key: start_options.unlock_key,
         metrics_addr: args.metrics_addr,
     }
 }
@@ -69,7 +69,7 @@ impl Signals {
     }
 
     /// Waits for a signal, then logs it and notifies systemd.
-    pub(crate) async fn told_to_stop(&mut self) {
+    pub(crate) async fn recv(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
@@ -82,22 +82,22 @@ impl Signals {
 /// Starts a node.
 pub(crate) async fn start(
     args: NodeArgs,
-    entry: Entry,
-    chosen: Chosen,
+    start_options: StartOptions,
+    chosen: SelectedExecutor,
 ) -> anyhow::Result<(Node, Reporter)> {
     let reporter = Reporter::new(args.state_dir.clone(), chosen.runner.executor.clone());
-    let node = Node::start(config(args, entry, chosen)).await?;
+    let node = Node::start(config(args, start_options, chosen)).await?;
     tokio::spawn(crate::console::serve(node.handle()));
     Ok((node, reporter))
 }
 
 /// Reports a node's status until it exits on its own.
-async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyhow::Result<()> {
-    let tell = |status: &Status| {
+async fn monitor(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyhow::Result<()> {
+    let on_waiting = |status: &Status| {
         reporter.report(status);
-        waits(status, resumes);
+        report_waiting(status, resumes);
     };
-    let mut ready = node.ready(tell).await?;
+    let mut ready = node.ready(on_waiting).await?;
     // Print tokens only for `swarmd init`, never to the journal of a daemon on standby.
     ready.join_tokens.take_if(|_| resumes);
     ready.unlock_key.take_if(|_| resumes);
@@ -114,23 +114,23 @@ async fn attend(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyho
     }
 }
 
-/// Reports a node's status until it exits, or stops it when `told` completes. That future yields
+/// Reports a node's status until it exits, or stops it when `stop_requested` completes. That future yields
 /// keep-alive settings if the node is expected to return.
-pub(crate) async fn attend_until(
+pub(crate) async fn monitor_until(
     mut node: Node,
     reporter: Reporter,
     resumes: bool,
-    told: impl Future<Output = Option<Absence>>,
+    stop_requested: impl Future<Output = Option<KeepAliveConfig>>,
 ) -> anyhow::Result<()> {
-    let absence = tokio::select! {
-        ended = attend(&mut node, reporter, resumes) => return ended,
-        absence = told => absence,
+    let keep_alive_config = tokio::select! {
+        ended = monitor(&mut node, reporter, resumes) => return ended,
+        keep_alive_config = stop_requested => keep_alive_config,
     };
-    let deadline = tokio::time::Instant::now() + STOP_MAX;
-    if let Some(absence) = absence {
-        absence.begin(&node).await;
+    let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
+    if let Some(keep_alive_config) = keep_alive_config {
+        keep_alive_config.begin(&node).await;
     }
-    let deadline = deadline.max(tokio::time::Instant::now() + STOP_MIN);
+    let deadline = deadline.max(tokio::time::Instant::now() + STOP_TIMEOUT_MIN);
     match tokio::time::timeout_at(deadline, node.stop()).await {
         Ok(stopped) => stopped?,
         Err(_) => tracing::warn!("not everything ended in time"),
@@ -141,13 +141,13 @@ pub(crate) async fn attend_until(
 /// Tells the parent of a background node what the node is waiting for. In the foreground, the log
 /// does that. A resuming node now counts as started, since its peers may be started only
 /// afterwards.
-fn waits(status: &Status, resumes: bool) {
+fn report_waiting(status: &Status, resumes: bool) {
     if resumes {
         report::notify("READY=1");
     }
     if let Some(reason) = &status.waiting_for
         && (detach::is_child() || systemd_launch::is_launched())
     {
-        report::say(format_args!("{}{reason}", detach::WAITS));
+        report::print_line(format_args!("{}{reason}", detach::WAITING));
     }
 }

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_that_nobody_reads_holds_nobody_up_and_says_what_it_dropped() {
+    fn stalled_log_does_not_block_and_reports_dropped_lines() {
         let (reader, pipe) = io::pipe().unwrap();
         let mut log = LogWriter::start(pipe).unwrap();
         log.write_all(&vec![b'x'; 4 << 20]).unwrap();

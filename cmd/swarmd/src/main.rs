@@ -38,7 +38,7 @@ use clap::Parser;
 
 use cli::{Cli, Command, Common, NodeArgs};
 
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 
 /// jemalloc returns freed memory to the kernel. Its settings are in `.cargo/config.toml`.
 #[global_allocator]
@@ -54,9 +54,9 @@ fn main() -> ExitCode {
     match dispatch(cli) {
         Ok(code) => code,
         Err(error) => {
-            let sentence = exit::sentence(&error);
-            exit::say(&sentence);
-            systemd_launch::failed(&sentence).unwrap_or_else(|| exit::of(&error))
+            let message = exit::format_error(&error);
+            exit::print_error(&message);
+            systemd_launch::failed(&message).unwrap_or_else(|| exit::of(&error))
         }
     }
 }
@@ -65,16 +65,16 @@ fn main() -> ExitCode {
 fn enter(
     common: Common,
     args: NodeArgs,
-    entry: Entry,
+    start_options: StartOptions,
     no_systemd: bool,
 ) -> anyhow::Result<ExitCode> {
     if !no_systemd
         && systemd_launch::applies(common.detach, &args)
-        && let Some(code) = systemd_launch::request(&entry.start)?
+        && let Some(code) = systemd_launch::request(&start_options.start)?
     {
         return Ok(code);
     }
-    run::node(common, args, entry)
+    run::node(common, args, start_options)
 }
 
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
@@ -84,14 +84,14 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             if args.encrypt_traffic {
                 node::check_wireguard().context("cannot use --encrypt-traffic")?;
             }
-            let entry = Entry {
+            let start_options = StartOptions {
                 data_path_port: args.data_path_port.unwrap_or_default(),
                 encrypt_traffic: args.encrypt_traffic,
                 address_pool: args.address_pool().unwrap_or_else(|usage| usage.exit()),
                 unlock_key: args.autolock.then(seal::Key::generate),
                 ..node::Start::Init.into()
             };
-            enter(args.common, args.node, entry, args.no_systemd)
+            enter(args.common, args.node, start_options, args.no_systemd)
         }
         Command::Join(args) => {
             let start = node::Start::Join {
@@ -109,13 +109,13 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
                 force_new_cluster: args.force_new_cluster,
                 allow_second_cluster: args.allow_second_cluster,
             };
-            let entry = Entry {
+            let start_options = StartOptions {
                 managers: args.managers,
                 standby: args.standby,
                 unlock_key: unlock::read(&args.key)?,
                 ..start.into()
             };
-            run::node(args.common, args.node, entry)
+            run::node(args.common, args.node, start_options)
         }
         Command::Restore(args) => restore::restore(args),
         Command::Recover(args) => restore::recover(&args),

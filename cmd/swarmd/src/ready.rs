@@ -18,7 +18,7 @@ Every change made after that time is undone:
 /// Reports readiness to systemd and on standard output, and ignores write failures.
 pub(crate) fn announce(ready: &Ready) {
     report::notify("READY=1");
-    let _unread = write_ready(&mut std::io::stdout(), ready);
+    let _ignored = write_ready(&mut std::io::stdout(), ready);
 }
 
 fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 const STATUS_FILE: &str = "status";
 
 /// The first line of a ready node's status.
-pub(crate) const SERVES: &str = "State:     ready\n";
+pub(crate) const READY_LINE: &str = "State:     ready\n";
 
 /// Reports each change of the status.
 pub(crate) struct Reporter {
@@ -125,6 +125,6 @@ pub(crate) fn notify(line: &str) {
 }
 
 /// Prints a line. Unlike `println!`, it does not panic if the terminal is closed.
-pub(crate) fn say(line: impl Display) {
-    let _unread = writeln!(io::stdout(), "{line}");
+pub(crate) fn print_line(line: impl Display) {
+    let _ignored = writeln!(io::stdout(), "{line}");
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::{RecoverArgs, RestoreArgs};
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 use crate::{exit, join_token, run, unlock};
 
 const WHAT_NEXT: &str = "\
@@ -30,7 +30,7 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
         writeln!(
             std::io::stdout(),
             "{}",
-            node::Backup::read(&file, unlock::read(&key)?.as_ref())?.describe()
+            node::StateBackup::read(&file, unlock::read(&key)?.as_ref())?.describe()
         )?;
         return Ok(exit::DONE);
     }
@@ -40,11 +40,11 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
         force,
         allow_second_cluster,
     };
-    let entry = Entry {
+    let start_options = StartOptions {
         unlock_key: unlock::read(&key)?,
         ..node::Start::Restore { file, options }.into()
     };
-    run::node(common, node, entry)
+    run::node(common, node, start_options)
 }
 
 /// Describes a stopped manager's state and the next steps.

@@ -9,15 +9,19 @@ use node::Start;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cli::{Common, NodeArgs};
-use crate::keep_alive::Absence;
-use crate::lifecycle::{Signals, attend_until};
-use crate::start_options::Entry;
+use crate::keep_alive::KeepAliveConfig;
+use crate::lifecycle::{Signals, monitor_until};
+use crate::start_options::StartOptions;
 use crate::{detach, engine_api, exit, logging, open_files, standby, systemd_launch};
 
 /// Runs a node until it receives a stop signal or fails.
-pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
+pub(crate) fn node(
+    common: Common,
+    args: NodeArgs,
+    start_options: StartOptions,
+) -> anyhow::Result<ExitCode> {
     if common.detach && !detach::is_child() && !systemd_launch::is_launched() {
-        return detach::detach(&args.state_dir, &entry);
+        return detach::detach(&args.state_dir, &start_options);
     }
     logging::start(&common)?;
     open_files::raise();
@@ -25,7 +29,7 @@ pub(crate) fn node(common: Common, args: NodeArgs, entry: Entry) -> anyhow::Resu
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let code = runtime.block_on(serve(args, entry));
+    let code = runtime.block_on(serve(args, start_options));
     // Remaining work, such as a blocked engine call, must not delay the exit.
     runtime.shutdown_timeout(Duration::from_millis(200));
     code
@@ -46,25 +50,25 @@ async fn reopen_logs(mut hangup: Signal, state_dir: PathBuf) {
     }
 }
 
-async fn serve(args: NodeArgs, entry: Entry) -> anyhow::Result<ExitCode> {
+async fn serve(args: NodeArgs, start_options: StartOptions) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::watch()?;
     let hangup = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
     tokio::spawn(reopen_logs(hangup, args.state_dir.clone()));
-    if entry.standby {
-        return standby::serve(args, entry, signals).await;
+    if start_options.standby {
+        return standby::serve(args, start_options, signals).await;
     }
-    let resumes = matches!(entry.start, Start::Run { .. });
-    let absence = Absence::of(&args);
+    let resumes = matches!(start_options.start, Start::Run { .. });
+    let keep_alive_config = KeepAliveConfig::of(&args);
     // Startup may wait long for other nodes. It is crash-safe, so it can be cancelled.
     let (node, reporter, _api) = tokio::select! {
-        begun = engine_api::begin(args, entry) => begun?,
-        () = signals.told_to_stop() => return Ok(exit::DONE),
+        begun = engine_api::begin(args, start_options) => begun?,
+        () = signals.recv() => return Ok(exit::DONE),
     };
-    let told = async {
-        signals.told_to_stop().await;
-        Some(absence)
+    let stop_requested = async {
+        signals.recv().await;
+        Some(keep_alive_config)
     };
-    attend_until(node, reporter, resumes, told).await?;
+    monitor_until(node, reporter, resumes, stop_requested).await?;
     Ok(exit::DONE)
 }
 
@@ -78,7 +82,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[tokio::test]
-    async fn a_node_that_waits_for_a_manager_to_let_it_in_stops_when_it_is_told_to() {
+    async fn sigterm_stops_a_node_that_is_still_joining() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let manager = silent.local_addr().unwrap().to_string();
         let token = format!("SWMTKN-1-{}-{}", "0".repeat(50), "0".repeat(25));
@@ -101,14 +105,14 @@ mod tests {
             token,
             addr: args.addr,
         };
-        let tell = async {
+        let send_signal = async {
             // The signal handlers are installed before the node dials.
             let dialled = tokio::time::timeout(Duration::from_secs(30), silent.accept());
             let dialled = dialled.await.expect("in time").unwrap();
             raise(Signal::SIGTERM).unwrap();
             dialled
         };
-        let (code, _dialled) = tokio::join!(serve(args.node, start.into()), tell);
+        let (code, _dialled) = tokio::join!(serve(args.node, start.into()), send_signal);
         assert_eq!(code.unwrap(), exit::DONE);
         std::fs::remove_dir_all(dir).unwrap();
     }

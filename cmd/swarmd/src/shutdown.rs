@@ -23,16 +23,16 @@ pub(crate) fn is_under_systemd() -> bool {
 
 /// Returns whether systemd is shutting the machine down. The engine then stops next, and its
 /// containers may be slow to exit.
-pub(crate) async fn is_under_way() -> bool {
+pub(crate) async fn is_in_progress() -> bool {
     if !is_under_systemd() {
         return false;
     }
     let ask = || Command::new("systemctl").arg("is-system-running").output();
-    let said = timeout(SYSTEMD_TIME_MAX, tokio::task::spawn_blocking(ask)).await;
-    if said.is_err() {
+    let output = timeout(SYSTEMD_TIME_MAX, tokio::task::spawn_blocking(ask)).await;
+    if output.is_err() {
         tracing::warn!("systemd did not say whether the machine is shutting down");
     }
-    matches!(said, Ok(Ok(Ok(said))) if said.stdout.trim_ascii() == b"stopping")
+    matches!(output, Ok(Ok(Ok(output))) if output.stdout.trim_ascii() == b"stopping")
 }
 
 /// Takes the node's tasks out of load balancing while they still answer.

@@ -15,15 +15,15 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::cli::{self, Cli, NodeArgs};
-use crate::keep_alive::Absence;
+use crate::keep_alive::KeepAliveConfig;
 use crate::lifecycle::{self, Signals};
 use crate::report::{self, Reporter};
 use crate::sockets::sockets;
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 use crate::{detach, engine_api, executors, exit, unlock};
 
 /// How long `init` and `join` wait for the node to be ready, as with dockerd.
-const READY_MAX: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 
 const NO_CLUSTER: &str = "this node is in no cluster; `docker swarm init` or `join` puts it in one";
 
@@ -35,26 +35,26 @@ struct Daemon {
     /// starts.
     lock: Option<StateDir>,
     /// The start that waits for the unlock key.
-    locked: Option<(Locked, Entry)>,
+    locked: Option<(Locked, StartOptions)>,
     /// The last node's vault, so that this process asks for the unlock key only once.
     vault: Option<Vault>,
 }
 
 struct Running {
-    stop: oneshot::Sender<Option<Absence>>,
+    stop: oneshot::Sender<Option<KeepAliveConfig>>,
     task: JoinHandle<anyhow::Result<()>>,
 }
 
 /// Runs until a stop signal, or until an error that a restart may fix.
 pub(crate) async fn serve(
     mut args: NodeArgs,
-    entry: Entry,
+    start_options: StartOptions,
     mut signals: Signals,
 ) -> anyhow::Result<ExitCode> {
     let lock = Some(StateDir::open(&args.state_dir)?);
     // Pin the executor: leaving deletes the saved choice, but the API keeps proxying to this
     // engine.
-    let runner = executors::choose(&args, &entry.start).await?.runner;
+    let runner = executors::choose(&args, &start_options.start).await?.runner;
     args.executor = ValueEnum::from_str(&runner.executor, false).unwrap_or(args.executor);
     args.docker_host.clone_from(&runner.docker_host);
     let api = engine_api::serve(&sockets(&args), &runner).await?;
@@ -67,46 +67,46 @@ pub(crate) async fn serve(
         vault: None,
     };
     tokio::select! {
-        ended = Box::pin(daemon.run(entry)) => ended?,
-        () = signals.told_to_stop() => {
-            let absence = Absence::of(&daemon.args);
-            daemon.stop_node(Some(absence)).await?;
+        ended = Box::pin(daemon.run(start_options)) => ended?,
+        () = signals.recv() => {
+            let keep_alive_config = KeepAliveConfig::of(&daemon.args);
+            daemon.stop_node(Some(keep_alive_config)).await?;
         }
     }
     Ok(exit::DONE)
 }
 
 impl Daemon {
-    async fn run(&mut self, entry: Entry) -> anyhow::Result<()> {
+    async fn run(&mut self, start_options: StartOptions) -> anyhow::Result<()> {
         let mut orders = self.api.orders();
-        self.resume(entry).await?;
+        self.resume(start_options).await?;
         loop {
             let ended = async { Some((&mut self.node.as_mut()?.task).await) };
             let unlocked = async { Some(self.locked.as_ref()?.0.key().await) };
             tokio::select! {
                 Some((command, reply)) = orders.recv() => {
                     self.api.set_phase(Phase::Pending);
-                    let outcome = self.obey(command).await;
+                    let outcome = self.execute(command).await;
                     // The command may have failed halfway, so resume from the state directory.
                     if self.node.is_none() {
-                        self.resume(run_entry(false)).await?;
+                        self.resume(resume_options(false)).await?;
                     }
-                    let _gone = reply.send(outcome.map_err(refusal));
+                    let _gone = reply.send(outcome.map_err(api_error));
                 }
                 Some(key) = unlocked => {
-                    let entry = self.stop_waiting().await.unwrap_or_else(|| run_entry(false));
-                    self.resume(Entry { unlock_key: Some(key), ..entry }).await?;
+                    let start_options = self.stop_waiting().await.unwrap_or_else(|| resume_options(false));
+                    self.resume(StartOptions { unlock_key: Some(key), ..start_options }).await?;
                 }
                 Some(ended) = ended => match ended? {
                     Ok(()) => return Ok(()),
-                    Err(error) => self.outlive(error)?,
+                    Err(error) => self.handle_node_error(error)?,
                 },
             }
         }
     }
 
     /// Starts the node of the state directory, if there is one.
-    async fn resume(&mut self, mut entry: Entry) -> anyhow::Result<()> {
+    async fn resume(&mut self, mut start_options: StartOptions) -> anyhow::Result<()> {
         let dir = self.lock()?;
         // Starting a node would first resolve addresses, which `docker swarm` has not supplied yet.
         if dir.cluster_id().is_ok_and(|id| id.is_none())
@@ -116,15 +116,15 @@ impl Daemon {
         }
         // Release the directory, because waiting for the key locks it again.
         self.lock.take_if(|dir| dir.vault().is_locked());
-        entry.unlock_key = entry.unlock_key.or_else(|| self.unlock_key());
-        if let Some(locked) = unlock::find(&self.args, &entry).await? {
+        start_options.unlock_key = start_options.unlock_key.or_else(|| self.unlock_key());
+        if let Some(locked) = unlock::find(&self.args, &start_options).await? {
             unlock::announce(&locked, &self.args.state_dir, &self.api);
-            self.locked = Some((locked, entry));
+            self.locked = Some((locked, start_options));
             return Ok(());
         }
-        match self.start_node(self.args.clone(), entry).await {
-            Ok((node, reporter)) => self.attend(node, reporter),
-            Err(error) => self.outlive(error)?,
+        match self.start_node(self.args.clone(), start_options).await {
+            Ok((node, reporter)) => self.monitor(node, reporter),
+            Err(error) => self.handle_node_error(error)?,
         }
         Ok(())
     }
@@ -134,16 +134,16 @@ impl Daemon {
     }
 
     /// Ends the wait for the unlock key, and returns the start that waited.
-    async fn stop_waiting(&mut self) -> Option<Entry> {
-        let (locked, entry) = self.locked.take()?;
+    async fn stop_waiting(&mut self) -> Option<StartOptions> {
+        let (locked, start_options) = self.locked.take()?;
         unlock::finish(locked, &self.args.state_dir, &self.api).await;
-        Some(entry)
+        Some(start_options)
     }
 
     /// Continues without a node after an error, unless a restart of the process may fix it.
-    fn outlive(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+    fn handle_node_error(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
         self.node = None;
-        let why = exit::sentence(&error);
+        let why = exit::format_error(&error);
         match error.downcast_ref() {
             Some(node::NodeError::NotMember { .. }) => self.idle(Phase::Inactive, NO_CLUSTER),
             _ if exit::of(&error) == exit::FAILED => Err(error),
@@ -162,11 +162,11 @@ impl Daemon {
         self.api.set_phase(phase);
         tracing::warn!("{why}");
         report::without_node(&self.args.state_dir, why);
-        report::say(format_args!("{}{why}", detach::WAITS));
+        report::print_line(format_args!("{}{why}", detach::WAITING));
         Ok(())
     }
 
-    async fn obey(&mut self, command: Command) -> anyhow::Result<()> {
+    async fn execute(&mut self, command: Command) -> anyhow::Result<()> {
         let was_member = self.node.is_some();
         self.stop_node(None).await?;
         self.stop_waiting().await;
@@ -176,11 +176,11 @@ impl Daemon {
                 force_new_cluster,
                 ..
             } if force_new_cluster && was_member => {
-                let entry = Entry {
+                let start_options = StartOptions {
                     unlock_key: self.unlock_key(),
-                    ..run_entry(true)
+                    ..resume_options(true)
                 };
-                self.enter(&node, entry).await
+                self.enter(&node, start_options).await
             }
             Command::Init {
                 node,
@@ -190,13 +190,13 @@ impl Daemon {
                 autolock,
                 ..
             } => {
-                let entry = Entry {
+                let start_options = StartOptions {
                     data_path_port,
                     address_pool: pool(&address_pool, subnet_size)?,
                     unlock_key: autolock.then(seal::Key::generate),
                     ..Start::Init.into()
                 };
-                self.enter(&node, entry).await
+                self.enter(&node, start_options).await
             }
             Command::Join {
                 node,
@@ -227,7 +227,11 @@ impl Daemon {
         outcome
     }
 
-    async fn enter(&mut self, options: &NodeOptions, entry: Entry) -> anyhow::Result<()> {
+    async fn enter(
+        &mut self,
+        options: &NodeOptions,
+        start_options: StartOptions,
+    ) -> anyhow::Result<()> {
         let mut args = self.args.clone();
         args.listen_addr = listen_addr(options)?.or(args.listen_addr);
         args.advertise_addr = options.advertise_addr.clone().or(args.advertise_addr);
@@ -236,8 +240,8 @@ impl Daemon {
             .availability
             .and_then(|a| ValueEnum::from_str(a.name(), false).ok());
         args.availability = asked.unwrap_or(args.availability);
-        let (mut node, reporter) = self.start_node(args, entry).await?;
-        let outcome = match tokio::time::timeout(READY_MAX, node.ready(|_| {})).await {
+        let (mut node, reporter) = self.start_node(args, start_options).await?;
+        let outcome = match tokio::time::timeout(READY_TIMEOUT, node.ready(|_| {})).await {
             Ok(Err(ended)) => return Err(ended.into()),
             Ok(Ok(_)) => Ok(()),
             Err(_) => Err(anyhow::anyhow!(
@@ -245,7 +249,7 @@ impl Daemon {
                 node.status().waiting_for.unwrap_or_default()
             )),
         };
-        self.attend(node, reporter);
+        self.monitor(node, reporter);
         outcome
     }
 
@@ -261,27 +265,35 @@ impl Daemon {
     async fn start_node(
         &mut self,
         args: NodeArgs,
-        entry: Entry,
+        start_options: StartOptions,
     ) -> anyhow::Result<(Node, Reporter)> {
-        let chosen = executors::choose(&args, &entry.start).await?;
+        let chosen = executors::choose(&args, &start_options.start).await?;
         self.lock = None;
-        Box::pin(lifecycle::start(args, entry, chosen)).await
+        Box::pin(lifecycle::start(args, start_options, chosen)).await
     }
 
-    fn attend(&mut self, node: Node, reporter: Reporter) {
+    fn monitor(&mut self, node: Node, reporter: Reporter) {
         self.api.set_phase(Phase::Active(node.handle()));
         self.vault = Some(node.vault().clone());
-        let (stop, told) = oneshot::channel();
-        let told = async { told.await.unwrap_or_default() };
-        let task = tokio::spawn(lifecycle::attend_until(node, reporter, true, told));
+        let (stop, stop_requested) = oneshot::channel();
+        let stop_requested = async { stop_requested.await.unwrap_or_default() };
+        let task = tokio::spawn(lifecycle::monitor_until(
+            node,
+            reporter,
+            true,
+            stop_requested,
+        ));
         self.node = Some(Running { stop, task });
     }
 
-    async fn stop_node(&mut self, absence: Option<Absence>) -> anyhow::Result<()> {
+    async fn stop_node(
+        &mut self,
+        keep_alive_config: Option<KeepAliveConfig>,
+    ) -> anyhow::Result<()> {
         let Some(Running { stop, task }) = self.node.take() else {
             return Ok(());
         };
-        let _ended = stop.send(absence);
+        let _ended = stop.send(keep_alive_config);
         task.await?
     }
 }
@@ -295,7 +307,7 @@ fn listen_addr(options: &NodeOptions) -> Result<Option<SocketAddr>, ApiError> {
     Ok(Some(addr))
 }
 
-fn run_entry(force_new_cluster: bool) -> Entry {
+fn resume_options(force_new_cluster: bool) -> StartOptions {
     let start = Start::Run {
         force_new_cluster,
         allow_second_cluster: false,
@@ -329,8 +341,8 @@ fn pool(ranges: &[String], subnet_size: u32) -> Result<Option<AddressPool>, ApiE
     })
 }
 
-fn refusal(error: anyhow::Error) -> ApiError {
+fn api_error(error: anyhow::Error) -> ApiError {
     error
         .downcast()
-        .unwrap_or_else(|other| ApiError::unavailable(exit::sentence(&other)))
+        .unwrap_or_else(|other| ApiError::unavailable(exit::format_error(&other)))
 }

@@ -3,7 +3,7 @@
 use node::{AddressPool, Start};
 
 /// The options that are specific to `init`, `join`, `run` or `restore`.
-pub(crate) struct Entry {
+pub(crate) struct StartOptions {
     pub start: Start,
     pub managers: Vec<String>,
     pub address_pool: Option<AddressPool>,
@@ -13,7 +13,7 @@ pub(crate) struct Entry {
     pub unlock_key: Option<seal::Key>,
 }
 
-impl From<Start> for Entry {
+impl From<Start> for StartOptions {
     fn from(start: Start) -> Self {
         Self {
             start,

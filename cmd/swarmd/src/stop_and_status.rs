@@ -14,9 +14,9 @@ use storage::StateDir;
 use crate::{exit, report};
 
 /// The daemon stops within ten seconds, or within a minute on a slow machine under systemd.
-const STOP_MAX: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn holder(dir: &Path) -> anyhow::Result<Option<i32>> {
     StateDir::holder(dir)
@@ -28,14 +28,14 @@ fn holder(dir: &Path) -> anyhow::Result<Option<i32>> {
 fn hint_if_missing(dir: &Path) {
     if !dir.exists() {
         let hint = "if this machine is a node, check --state-dir";
-        let _unread = writeln!(io::stderr(), "hint: that directory does not exist; {hint}");
+        let _ignored = writeln!(io::stderr(), "hint: that directory does not exist; {hint}");
     }
 }
 
 /// Stops the daemon and waits until another one can start.
 pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
     let Some(pid) = holder(dir)? else {
-        report::say(format_args!("swarmd is not running in {}", dir.display()));
+        report::print_line(format_args!("swarmd is not running in {}", dir.display()));
         hint_if_missing(dir);
         return Ok(exit::DONE);
     };
@@ -43,16 +43,18 @@ pub(crate) fn stop(dir: &Path) -> anyhow::Result<ExitCode> {
         Ok(()) | Err(Errno::ESRCH) => {}
         Err(error) => return Err(error).with_context(|| format!("cannot stop process {pid}")),
     }
-    let deadline = Instant::now() + STOP_MAX;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     // The daemon releases its lock before its ports, so wait until the process has exited.
     while std::fs::read_link(format!("/proc/{pid}/exe")).is_ok() {
         ensure!(
             Instant::now() < deadline,
             "process {pid} has not stopped in time; `kill -9 {pid}` ends it and leaves its tasks"
         );
-        std::thread::park_timeout(LOOK_PERIOD);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
-    report::say("swarmd has stopped; its tasks keep running, and `swarmd run` starts it again");
+    report::print_line(
+        "swarmd has stopped; its tasks keep running, and `swarmd run` starts it again",
+    );
     Ok(exit::DONE)
 }
 
@@ -62,9 +64,9 @@ pub(crate) fn status(dir: &Path) -> anyhow::Result<ExitCode> {
         Some(pid) => report::read(dir, pid),
         None => format!("State:     not running in {}", dir.display()),
     };
-    report::say(page.trim_end());
+    report::print_line(page.trim_end());
     hint_if_missing(dir);
-    Ok(match page.starts_with(report::SERVES) {
+    Ok(match page.starts_with(report::READY_LINE) {
         true => exit::DONE,
         false => ExitCode::from(exit::NOT_READY),
     })

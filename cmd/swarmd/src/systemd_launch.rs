@@ -58,7 +58,7 @@ const UNSAVED_FLAGS: [&str; 11] = [
     "--metrics-addr",
 ];
 
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn has_cluster() -> bool {
     let markers = ["cluster", "certificates/swarm-node.crt"];
@@ -125,7 +125,7 @@ pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
             let hints = io::read_to_string(output).unwrap_or_default();
             anyhow::bail!("{}", format!("{cause}{hints}").trim_end());
         }
-        report::say(line.trim_end());
+        report::print_line(line.trim_end());
         if line.starts_with(detach::READY) {
             describe();
             return Ok(Some(exit::DONE));
@@ -160,7 +160,7 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
         let ended = systemctl.try_wait()?;
         match (listener.accept(), ended) {
             (Ok((stream, _)), _) => return Ok(Some(stream)),
-            (Err(_), None) => std::thread::park_timeout(LOOK_PERIOD),
+            (Err(_), None) => std::thread::park_timeout(POLL_INTERVAL),
             (Err(_), Some(status)) if status.success() => return Ok(None),
             (Err(_), Some(_)) => anyhow::bail!(
                 "cannot start swarmd.service\nhint: see `journalctl -u swarmd`, or add --no-systemd"
@@ -172,13 +172,13 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
 /// Prints where the node runs, and warns of flags that the unit's next start will lack.
 fn describe() {
     let mut stderr = io::stderr();
-    let _unread = writeln!(stderr, "the node runs as swarmd.service and starts at boot");
+    let _ignored = writeln!(stderr, "the node runs as swarmd.service and starts at boot");
     let typed: Vec<_> = std::env::args_os().map(|word| name(&word)).collect();
     for flag in UNSAVED_FLAGS
         .iter()
         .filter(|flag| typed.iter().any(|t| t == *flag))
     {
-        let _unread = writeln!(
+        let _ignored = writeln!(
             stderr,
             "warning: {flag} applies only until the daemon restarts\n\
              hint: add it to SWARMD_FLAGS in /etc/default/swarmd"
@@ -246,11 +246,11 @@ fn merged(mut words: Vec<OsString>, mut flags: impl Iterator<Item = OsString>) -
 
 /// Reports a failure to the waiting command. If the node has no cluster, returns an exit code that
 /// prevents a restart by systemd.
-pub(crate) fn failed(sentence: &str) -> Option<ExitCode> {
+pub(crate) fn failed(message: &str) -> Option<ExitCode> {
     if !is_launched() {
         return None;
     }
-    report::say(format_args!("{FAILED}{sentence}"));
+    report::print_line(format_args!("{FAILED}{message}"));
     (!has_cluster()).then(|| ExitCode::from(exit::USAGE))
 }
 
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_keeps_its_flags_and_gets_those_of_the_unit_that_it_knows() {
+    fn merges_supported_unit_flags_into_the_command() {
         let command = words("join --hostname=b --label x=2 m1");
         let unit = words("--manager m2 --standby --hostname a --label x=1 --unlock-key-file=k");
         let expected = words("join --label x=1 --hostname=b --label x=2 m1");

@@ -8,7 +8,7 @@ use node::{LOCKED, Locked, Start};
 use seal::Key;
 
 use crate::cli::{KeyArgs, NodeArgs};
-use crate::start_options::Entry;
+use crate::start_options::StartOptions;
 use crate::{detach, join_token, report};
 
 /// Reads the key from `--unlock-key-file`, if that is given.
@@ -32,8 +32,11 @@ pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
 }
 
 /// Begins to wait for the key, if this start needs one and has none.
-pub(crate) async fn find(args: &NodeArgs, entry: &Entry) -> anyhow::Result<Option<Locked>> {
-    match (&entry.start, &entry.unlock_key) {
+pub(crate) async fn find(
+    args: &NodeArgs,
+    start_options: &StartOptions,
+) -> anyhow::Result<Option<Locked>> {
+    match (&start_options.start, &start_options.unlock_key) {
         (Start::Run { .. }, None) => Ok(Locked::find(&args.state_dir, &args.control_socket).await?),
         _ => Ok(None),
     }
@@ -45,7 +48,7 @@ pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Locked(locked.unlocker()));
     tracing::warn!("{LOCKED}");
     report::without_node(state_dir, LOCKED);
-    report::say(format_args!("{}{LOCKED}", detach::WAITS));
+    report::print_line(format_args!("{}{LOCKED}", detach::WAITING));
 }
 
 /// Clears the locked status, and releases the directory and the socket for the node.

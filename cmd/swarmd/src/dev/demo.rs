@@ -144,7 +144,7 @@ mod tests {
     use crate::dev::nodes::free_address;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn services_that_were_made_meanwhile_are_removed_as_well() {
+    async fn removes_user_created_services_too() {
         let Command::Dev(args) = Cli::parse_from(["swarmd", "dev"]).command else {
             panic!("another command");
         };

@@ -2,7 +2,7 @@
 
 /// As `println!`, but a closed terminal must not keep the cluster from being taken down.
 macro_rules! say {
-    ($($arg:tt)*) => { crate::report::say(format_args!($($arg)*)) };
+    ($($arg:tt)*) => { crate::report::print_line(format_args!($($arg)*)) };
 }
 
 mod demo;

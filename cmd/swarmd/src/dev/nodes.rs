@@ -15,7 +15,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::cli::DevArgs;
 
 /// How long a child may take to end.
-const STOP_MAX: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One child.
 struct Running {
@@ -169,7 +169,7 @@ impl Nodes {
             signal(&node.child, Signal::SIGTERM);
         }
         for node in &mut self.running {
-            if tokio::time::timeout(STOP_MAX, node.child.wait())
+            if tokio::time::timeout(STOP_TIMEOUT, node.child.wait())
                 .await
                 .is_err()
             {

@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use crate::client::Client;
 use crate::error::Error;
 
-const POLL_PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_MAX: usize = 60;
 
 /// A new account, to be stored.
@@ -56,7 +56,7 @@ impl Account {
         };
         let builder = instant_acme::Account::builder_with_http(Box::new(client.clone()));
         let created = builder.create(&new, directory.to_owned(), None).await;
-        let (account, credentials) = created.map_err(|error| client.explain(error))?;
+        let (account, credentials) = created.map_err(|error| client.with_retry_after(error))?;
         Ok(Registration {
             credentials: serde_json::to_vec(&credentials).map_err(Error::fatal)?,
             thumbprint: account.key_thumbprint().to_owned(),
@@ -72,7 +72,7 @@ impl Account {
         let credentials = serde_json::from_slice(credentials).map_err(Error::fatal)?;
         let builder = instant_acme::Account::builder_with_http(Box::new(client.clone()));
         let opened = builder.from_credentials(credentials).await;
-        let inner = opened.map_err(|error| client.explain(error))?;
+        let inner = opened.map_err(|error| client.with_retry_after(error))?;
         Ok(Self { inner, client })
     }
 
@@ -83,7 +83,7 @@ impl Account {
     pub async fn order(&self, host: &str) -> Result<Order, Error> {
         let names = [Identifier::Dns(host.to_owned())];
         let placed = self.inner.new_order(&NewOrder::new(&names)).await;
-        let placed = placed.map_err(|error| self.client.explain(error))?;
+        let placed = placed.map_err(|error| self.client.with_retry_after(error))?;
         Ok(Order {
             url: placed.url().to_owned(),
             key: KeyPair::generate()?.serialize_pem(),
@@ -96,7 +96,7 @@ impl Account {
     /// If the CA cannot be reached, refuses, or cannot validate the host.
     pub async fn complete(&self, host: &str, order: &Order) -> Result<String, Error> {
         let chain = Box::pin(self.advance(host, order)).await;
-        let chain = chain.map_err(|error| self.client.explain(error))?;
+        let chain = chain.map_err(|error| self.client.with_retry_after(error))?;
         Ok(format!("{}\n{}", chain.trim_end(), order.key))
     }
 
@@ -113,9 +113,9 @@ impl Account {
                         return Ok(chain);
                     }
                 }
-                OrderStatus::Invalid => return Err(why_invalid(&mut order).await),
+                OrderStatus::Invalid => return Err(invalid_order_error(&mut order).await),
             }
-            tokio::time::sleep(POLL_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(Error::transient("the CA has not completed the order yet"))
     }
@@ -139,7 +139,7 @@ async fn answer_challenges(order: &mut instant_acme::Order) -> Result<(), Error>
     Ok(())
 }
 
-async fn why_invalid(order: &mut instant_acme::Order) -> Error {
+async fn invalid_order_error(order: &mut instant_acme::Order) -> Error {
     let mut problem = order.state().error.clone();
     let mut authorizations = order.authorizations();
     while let Some(Ok(authorization)) = authorizations.next().await {

@@ -53,7 +53,7 @@ impl Client {
     }
 
     /// Adds the CA's `Retry-After` delay to an error.
-    pub(crate) fn explain(&self, error: impl Into<Error>) -> Error {
+    pub(crate) fn with_retry_after(&self, error: impl Into<Error>) -> Error {
         Error {
             retry_after: *self
                 .retry_after

@@ -14,13 +14,13 @@ use tokio::time::{Instant, timeout};
 use types::cluster::ExternalCa;
 
 /// The timeout for all CAs together. Nodes wait 5 s for their certificates.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The same limit as in SwarmKit.
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// Longer error messages from a CA are truncated.
-const WORDS_MAX: usize = 200;
+const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Tries the CAs in order until one returns a certificate that passes `check`. Each gets an equal
 /// share of the remaining time, so that an unresponsive CA does not block the others.
@@ -29,15 +29,20 @@ const WORDS_MAX: usize = 200;
 /// Returns the errors of all CAs in one message.
 pub(crate) async fn sign(
     authorities: &[&ExternalCa],
-    shown: Option<&NodeCredentials>,
+    client_credentials: Option<&NodeCredentials>,
     request: &Value,
     check: impl Fn(&str) -> Result<String, String>,
 ) -> Result<String, String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut failures = Vec::new();
     for (authority, left) in authorities.iter().zip((1..=authorities.len() as u32).rev()) {
         let share = deadline.saturating_duration_since(Instant::now()) / left;
-        let why = match timeout(share, Box::pin(ask(authority, shown, request))).await {
+        let why = match timeout(
+            share,
+            Box::pin(request_certificate(authority, client_credentials, request)),
+        )
+        .await
+        {
             Ok(Ok(answer)) => match check(&answer) {
                 Ok(certificate) => return Ok(certificate),
                 Err(why) => format!("signed something else than it was asked for: {why}"),
@@ -50,26 +55,26 @@ pub(crate) async fn sign(
     Err(failures.join("; "))
 }
 
-async fn ask(
+async fn request_certificate(
     authority: &ExternalCa,
-    shown: Option<&NodeCredentials>,
+    client_credentials: Option<&NodeCredentials>,
     request: &Value,
 ) -> Result<String, Error> {
     let url: Uri = authority.url.parse()?;
     let server = url.authority().ok_or("its address names no host")?;
-    let client = client(&authority.ca_cert, shown)?;
+    let client = client(&authority.ca_cert, client_credentials)?;
     let request = Request::post(url.path_and_query().map_or("/", |path| path.as_str()))
         .header(CONTENT_TYPE, "application/json")
         .body(request.to_string().into())?;
     let (head, body) = client.send(server, request).await?.into_parts();
-    let body = https_client::read_body(body, ANSWER_BYTES_MAX).await?;
-    certificate(head.status, &body)
+    let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
+    parse_response(head.status, &body)
 }
 
 /// As in SwarmKit, the server's certificate must chain to the root that the server signs for.
-fn client(root: &[u8], shown: Option<&NodeCredentials>) -> Result<Client, Error> {
+fn client(root: &[u8], client_credentials: Option<&NodeCredentials>) -> Result<Client, Error> {
     let roots = https_client::roots(RootBundle::parse(root)?.certificates().to_vec());
-    let own = match shown {
+    let own = match client_credentials {
         Some(node) => Some(ClientCertificate {
             chain: node.chain.certificates().to_vec(),
             key: PrivateKeyDer::from_pem_slice(node.key.expose().as_bytes())?,
@@ -79,14 +84,14 @@ fn client(root: &[u8], shown: Option<&NodeCredentials>) -> Result<Client, Error>
     Client::https(roots, own)
 }
 
-fn certificate(status: StatusCode, body: &[u8]) -> Result<String, Error> {
+fn parse_response(status: StatusCode, body: &[u8]) -> Result<String, Error> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     let signed = answer["result"]["certificate"].as_str();
     match (signed, answer["errors"][0]["message"].as_str()) {
         (Some(signed), _) if status.is_success() => Ok(signed.to_owned()),
-        (_, Some(words)) => {
-            let words: String = words.chars().take(WORDS_MAX).collect();
-            Err(format!("it says {words:?}").into())
+        (_, Some(message)) => {
+            let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+            Err(format!("it says {message:?}").into())
         }
         _ => Err(format!("its answer ({status}) holds no certificate").into()),
     }

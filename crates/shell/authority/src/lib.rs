@@ -3,8 +3,8 @@
 //!
 //! - [`Authority`] issues and renews certificates, and readmits nodes.
 //! - [`Signing`] signs one certificate. It also works offline, from a manager's raft log.
-//! - [`prepare`] obtains the signatures that a change of the root CA needs.
-//! - [`Knocks`] tracks callers that are missing from the cluster state.
+//! - [`prepare_root_change`] obtains the signatures that a change of the root CA needs.
+//! - [`UnknownNodes`] tracks callers that are missing from the cluster state.
 
 mod cfssl;
 mod root_change;
@@ -12,7 +12,7 @@ mod service;
 mod signing;
 mod unknown_nodes;
 
-pub use root_change::prepare;
+pub use root_change::prepare_root_change;
 pub use service::{Authority, Host};
 pub use signing::Signing;
-pub use unknown_nodes::Knocks;
+pub use unknown_nodes::UnknownNodes;

@@ -9,17 +9,17 @@ use store::{ApplyError, Kind, State};
 use types::cluster::RootCa as Roots;
 use types::{Cluster, ClusterSpec, Entropy, NodeId, SecretBytes, Timestamp};
 
-use crate::signing::{Signing, failed, load};
+use crate::signing::{Signing, load, precondition_error};
 
 /// Returns the root CA that results from a new spec for the cluster at `version`, or `None` if the
 /// spec does not affect it. The new signer is tested with a throwaway certificate.
 ///
 /// # Errors
 /// If `version` is stale, or the cluster could not issue certificates with this spec.
-pub async fn prepare(
+pub async fn prepare_root_change(
     state: &State,
     (version, spec): (u64, &mut ClusterSpec),
-    shown: Option<&NodeCredentials>,
+    client_credentials: Option<&NodeCredentials>,
     now: Timestamp,
     entropy: &mut (dyn Entropy + Send),
 ) -> Result<Option<Roots>, ControlError> {
@@ -45,7 +45,7 @@ pub async fn prepare(
     new.spec.ca = spec.ca.clone();
     let signing = Signing {
         cluster: &new,
-        shown,
+        client_credentials,
         now,
         serial: Serial::draw(entropy),
     };
@@ -53,14 +53,14 @@ pub async fn prepare(
         Wish::Roots(roots) => roots,
         Wish::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
         Wish::Fresh => {
-            let root = RootCa::generate(now, Serial::draw(entropy)).map_err(failed)?;
+            let root = RootCa::generate(now, Serial::draw(entropy)).map_err(precondition_error)?;
             let key = SecretBytes::new(root.key_pem().expose().as_bytes());
             rotate(signing, old, root.certificate_pem().to_vec(), key).await?
         }
     };
     let trial = Signing {
         cluster: &new,
-        shown,
+        client_credentials,
         now,
         serial: Serial::draw(entropy),
     };
@@ -68,7 +68,7 @@ pub async fn prepare(
     trial
         .manager(NodeId::random(entropy))
         .await
-        .map_err(failed)?;
+        .map_err(precondition_error)?;
     Ok(Some(new.root_ca))
 }
 
@@ -92,8 +92,8 @@ async fn rotate(
         true => old,
         false => signing.cluster,
     };
-    let bridge = Signing { cluster, ..signing }.bridge(successor).await?;
-    Ok(begin(&old.root_ca, certificate, key, &bridge))
+    let cross_signed = Signing { cluster, ..signing }.cross_sign(successor).await?;
+    Ok(begin(&old.root_ca, certificate, key, &cross_signed))
 }
 
 #[cfg(test)]
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_of_an_older_version_is_refused_like_any_such_update() {
+    async fn rejects_a_stale_version() {
         let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
         draft
@@ -114,7 +114,8 @@ mod tests {
         let mut spec = ClusterSpec::default();
         spec.ca.force_rotate += 1;
         let (state, mut entropy) = (draft.state(), SeededEntropy::new(1));
-        let refused = prepare(state, (0, &mut spec), None, Timestamp::ZERO, &mut entropy).await;
+        let refused =
+            prepare_root_change(state, (0, &mut spec), None, Timestamp::ZERO, &mut entropy).await;
         assert!(matches!(
             refused,
             Err(ControlError::Store(Dropped::Action(

@@ -13,12 +13,12 @@ use types::{Cluster, Entropy, Node, NodeId, NodeRole, Timestamp};
 use wire::swarm::v1 as pb;
 
 use crate::signing::Signing;
-use crate::unknown_nodes::Knocks;
+use crate::unknown_nodes::UnknownNodes;
 
 /// The interface that the CA needs from its manager.
 pub trait Host: Send + Sync + 'static {
     /// Returns the committed cluster state.
-    fn tables(&self) -> Arc<State>;
+    fn state(&self) -> Arc<State>;
 
     /// Writes one transaction.
     fn commit<R: Send>(
@@ -27,7 +27,7 @@ pub trait Host: Send + Sync + 'static {
     ) -> impl Future<Output = Result<R, Status>> + Send;
 
     /// Converts an error to a gRPC status.
-    fn refusal(error: ControlError) -> Status;
+    fn error_status(error: ControlError) -> Status;
 
     /// Returns the wall-clock time.
     fn now() -> Timestamp;
@@ -43,7 +43,7 @@ pub struct Authority<H> {
     /// The client certificate for external CAs.
     credentials: Arc<Credentials>,
     /// The nodes that are waiting to be admitted.
-    pub knocks: Arc<Knocks>,
+    pub unknown_nodes: Arc<UnknownNodes>,
 }
 
 impl<H: Host> Authority<H> {
@@ -52,25 +52,25 @@ impl<H: Host> Authority<H> {
         Self {
             host,
             credentials,
-            knocks: Arc::default(),
+            unknown_nodes: Arc::default(),
         }
     }
 
-    /// Creates a node for a join token and issues its first certificate. `is_own` is false for a
+    /// Creates a node for a join token and issues its first certificate. `is_swarmd` is false for a
     /// stock engine.
     ///
     /// # Errors
     /// If the token or the CSR is invalid, or signing fails.
-    pub async fn first(
+    pub async fn issue_first(
         &self,
         token: &str,
         csr: Vec<u8>,
         availability: Availability,
-        is_own: bool,
+        is_swarmd: bool,
     ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
-        let role = certificate::first_role(&cluster, token).map_err(H::refusal)?;
-        certificate::check_suits(role, is_own).map_err(H::refusal)?;
+        let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
+        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
         let id = NodeId::random(&mut H::entropy());
         let signed = self.sign(&cluster, id, role, csr).await?;
         let node = certificate::new_node(id, role, availability, signed, cluster.vxlan_udp_port);
@@ -87,10 +87,15 @@ impl<H: Host> Authority<H> {
     ///
     /// # Errors
     /// If the node may not renew, the CSR is invalid, or signing fails.
-    pub async fn renew(&self, id: NodeId, csr: Vec<u8>, is_own: bool) -> Result<Arc<Node>, Status> {
+    pub async fn renew(
+        &self,
+        id: NodeId,
+        csr: Vec<u8>,
+        is_swarmd: bool,
+    ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
-        let role = certificate::next_role(&self.host.tables(), id).map_err(H::refusal)?;
-        certificate::check_suits(role, is_own).map_err(H::refusal)?;
+        let role = certificate::next_role(&self.host.state(), id).map_err(H::error_status)?;
+        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
         let signed = self.sign(&cluster, id, role, csr).await?;
         let renew = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
@@ -102,7 +107,7 @@ impl<H: Host> Authority<H> {
     }
 
     fn cluster(&self) -> Result<Arc<Cluster>, Status> {
-        let cluster = self.host.tables().cluster().cloned();
+        let cluster = self.host.state().cluster().cloned();
         cluster.ok_or_else(|| Status::unavailable("the cluster is being set up; try again"))
     }
 
@@ -116,7 +121,7 @@ impl<H: Host> Authority<H> {
         let (own, serial) = (self.credentials.current(), Serial::draw(&mut H::entropy()));
         let signing = Signing {
             cluster,
-            shown: Some(own.node()),
+            client_credentials: Some(own.node()),
             now: H::now(),
             serial,
         };
@@ -124,7 +129,7 @@ impl<H: Host> Authority<H> {
             if matches!(error, ControlError::Unavailable(_)) {
                 tracing::warn!(node = %id, %error, "a certificate could not be signed");
             }
-            H::refusal(error)
+            H::error_status(error)
         })?;
         Ok(certificate::issued(id, role, csr, chain.into_bytes()))
     }
@@ -138,14 +143,14 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
     ) -> Result<Response<pb::ComeBackResponse>, Status> {
         let pb::ComeBackRequest { chain, csr } = request.into_inner();
         let cluster = self.cluster()?;
-        let tables = self.host.tables();
-        let who = certificate::returning(&tables, &cluster, &chain, &csr, H::now());
-        let (id, role) = who.map_err(H::refusal)?;
+        let state = self.host.state();
+        let who = certificate::returning(&state, &cluster, &chain, &csr, H::now());
+        let (id, role) = who.map_err(H::error_status)?;
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
         // Anyone can read the stored CSR, and could replay this one.
         signed.csr.clear();
         // The node keeps its old key, so a pending key rotation still applies.
-        let record = tables.nodes().get(id).map(|node| node.certificate.state);
+        let record = state.nodes().get(id).map(|node| node.certificate.state);
         if record == Some(IssuanceState::Rotate) {
             signed.state = IssuanceState::Rotate;
         }
@@ -165,7 +170,7 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
     ) -> Result<Response<pb::AdmitResponse>, Status> {
         let pb::AdmitRequest { node_ids, all } = request.into_inner();
         let waiting = if all {
-            self.knocks.recent()
+            self.unknown_nodes.recent()
         } else {
             Vec::new()
         };

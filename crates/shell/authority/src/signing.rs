@@ -21,14 +21,14 @@ pub struct Signing<'a> {
     /// The cluster whose root CA signs.
     pub cluster: &'a Cluster,
     /// The client certificate for external CAs that require one.
-    pub shown: Option<&'a NodeCredentials>,
+    pub client_credentials: Option<&'a NodeCredentials>,
     /// The current time.
     pub now: Timestamp,
     /// A new random serial number.
     pub serial: Serial,
 }
 
-pub(crate) fn failed(why: impl ToString) -> ControlError {
+pub(crate) fn precondition_error(why: impl ToString) -> ControlError {
     ControlError::Precondition(why.to_string())
 }
 
@@ -58,7 +58,7 @@ impl Signing<'_> {
         };
         let external = authorities(config, signer.certificate);
         if external.is_empty() {
-            return pki::issue(&load(signer)?, &order).map_err(failed);
+            return pki::issue(&load(signer)?, &order).map_err(precondition_error);
         }
         let names = json!([{"O": order.cluster_id.to_string(), "OU": pki::ou_of(role)}]);
         let request = json!({
@@ -67,7 +67,7 @@ impl Signing<'_> {
             "subject": {"CN": id.to_string(), "names": names},
         });
         let check = |answer: &str| check_leaf(answer, &order, signer.certificate);
-        let leaf = cfssl::sign(&external, self.shown, &request, check).await;
+        let leaf = cfssl::sign(&external, self.client_credentials, &request, check).await;
         Ok(leaf.map_err(ControlError::Unavailable)? + &String::from_utf8_lossy(signer.bridges))
     }
 
@@ -76,43 +76,45 @@ impl Signing<'_> {
     /// # Errors
     /// If signing fails, or the certificate does not chain to the trusted root.
     pub async fn manager(&self, id: NodeId) -> Result<NodeCredentials, ControlError> {
-        let (csr, key) = Csr::generate().map_err(failed)?;
+        let (csr, key) = Csr::generate().map_err(precondition_error)?;
         let chain = self
             .node(id, NodeRole::Manager, csr.pem().as_bytes())
             .await?;
         let checked = NodeCredentials::check(&self.cluster.root_ca.ca_cert, &chain, key, self.now);
-        checked.map_err(|why| failed(format!("nodes would refuse what this root signs ({why})")))
+        checked.map_err(|why| {
+            precondition_error(format!("nodes would refuse what this root signs ({why})"))
+        })
     }
 
     /// Cross-signs a new root with the trusted one.
-    pub(crate) async fn bridge(&self, successor: Signer<'_>) -> Result<String, ControlError> {
+    pub(crate) async fn cross_sign(&self, successor: Signer<'_>) -> Result<String, ControlError> {
         let trusted = Signer::trusted(&self.cluster.root_ca);
         let external = authorities(&self.cluster.spec.ca, trusted.certificate);
         if !trusted.key.is_empty() || external.is_empty() {
             let signed = load(trusted)?.cross_sign(successor.certificate, self.serial);
-            return signed.map_err(failed);
+            return signed.map_err(precondition_error);
         }
         if successor.key.is_empty() {
-            return Err(failed(
+            return Err(precondition_error(
                 "one external root cannot follow another, since a request to cross-sign needs the \
                  key; rotate to a root of the cluster's own first",
             ));
         }
-        let csr = load(successor)?.request().map_err(failed)?;
+        let csr = load(successor)?.request().map_err(precondition_error)?;
         let request = json!({"certificate_request": csr.pem(), "profile": CA_PROFILE});
         let (new, old) = (successor.certificate, trusted.certificate);
         let check = |answer: &str| check_bridge(answer, new, old, self.now);
-        let signed = cfssl::sign(&external, self.shown, &request, check).await;
-        signed.map_err(failed)
+        let signed = cfssl::sign(&external, self.client_credentials, &request, check).await;
+        signed.map_err(precondition_error)
     }
 }
 
 pub(crate) fn load(signer: Signer<'_>) -> Result<RootCa, ControlError> {
     if signer.key.is_empty() {
-        return Err(failed(
+        return Err(precondition_error(
             "nobody could sign for the root: it needs its key (--ca-key) or an external authority \
              (--external-ca)",
         ));
     }
-    signer.load().map_err(failed)
+    signer.load().map_err(precondition_error)
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use types::NodeId;
 
 /// How long a call is remembered. A rejected node retries within 8 s.
-const MEMORY: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
 /// The most nodes that are tracked, and therefore admitted in one transaction.
 const NODES_MAX: usize = 2_000;
@@ -19,7 +19,7 @@ const PRUNE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The unknown nodes that have called recently.
 #[derive(Debug, Default)]
-pub struct Knocks(Mutex<Calls>);
+pub struct UnknownNodes(Mutex<Calls>);
 
 #[derive(Debug, Default)]
 struct Calls {
@@ -28,9 +28,9 @@ struct Calls {
 }
 
 impl Calls {
-    fn note(&mut self, node: NodeId, now: Instant) {
+    fn record(&mut self, node: NodeId, now: Instant) {
         if self.pruned_at.is_none_or(|at| now >= at + PRUNE_PERIOD) {
-            self.newest.retain(|_, at| now < *at + MEMORY);
+            self.newest.retain(|_, at| now < *at + RETENTION);
             self.pruned_at = Some(now);
         }
         if self.newest.len() < NODES_MAX || self.newest.contains_key(&node) {
@@ -39,16 +39,19 @@ impl Calls {
     }
 }
 
-impl Knocks {
+impl UnknownNodes {
     /// Records a call from `node`.
-    pub fn note(&self, node: NodeId) {
+    pub fn record(&self, node: NodeId) {
         let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        calls.note(node, Instant::now());
+        calls.record(node, Instant::now());
     }
 
     pub(crate) fn recent(&self) -> Vec<NodeId> {
         let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = calls.newest.iter().filter(|(_, at)| at.elapsed() < MEMORY);
+        let recent = calls
+            .newest
+            .iter()
+            .filter(|(_, at)| at.elapsed() < RETENTION);
         recent.map(|(node, _)| *node).collect()
     }
 }
@@ -58,18 +61,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_calls_make_room_and_are_looked_for_once_in_a_period() {
+    fn prunes_expired_calls_once_per_period() {
         let (mut calls, start) = (Calls::default(), Instant::now());
         for number in 0..=NODES_MAX as u128 {
             let node = NodeId::from_u128(number + 1).unwrap();
-            calls.note(node, start);
+            calls.record(node, start);
         }
         let mut after = |time| {
-            calls.note(NodeId::MAX, start + time);
+            calls.record(NodeId::MAX, start + time);
             calls.newest.len()
         };
-        assert_eq!(after(MEMORY - PRUNE_PERIOD / 2), NODES_MAX);
-        assert_eq!(after(MEMORY), NODES_MAX);
-        assert_eq!(after(MEMORY + PRUNE_PERIOD), 1);
+        assert_eq!(after(RETENTION - PRUNE_PERIOD / 2), NODES_MAX);
+        assert_eq!(after(RETENTION), NODES_MAX);
+        assert_eq!(after(RETENTION + PRUNE_PERIOD), 1);
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use types::Timestamp;
 
 /// A wall clock, which operators and NTP may set. Tests supply a simulated one.
-pub type Wall = Arc<dyn Fn() -> Timestamp + Send + Sync>;
+pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns the wall-clock time.
 pub fn now() -> Timestamp {
@@ -32,6 +32,7 @@ pub async fn sleep_until(at: Option<Instant>) {
 
 /// A clock that starts at a given time and never jumps.
 #[derive(Debug, Clone, Copy)]
+// RENAME: MonotonicClock
 pub struct Steady {
     start: Timestamp,
     since: Instant,

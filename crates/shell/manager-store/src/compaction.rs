@@ -22,17 +22,17 @@ const REMOVALS_FEW: usize = 256;
 /// displace them, and the objects that they retain fragment the heap.
 ///
 /// After each mass removal, `compact` frees the log entries of those objects.
-pub async fn shed_removals<F: Future>(ledger: Arc<Ledger>, compact: impl Fn() -> F) {
+pub async fn evict_mass_removals<F: Future>(store: Arc<Ledger>, compact: impl Fn() -> F) {
     let mut limit = REMOVALS_MANY;
     loop {
-        let is_due = ledger.feed().removals() > limit;
-        let version = ledger.feed().version();
+        let is_due = store.feed().removals() > limit;
+        let version = store.feed().version();
         if !is_due && limit == REMOVALS_FEW {
             compact().await;
         }
         sleep(REMOVALS_KEPT).await;
         if is_due {
-            ledger.feed().forget(version);
+            store.feed().forget(version);
         }
         limit = if is_due { REMOVALS_FEW } else { REMOVALS_MANY };
     }

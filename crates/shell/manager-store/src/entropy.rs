@@ -3,7 +3,7 @@
 use types::Entropy;
 
 /// Returns an unguessable random ID.
-pub fn fresh_id() -> String {
+pub fn random_id() -> String {
     format!("{:032x}", SystemEntropy.next_u128())
 }
 

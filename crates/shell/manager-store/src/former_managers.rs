@@ -29,7 +29,7 @@ const WATCH_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 ///
 /// # Errors
 /// If the file cannot be written.
-pub fn remember(raft_dir: &Path, addrs: &BTreeSet<String>) -> std::io::Result<()> {
+pub fn save(raft_dir: &Path, addrs: &BTreeSet<String>) -> std::io::Result<()> {
     let lines: Vec<_> = addrs.iter().map(String::as_str).collect();
     storage::write_atomic(&raft_dir.join(FILE), lines.join("\n").as_bytes())
 }
@@ -44,7 +44,7 @@ fn addresses(raft_dir: &Path) -> Option<Vec<String>> {
 
 /// Returns whether a manager with the same root CA follows a leader outside `members`, or does not
 /// know this manager at all.
-fn is_rival(answer: &Result<StatusResponse, Status>, members: &[Member]) -> bool {
+fn is_second_cluster(answer: &Result<StatusResponse, Status>, members: &[Member]) -> bool {
     let status = match answer {
         Ok(status) => status,
         Err(refusal) => return refusal.code() == Code::PermissionDenied,
@@ -61,21 +61,21 @@ pub async fn watch(raft: Arc<Raft>, dialer: Dialer, raft_dir: PathBuf) {
     while let Some(mut addrs) = crate::offload::blocking(|| addresses(&raft_dir)) {
         let members = raft.members();
         addrs.retain(|addr| members.iter().all(|member| member.addr != *addr));
-        let ask = async |addr: String| {
-            let answer = peer_status::ask(dialer.connect(&addr).await.ok()?).await;
-            is_rival(&answer, &raft.members()).then_some(addr)
+        let fetch_status = async |addr: String| {
+            let answer = peer_status::fetch_status(dialer.connect(&addr).await.ok()?).await;
+            is_second_cluster(&answer, &raft.members()).then_some(addr)
         };
-        let answers = join_all(addrs.into_iter().map(ask)).await;
+        let answers = join_all(addrs.into_iter().map(fetch_status)).await;
         let rival = answers.into_iter().flatten().next();
         if rival != reported {
             match &rival {
                 Some(addr) => tracing::error!(addr, "a former manager runs a second cluster"),
                 None => tracing::info!("the second cluster is gone"),
             }
-            raft.set_rival(rival.clone());
+            raft.set_second_cluster(rival.clone());
             reported = rival;
         }
         tokio::time::sleep(PERIOD).await;
     }
-    raft.set_rival(None);
+    raft.set_second_cluster(None);
 }

@@ -17,13 +17,13 @@ pub enum Problem {
     #[error("{0}")]
     DiskFailed(String),
     /// A write hangs.
-    #[error("a write to the disk of this manager hangs: check the disk{}", leads_on(*leads))]
+    #[error("a write to the disk of this manager hangs: check the disk{}", leadership_hint(*leads))]
     DiskStalled {
         /// Whether the manager is still the leader.
         leads: bool,
     },
     /// The state machine hangs.
-    #[error("this manager is stuck applying its log: restart it if that lasts{}", leads_on(*leads))]
+    #[error("this manager is stuck applying its log: restart it if that lasts{}", leadership_hint(*leads))]
     ApplyStalled {
         /// Whether the manager is still the leader.
         leads: bool,
@@ -40,26 +40,26 @@ pub enum Problem {
         "the cluster state of this manager differs from the leader's since version {0}: `swarmctl \
          cluster status` on it says what to do"
     )]
-    TablesDiffer(u64),
+    StateDiverged(u64),
     /// The manager at this address forced a new cluster, and lacks writes that this one has.
     #[error(
         "the manager at {0} was forced to continue alone, without changes that this one has: \
-         there are two clusters; {GIVE_ONE_UP}"
+         there are two clusters; {SPLIT_BRAIN_HINT}"
     )]
     SecondCluster(String),
     /// The manager at this address was left behind by a recovery, and runs with its old log.
     #[error(
         "the former manager at {0} is running with its state from before the recovery, so there \
-         may be two clusters; {GIVE_ONE_UP}"
+         may be two clusters; {SPLIT_BRAIN_HINT}"
     )]
     FormerManager(String),
 }
 
-const GIVE_ONE_UP: &str = "stop the managers of the one to give up, move `raft` out of their state \
+const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `raft` out of their state \
                            directories, and `swarmd run --manager ADDR` with a manager of \
                            the other";
 
-fn leads_on(leads: bool) -> &'static str {
+fn leadership_hint(leads: bool) -> &'static str {
     match leads {
         true => "; it gives leadership away as soon as a majority of other managers can write",
         false => "",
@@ -75,7 +75,7 @@ impl Problem {
             Self::DiskStalled { .. } => "disk-stalled",
             Self::ApplyStalled { .. } => "apply-stalled",
             Self::LogDiverged(_) => "log-diverged",
-            Self::TablesDiffer(_) => "tables-differ",
+            Self::StateDiverged(_) => "tables-differ",
             Self::SecondCluster(_) | Self::FormerManager(_) => "second-cluster",
         }
     }
@@ -91,7 +91,7 @@ impl From<&Problem> for pb::ManagerProblem {
 }
 
 /// Returns the disk problem that blocks writes, if any.
-pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
+pub(crate) fn disk_problem(disk: &Disk) -> Option<Problem> {
     match disk {
         Disk::Ok => None,
         Disk::Full => Some(Problem::DiskFull),
@@ -111,7 +111,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
         .and_then(|id| status.membership.members.get(&id));
     let all = [
         // A stall that is caused by a full disk is not reported separately.
-        of_disk(&status.disk).or(stall),
+        disk_problem(&status.disk).or(stall),
         health.diverged_at.map(Problem::LogDiverged),
         rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
     ];
@@ -121,7 +121,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
 /// Derives the disk status from a list of problems.
 pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     use pb::disk_status::State;
-    let of_disk = |problem: &Problem| {
+    let disk_problem = |problem: &Problem| {
         let state = match problem {
             Problem::DiskFull => State::Full,
             Problem::DiskFailed(_) => State::Failed,
@@ -132,7 +132,7 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     };
     let (state, message) = problems
         .iter()
-        .find_map(of_disk)
+        .find_map(disk_problem)
         .unwrap_or((State::Ok, String::new()));
     pb::DiskStatus {
         state: state.into(),

@@ -1,6 +1,6 @@
 //! A manager's replicated cluster state. It knows nothing of gRPC services or controllers.
 //!
-//! - [`Ledger`]: the committed state, the speculative head, writes, and the change feed.
+//! - [`ReplicatedStore`]: the committed state, the speculative head, writes and the change feed.
 //! - [`state_machine`]: applies the entries and snapshots of the raft log to the store.
 //! - [`quorum`]: the group of managers, as a trait. [`raft`] implements it with a raft node.
 //! - [`health`], [`report`], [`peer_status`], [`former_managers`]: the health of this manager and its peers.

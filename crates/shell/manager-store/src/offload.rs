@@ -15,7 +15,7 @@ pub fn blocking<R>(work: impl FnOnce() -> R) -> R {
 }
 
 /// Runs work that reads up to `rows` rows, through [`blocking`] if that may take long.
-pub fn aside<R>(rows: usize, work: impl FnOnce() -> R) -> R {
+pub fn blocking_if_large<R>(rows: usize, work: impl FnOnce() -> R) -> R {
     match rows > ROWS_MAX {
         true => blocking(work),
         false => work(),

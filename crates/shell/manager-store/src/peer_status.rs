@@ -16,18 +16,18 @@ use wire::swarm::v1 as pb;
 
 use crate::quorum::Quorum;
 use crate::raft::Raft;
-use crate::report::{Report, Reports};
+use crate::report::{ManagerReport, Reports};
 
 /// The polling interval.
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The timeout of a status call, including the time to connect.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fetches the status of a manager.
-pub async fn ask(channel: Channel) -> Result<pb::StatusResponse, Status> {
+pub async fn fetch_status(channel: Channel) -> Result<pb::StatusResponse, Status> {
     let mut client = pb::cluster_client::ClusterClient::new(channel);
-    let answer = tokio::time::timeout(ANSWER_MAX, client.status(pb::StatusRequest {})).await;
+    let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(pb::StatusRequest {})).await;
     let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))?;
     answer.map(tonic::Response::into_inner)
 }
@@ -48,14 +48,14 @@ pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
             .into_iter()
             .filter(|member| member.raft_id != own);
         channels.extend(others.filter_map(connected));
-        let answers = join_all(channels.values().cloned().map(ask)).await;
+        let answers = join_all(channels.values().cloned().map(fetch_status)).await;
         let answers = channels.keys().zip(answers);
         let reports =
-            answers.filter_map(|((id, _), answer)| Some((*id, Report::of(answer.ok()?)?)));
+            answers.filter_map(|((id, _), answer)| Some((*id, ManagerReport::of(answer.ok()?)?)));
         let reports: Reports = reports.collect();
         // Reconnect after a failure, because the connection may be using an outdated certificate.
         channels.retain(|(id, _), _| reports.contains_key(id));
-        raft.surveyed(reports);
+        raft.set_peer_reports(reports);
         tokio::time::sleep(PERIOD).await;
     }
 }
@@ -73,7 +73,7 @@ pub fn name(state: &store::State, node: types::NodeId) -> String {
 /// Summarizes the problems of all managers in one line, if there are any.
 pub fn problems(state: &store::State, quorum: &dyn Quorum) -> Option<String> {
     let reports = quorum.reports();
-    let told = |member: &Member| {
+    let describe = |member: &Member| {
         let problem = reports.get(&member.raft_id)?.problems.first()?;
         Some(format!(
             "{}: {}",
@@ -81,6 +81,6 @@ pub fn problems(state: &store::State, quorum: &dyn Quorum) -> Option<String> {
             problem.message
         ))
     };
-    let all: Vec<_> = quorum.members().iter().filter_map(told).collect();
+    let all: Vec<_> = quorum.members().iter().filter_map(describe).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }

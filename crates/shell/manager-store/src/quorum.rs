@@ -21,7 +21,7 @@ pub struct RaftStatus {
     /// The index of the last applied entry.
     pub applied: u64,
     /// The disk problem that blocks writes, if any.
-    pub disk_trouble: Option<String>,
+    pub disk_problem: Option<String>,
 }
 
 /// The raft group of a cluster's managers.
@@ -30,7 +30,7 @@ pub trait Quorum: Send + Sync + 'static {
     fn members(&self) -> Vec<Member>;
 
     /// Returns this manager's raft status.
-    fn standing(&self) -> RaftStatus;
+    fn raft_status(&self) -> RaftStatus;
 
     /// Returns the status reports of the members, including this one.
     fn reports(&self) -> crate::report::Reports;

@@ -12,17 +12,17 @@ use crate::entropy::SystemEntropy;
 use crate::health;
 use crate::quorum::{BoxFuture, Quorum, RaftStatus};
 use crate::replicated::{Leadership, Log, Proposal, ProposeFailure};
-use crate::report::{Report, Reports};
+use crate::report::{ManagerReport, Reports};
 use control::Member;
 
 /// The timeout of a leadership transfer: a few election timeouts.
-const TRANSFER_MAX: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retry interval of a membership change while another one is in flight.
 const CHANGE_RETRY: Duration = Duration::from_millis(50);
 
 /// How long a membership change is retried.
-const CHANGE_MAX: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This manager's raft node. Until the node is installed, proposals fail and the member list is
 /// empty.
@@ -42,12 +42,12 @@ impl Raft {
     }
 
     /// Stores the reports of the other members.
-    pub(crate) fn surveyed(&self, reports: Reports) {
+    pub(crate) fn set_peer_reports(&self, reports: Reports) {
         self.reports.store(reports.into());
     }
 
     /// Sets or clears the address of a former manager that runs a second cluster.
-    pub(crate) fn set_rival(&self, addr: Option<String>) {
+    pub(crate) fn set_second_cluster(&self, addr: Option<String>) {
         self.rival.store(addr.map(Into::into));
     }
 
@@ -112,7 +112,7 @@ pub fn members(status: &Status) -> Vec<Member> {
 }
 
 /// Returns a new raft ID: 63 random bits and never zero, as in SwarmKit.
-pub fn fresh_raft_id() -> RaftId {
+pub fn random_raft_id() -> RaftId {
     loop {
         if let Some(id) = RaftId::new(SystemEntropy.next_u64() >> 1) {
             return id;
@@ -121,8 +121,8 @@ pub fn fresh_raft_id() -> RaftId {
 }
 
 fn in_flight(error: &ChangeError) -> bool {
-    let passing = |r: &Rejected| matches!(r, Rejected::Change(ChangeRefused::InFlight));
-    matches!(error, ChangeError::Rejected(r) if passing(r) || matches!(r, Rejected::NotReady))
+    let is_in_flight = |r: &Rejected| matches!(r, Rejected::Change(ChangeRefused::InFlight));
+    matches!(error, ChangeError::Rejected(r) if is_in_flight(r) || matches!(r, Rejected::NotReady))
 }
 
 /// Repeats a membership change while another one is in flight.
@@ -130,7 +130,7 @@ async fn change<F>(mut attempt: impl FnMut() -> F) -> Result<(), String>
 where
     F: Future<Output = Result<u64, ChangeError>>,
 {
-    let deadline = tokio::time::Instant::now() + CHANGE_MAX;
+    let deadline = tokio::time::Instant::now() + CHANGE_TIMEOUT;
     loop {
         match attempt().await {
             Ok(_) => return Ok(()),
@@ -143,7 +143,7 @@ where
 }
 
 impl Raft {
-    async fn let_in(&self, node: NodeId, addr: String) -> Result<u64, String> {
+    async fn add_member(&self, node: NodeId, addr: String) -> Result<u64, String> {
         let handle = self.handle()?;
         let known = members(&handle.status_now())
             .into_iter()
@@ -153,7 +153,7 @@ impl Raft {
         if let Some(old) = known.and_then(|m| RaftId::new(m.raft_id)) {
             change(|| handle.remove(old)).await?;
         }
-        let raft_id = fresh_raft_id();
+        let raft_id = random_raft_id();
         let member = consensus::Member {
             raft_id,
             node_id: node.to_string(),
@@ -172,7 +172,7 @@ impl Quorum for Raft {
             .unwrap_or_default()
     }
 
-    fn standing(&self) -> RaftStatus {
+    fn raft_status(&self) -> RaftStatus {
         let Some(handle) = self.handle.get() else {
             return RaftStatus::default();
         };
@@ -182,7 +182,7 @@ impl Quorum for Raft {
             term: status.term,
             committed: status.committed,
             applied: status.applied,
-            disk_trouble: health::of_disk(&status.disk).map(|problem| problem.to_string()),
+            disk_problem: health::disk_problem(&status.disk).map(|problem| problem.to_string()),
         }
     }
 
@@ -192,13 +192,13 @@ impl Quorum for Raft {
             let mut problems = health::problems(&status);
             let rival = self.rival.load_full();
             problems.extend(rival.map(|addr| health::Problem::FormerManager(addr.to_string())));
-            reports.insert(status.id.get(), Report::own(&problems));
+            reports.insert(status.id.get(), ManagerReport::own(&problems));
         }
         reports
     }
 
     fn join(&self, node: NodeId, addr: String) -> BoxFuture<'_, Result<u64, String>> {
-        Box::pin(self.let_in(node, addr))
+        Box::pin(self.add_member(node, addr))
     }
 
     fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
@@ -219,7 +219,7 @@ impl Quorum for Raft {
     fn transfer(&self, to: Option<u64>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let to = to.and_then(RaftId::new);
-            let transfer = self.handle()?.transfer_leadership(to, TRANSFER_MAX);
+            let transfer = self.handle()?.transfer_leadership(to, TRANSFER_TIMEOUT);
             transfer.await.map_err(|e| e.to_string())
         })
     }

@@ -22,7 +22,7 @@ use store::{Change, Commit, Commitment, Draft, History, Plan, Resume, State, Tra
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
-use crate::clock::{self, Steady, Wall};
+use crate::clock::{self, Steady, WallClock};
 use crate::quorum::BoxFuture;
 
 /// Applied entries are published in batches of about this many changes, far fewer than a feed
@@ -84,9 +84,9 @@ struct Drafted<R, E> {
 
 /// A proposal that runs to completion even if its caller drops it. An unnoticed refusal would leave
 /// changes in the head that are not in the log.
-struct Followed(Option<Proposal>);
+struct DetachOnDrop(Option<Proposal>);
 
-impl Future for Followed {
+impl Future for DetachOnDrop {
     type Output = Result<(), ProposeFailure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -99,7 +99,7 @@ impl Future for Followed {
     }
 }
 
-impl Drop for Followed {
+impl Drop for DetachOnDrop {
     fn drop(&mut self) {
         // Without a runtime, the manager is shutting down and the head no longer matters.
         if let (Some(proposal), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
@@ -109,27 +109,28 @@ impl Drop for Followed {
 }
 
 /// The leader's state, with the clock of its leadership.
-struct Timed {
+struct LeaderState {
     core: Leading,
     clock: Steady,
 }
 
 /// One manager's copy of the cluster state, replicated through the raft log.
+// RENAME: ReplicatedStore
 pub struct Ledger {
     committed: ArcSwap<State>,
     committed_version: watch::Sender<u64>,
     /// The version at which the state diverged from the leader's, or 0.
-    differ_since: AtomicU64,
+    diverged_since: AtomicU64,
     feed: Mutex<History>,
-    leading: Mutex<Option<Timed>>,
+    leading: Mutex<Option<LeaderState>>,
     /// Notified when the head advances, and when a leadership begins or ends.
     moved: Notify,
     /// Notified when a transaction commits, and when a leadership ends.
-    room: Notify,
+    capacity_freed: Notify,
     refused: watch::Sender<Option<(Leadership, String)>>,
     log: Box<dyn Log>,
     encode: Encode,
-    wall: Wall,
+    wall: WallClock,
 }
 
 impl Ledger {
@@ -139,16 +140,21 @@ impl Ledger {
     }
 
     /// Like [`new`](Self::new), but leaderships take their start time from `wall`.
-    pub fn with_clock(state: State, log: Box<dyn Log>, encode: Encode, wall: Wall) -> Arc<Self> {
+    pub fn with_clock(
+        state: State,
+        log: Box<dyn Log>,
+        encode: Encode,
+        wall: WallClock,
+    ) -> Arc<Self> {
         let version = state.version();
         Arc::new(Self {
             committed: ArcSwap::from_pointee(state),
             committed_version: watch::Sender::new(version),
-            differ_since: AtomicU64::new(0),
+            diverged_since: AtomicU64::new(0),
             feed: Mutex::new(History::new(version, HISTORY_CHANGES_MAX)),
             leading: Mutex::new(None),
             moved: Notify::new(),
-            room: Notify::new(),
+            capacity_freed: Notify::new(),
             refused: watch::Sender::new(None),
             log,
             encode,
@@ -168,14 +174,14 @@ impl Ledger {
         let version = self.committed_version.subscribe();
         let state = self.state();
         let cursor = Cursor {
-            ledger: self.clone(),
+            store: self.clone(),
             reader: FeedReader::after(state.version()),
             version,
         };
         (state, cursor)
     }
 
-    /// Returns the commits after version `after` and up to version `upto`, unless they are
+    /// Returns the commits after version `apply_entry` and up to version `upto`, unless they are
     /// compacted.
     pub fn history(&self, after: u64, upto: u64) -> Resume {
         match lock(&self.feed).after(after, usize::MAX) {
@@ -193,21 +199,21 @@ impl Ledger {
     }
 
     /// Begins a leadership. All earlier log entries must already be applied.
-    pub fn lead(&self, leadership: Leadership) {
+    pub fn become_leader(&self, leadership: Leadership) {
         let mut leading = self.leading();
         let state = State::clone(&self.state());
         let wall = (self.wall)();
         let core = Leading::new(leadership, state, wall, self.encode, Limits::default());
         let clock = Steady::at(core.began());
-        *leading = Some(Timed { core, clock });
+        *leading = Some(LeaderState { core, clock });
         self.moved.notify_waiters();
     }
 
     /// Ends the leadership and discards the head. Transactions in flight may still commit.
-    pub fn follow(&self) {
+    pub fn step_down(&self) {
         *self.leading() = None;
         self.moved.notify_waiters();
-        self.room.notify_waiters();
+        self.capacity_freed.notify_waiters();
     }
 
     /// Returns the current leadership, if this manager is the leader.
@@ -217,15 +223,15 @@ impl Ledger {
 
     /// Returns the clock of a leadership, or `None` if the leadership has ended.
     pub fn clock(&self, leadership: Leadership) -> Option<Steady> {
-        self.during(leadership, |l| l.clock)
+        self.with_leadership(leadership, |l| l.clock)
     }
 
     /// Waits until the leadership's clock has been far behind the wall clock for some time.
-    pub async fn is_behind(&self, leadership: Leadership) {
-        let look = |l: &mut Timed| l.core.is_behind(l.clock.now(), (self.wall)());
+    pub async fn wait_until_clock_lags(&self, leadership: Leadership) {
+        let check = |l: &mut LeaderState| l.core.is_behind(l.clock.now(), (self.wall)());
         loop {
             tokio::time::sleep(CLOCK_PERIOD).await;
-            if self.during(leadership, look) == Some(true) {
+            if self.with_leadership(leadership, check) == Some(true) {
                 return;
             }
         }
@@ -258,11 +264,11 @@ impl Ledger {
     ) -> Result<R, WriteError<E>> {
         let mut edit = Some(edit);
         let drafted = loop {
-            let room = self.room.notified();
+            let capacity_freed = self.capacity_freed.notified();
             if let Some(drafted) = self.draft(&mut edit)? {
                 break drafted;
             }
-            room.await;
+            capacity_freed.await;
         };
         let answer = match drafted.outcome {
             Ok((result, Some(proposal))) => {
@@ -271,7 +277,7 @@ impl Ledger {
             Ok((result, None)) => Ok(result),
             Err(refusal) => Err(WriteError::Refused(refusal)),
         };
-        if self.is_settled(drafted.basis).await && confirm(drafted.basis.leadership).await {
+        if self.wait_for_basis(drafted.basis).await && confirm(drafted.basis.leadership).await {
             answer
         } else {
             Err(WriteError::NotLeader)
@@ -280,9 +286,9 @@ impl Ledger {
 
     /// Waits until the base state of a draft is committed. Returns `false` if the leadership ends
     /// first.
-    async fn is_settled(&self, basis: Basis) -> bool {
+    async fn wait_for_basis(&self, basis: Basis) -> bool {
         loop {
-            let moved = self.room.notified();
+            let moved = self.capacity_freed.notified();
             // Read the version first: commits after the leadership may come from another leader.
             let committed = *self.committed_version.borrow();
             if let Some(is_committed) = basis.is_committed(self.leadership(), committed) {
@@ -324,7 +330,7 @@ impl Ledger {
         let outcome = self.log.propose(leadership, data);
         self.moved.notify_waiters();
         let refused = self.refused.clone();
-        Box::pin(Followed(Some(Box::pin(async move {
+        Box::pin(DetachOnDrop(Some(Box::pin(async move {
             let outcome = outcome.await;
             if let Err(ProposeFailure::Refused(why)) = &outcome {
                 refused.send_replace(Some((leadership, why.clone())));
@@ -335,7 +341,7 @@ impl Ledger {
 
     /// Waits until the log refuses a proposal of this leadership, and returns the reason. All later
     /// drafts of the leadership are then invalid.
-    pub async fn refusal(&self, leadership: Leadership) -> String {
+    pub async fn wait_for_refusal(&self, leadership: Leadership) -> String {
         let mut refused = self.refused.subscribe();
         let of_leadership =
             |r: &Option<(Leadership, String)>| r.as_ref().is_some_and(|r| r.0 == leadership);
@@ -358,7 +364,7 @@ impl Ledger {
         let mut dropped = 0;
         let mut steps = plan.steps.into_iter().peekable();
         while steps.peek().is_some() {
-            let accepted = self.during(leadership, |l| {
+            let accepted = self.with_leadership(leadership, |l| {
                 let mut accepted = l.core.accept_steps(&mut steps, l.clock.now());
                 let entries = accepted.entries.drain(..);
                 proposals.extend(entries.map(|entry| self.propose(leadership, entry)));
@@ -378,33 +384,38 @@ impl Ledger {
     /// Returns the head and its commits since version `seen`, or `None` if the leadership has
     /// ended. Only the pipeline may call this.
     pub fn head(&self, leadership: Leadership, seen: u64) -> Option<Head> {
-        self.during(leadership, |l| Head {
+        self.with_leadership(leadership, |l| Head {
             state: l.core.head().clone(),
             clock: l.clock,
-            news: l.core.news(seen),
+            commits: l.core.news(seen),
         })
     }
 
     /// Waits until the head of a leadership is newer than `seen`, or the leadership is over.
-    pub async fn head_moved(&self, leadership: Leadership, seen: u64) {
+    pub async fn wait_for_head(&self, leadership: Leadership, seen: u64) {
         self.wait(&self.moved, leadership, |l| l.head().version() > seen)
             .await;
     }
 
     /// Waits until few enough transactions are in flight for the next plan, or the leadership ends.
-    pub async fn is_roomy(&self, leadership: Leadership) {
-        self.wait(&self.room, leadership, |l| l.has_room_for_plans())
+    pub async fn wait_for_capacity(&self, leadership: Leadership) {
+        self.wait(&self.capacity_freed, leadership, |l| l.has_room_for_plans())
             .await;
     }
 
     /// Waits until a condition holds or the leadership ends. Checks again at each notification.
-    async fn wait(&self, news: &Notify, leadership: Leadership, holds: impl Fn(&Leading) -> bool) {
+    async fn wait(
+        &self,
+        notify: &Notify,
+        leadership: Leadership,
+        condition: impl Fn(&Leading) -> bool,
+    ) {
         loop {
-            let told = news.notified();
-            if self.during(leadership, |l| holds(&l.core)) != Some(false) {
+            let notified = notify.notified();
+            if self.with_leadership(leadership, |l| condition(&l.core)) != Some(false) {
                 return;
             }
-            told.await;
+            notified.await;
         }
     }
 
@@ -422,7 +433,7 @@ impl Ledger {
             while changes < PUBLISHED_CHANGES_MAX
                 && let Some((term, decode)) = entries.next()
             {
-                let done = self.after(state, term, decode);
+                let done = self.apply_entry(state, term, decode);
                 changes += done.commit.changes.len();
                 commits.push(done.commit);
                 state = done.state;
@@ -432,8 +443,13 @@ impl Ledger {
     }
 
     /// Applies the next entry to `state`.
-    fn after(&self, state: State, term: u64, decode: impl FnOnce() -> Transaction) -> Commitment {
-        let commit = |l: &mut Timed| l.core.commit(term, state.version() + 1);
+    fn apply_entry(
+        &self,
+        state: State,
+        term: u64,
+        decode: impl FnOnce() -> Transaction,
+    ) -> Commitment {
+        let commit = |l: &mut LeaderState| l.core.commit(term, state.version() + 1);
         if let Some(own) = self.leading().as_mut().and_then(commit) {
             return own;
         }
@@ -441,16 +457,16 @@ impl Ledger {
         let applied = state.applied(&tx);
         let (state, commit) =
             applied.unwrap_or_else(|e| panic!("a committed entry cannot be applied: {e}"));
-        self.compare(&state, &tx);
+        self.check_digest(&state, &tx);
         let commit = Arc::new(commit);
         Commitment { state, commit }
     }
 
     /// Records a digest mismatch with the leader. The manager keeps running: the leader's state may
     /// be the wrong one, and then all followers would stop.
-    fn compare(&self, state: &State, tx: &Transaction) {
-        if !tx.made(state) && self.differ_since().is_none() {
-            self.differ_since.store(tx.version, Ordering::Relaxed);
+    fn check_digest(&self, state: &State, tx: &Transaction) {
+        if !tx.made(state) && self.diverged_since().is_none() {
+            self.diverged_since.store(tx.version, Ordering::Relaxed);
             tracing::error!(
                 version = tx.version,
                 "the cluster state of this manager differs from that of the leader, so one of the \
@@ -461,8 +477,8 @@ impl Ledger {
     }
 
     /// Returns the version at which this manager's state diverged from the leader's, if it has.
-    pub fn differ_since(&self) -> Option<u64> {
-        Some(self.differ_since.load(Ordering::Relaxed)).filter(|version| *version > 0)
+    pub fn diverged_since(&self) -> Option<u64> {
+        Some(self.diverged_since.load(Ordering::Relaxed)).filter(|version| *version > 0)
     }
 
     fn publish(&self, state: Arc<State>, commits: Vec<Arc<Commit>>) {
@@ -475,7 +491,7 @@ impl Ledger {
         // are newer than the version.
         self.committed_version.send_replace(version);
         drop(feed);
-        self.room.notify_waiters();
+        self.capacity_freed.notify_waiters();
     }
 
     /// Replaces the state with a snapshot, and clears the feed.
@@ -483,13 +499,17 @@ impl Ledger {
         let version = state.version();
         let mut feed = lock(&self.feed);
         *feed = History::new(version, HISTORY_CHANGES_MAX);
-        self.differ_since.store(0, Ordering::Relaxed);
+        self.diverged_since.store(0, Ordering::Relaxed);
         self.committed.store(Arc::new(state));
         self.committed_version.send_replace(version);
     }
 
     /// Runs `work` under the leader's lock. Returns `None` if the leadership has ended.
-    fn during<T>(&self, leadership: Leadership, work: impl FnOnce(&mut Timed) -> T) -> Option<T> {
+    fn with_leadership<T>(
+        &self,
+        leadership: Leadership,
+        work: impl FnOnce(&mut LeaderState) -> T,
+    ) -> Option<T> {
         let mut leading = self.leading();
         let present = leading.as_mut();
         present
@@ -497,7 +517,7 @@ impl Ledger {
             .map(work)
     }
 
-    fn leading(&self) -> MutexGuard<'_, Option<Timed>> {
+    fn leading(&self) -> MutexGuard<'_, Option<LeaderState>> {
         lock(&self.leading)
     }
 }
@@ -514,12 +534,12 @@ pub struct Head {
     /// The clock of the leadership.
     pub clock: Steady,
     /// The commits since the requested version.
-    pub news: Resume,
+    pub commits: Resume,
 }
 
 /// A reader of the committed feed.
 pub struct Cursor {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     reader: FeedReader,
     version: watch::Receiver<u64>,
 }
@@ -529,6 +549,7 @@ pub enum FeedItem {
     /// The commits since the last call, and the state after them.
     Commits(Vec<Arc<Commit>>, Arc<State>),
     /// The reader fell behind or a snapshot was installed, so anything may have changed.
+    // RENAME: Resync
     Afresh(Arc<State>),
 }
 
@@ -572,10 +593,10 @@ impl Cursor {
     }
 
     fn take(&mut self) -> FeedItem {
-        let feed = lock(&self.ledger.feed);
+        let feed = lock(&self.store.feed);
         match self.reader.take(&feed) {
-            Resume::Commits(commits) => FeedItem::Commits(commits, self.ledger.state()),
-            Resume::Compacted => FeedItem::Afresh(self.ledger.state()),
+            Resume::Commits(commits) => FeedItem::Commits(commits, self.store.state()),
+            Resume::Compacted => FeedItem::Afresh(self.store.state()),
         }
     }
 }

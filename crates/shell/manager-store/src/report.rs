@@ -8,7 +8,7 @@ use crate::health::{self, Problem};
 
 /// The status that a manager reports about itself.
 #[derive(Debug, Clone, Default)]
-pub struct Report {
+pub struct ManagerReport {
     /// Its release.
     pub version: String,
     /// The newest feature level that it supports.
@@ -20,9 +20,10 @@ pub struct Report {
 }
 
 /// The reports of the members that answer, by raft id.
-pub type Reports = BTreeMap<u64, Report>;
+// RENAME: ManagerReports
+pub type Reports = BTreeMap<u64, ManagerReport>;
 
-impl Report {
+impl ManagerReport {
     /// Creates this manager's report.
     pub fn own(problems: &[Problem]) -> Self {
         Self {

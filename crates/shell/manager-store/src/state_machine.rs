@@ -16,20 +16,20 @@ use crate::replicated::Ledger;
 const READ_BYTES: usize = 256 * 1024;
 
 /// Applies committed entries to the store.
-pub struct Machine {
-    ledger: Arc<Ledger>,
+pub struct StoreStateMachine {
+    store: Arc<Ledger>,
     membership: watch::Sender<Arc<Membership>>,
 }
 
-impl Machine {
+impl StoreStateMachine {
     /// Creates the state machine, and a receiver for membership changes.
-    pub fn new(ledger: Arc<Ledger>) -> (Self, watch::Receiver<Arc<Membership>>) {
+    pub fn new(store: Arc<Ledger>) -> (Self, watch::Receiver<Arc<Membership>>) {
         let (membership, changes) = watch::channel(Arc::default());
-        (Self { ledger, membership }, changes)
+        (Self { store, membership }, changes)
     }
 }
 
-impl StateMachine for Machine {
+impl StateMachine for StoreStateMachine {
     /// # Panics
     /// If an entry cannot be decoded or applied. Either a newer release wrote it, or the managers
     /// have diverged. In both cases this manager must stop.
@@ -41,7 +41,7 @@ impl StateMachine for Machine {
             })
         };
         let entries = committed.iter();
-        self.ledger
+        self.store
             .apply(entries.map(|entry| (entry.term, move || read(entry))));
     }
 
@@ -50,7 +50,7 @@ impl StateMachine for Machine {
     }
 
     fn capture(&self) -> Box<dyn SnapshotSource> {
-        Box::new(Captured(self.ledger.state()))
+        Box::new(StateSnapshot(self.store.state()))
     }
 
     fn restore(&mut self, payload: &mut dyn io::Read) -> Result<(), RestoreError> {
@@ -62,15 +62,15 @@ impl StateMachine for Machine {
                 n => reader.feed(&piece[..n])?,
             }
         }
-        self.ledger.restore(reader.finish()?);
+        self.store.restore(reader.finish()?);
         Ok(())
     }
 }
 
 /// A state from which a snapshot is written.
-pub struct Captured(pub Arc<State>);
+pub struct StateSnapshot(pub Arc<State>);
 
-impl SnapshotSource for Captured {
+impl SnapshotSource for StateSnapshot {
     fn write_to(&self, out: &mut dyn io::Write) -> io::Result<()> {
         Writer::new(&self.0).try_for_each(|piece| out.write_all(&piece))
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use control::recovery::Alive;
-use manager_store::clock::{self, Wall};
+use manager_store::clock::{self, WallClock};
 use replica::{SystemThreads, Threads};
 use transport::Credentials;
 use types::{ClusterId, NodeId};
@@ -13,7 +13,7 @@ use crate::seed::Seed;
 
 /// The options of `--force-new-cluster`.
 #[derive(Debug, Clone, Default)]
-pub struct Force {
+pub struct ForceOptions {
     /// Addresses of managers to check, in addition to those in the log.
     pub managers: Vec<String>,
     /// Proceed even if the existing cluster is still running.
@@ -24,13 +24,14 @@ pub struct Force {
 #[derive(Clone)]
 pub enum Origin {
     /// Create a new cluster.
+    // RENAME: Init
     Found(Seed),
     /// Resume from the log on disk. The seed is set if `init` crashed before its first write.
     Resume(Option<Seed>),
     /// Join the other managers through any of these addresses.
     Join(Vec<String>),
     /// Resume from the log on disk as the only member. Only an operator may request this.
-    ForceNewCluster(Force),
+    ForceNewCluster(ForceOptions),
     /// Start from a log that was just restored from a backup.
     Restored,
 }
@@ -64,7 +65,7 @@ pub struct Environment {
     /// Spawns threads.
     pub threads: Arc<dyn Threads>,
     /// The clock that sets the start time of each leadership.
-    pub wall: Wall,
+    pub wall: WallClock,
 }
 
 impl Default for Environment {
@@ -102,7 +103,7 @@ pub enum StartError {
         "cannot join the managers: the disk of {path} has too little room for their log; free \
          {missing_mib} MiB"
     )]
-    NoRoom {
+    InsufficientSpace {
         /// The directory.
         path: String,
         /// How much is missing.

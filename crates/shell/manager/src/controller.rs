@@ -26,7 +26,7 @@ pub(crate) trait Controller: Send + 'static {
     /// One pass over the committed state.
     fn reconcile(
         &mut self,
-        ledger: &Arc<Ledger>,
+        store: &Arc<Ledger>,
         state: Arc<State>,
     ) -> impl Future<Output = Next> + Send;
 
@@ -86,13 +86,13 @@ impl Next {
 }
 
 /// Runs a controller until the future is dropped or the manager is gone. Returns its name.
-pub(crate) async fn drive<C: Controller>(mut controller: C, ledger: Arc<Ledger>) -> &'static str {
+pub(crate) async fn drive<C: Controller>(mut controller: C, store: Arc<Ledger>) -> &'static str {
     elapsed(Some(C::START_DELAY)).await;
     let mut backoff = RETRY_BACKOFF;
     loop {
         // The pass consumes the state, so that an idle controller does not retain an old one.
-        let (state, cursor) = ledger.subscribe();
-        let next = controller.reconcile(&ledger, state).await;
+        let (state, cursor) = store.subscribe();
+        let next = controller.reconcile(&store, state).await;
         let pause = pause(next.timer, &mut backoff);
         tokio::select! {
             is_alive = changed(cursor, next) => if !is_alive { return C::NAME },

@@ -10,16 +10,17 @@ use types::level::{NEWEST, OLDEST};
 const LEVEL_MAX: &str = "swarm-feature-level-max";
 
 /// Creates a request that announces this release's newest level.
-pub(crate) fn announced<T>(message: T) -> tonic::Request<T> {
+pub(crate) fn request_with_level<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert(LEVEL_MAX, NEWEST.into());
     request
 }
 
 /// Returns the newest level that a caller supports.
-pub(crate) fn known_to<T>(request: &tonic::Request<T>) -> u32 {
-    let said = request.metadata().get(LEVEL_MAX);
-    said.and_then(|said| said.to_str().ok()?.parse().ok())
+pub(crate) fn caller_level<T>(request: &tonic::Request<T>) -> u32 {
+    let value = request.metadata().get(LEVEL_MAX);
+    value
+        .and_then(|value| value.to_str().ok()?.parse().ok())
         .unwrap_or(OLDEST)
 }
 

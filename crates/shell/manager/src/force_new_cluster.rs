@@ -17,7 +17,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use transport::{DialError, Dialer};
 use types::NodeId;
 
-pub use crate::config::Force;
+pub use crate::config::ForceOptions;
 use crate::config::{ManagerConfig, StartError};
 
 /// The file in the raft directory with the raft ID, term and index of each forcibly removed member.
@@ -25,48 +25,49 @@ const FORKS_FILE: &str = "forks";
 const FORKS_METADATA: &str = "swarm-forks-bin";
 
 /// Long enough for a leader without a quorum to step down, and for a quorum to elect a leader.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
 pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {
-    let round = || join_all(addrs.iter().map(|addr| ask(dialer, addr, own)));
+    let round = || join_all(addrs.iter().map(|addr| probe(dialer, addr, own)));
     if round()
         .await
         .iter()
-        .all(|answer| *answer == Answer::Silence)
+        .all(|answer| *answer == ProbeResult::NoResponse)
     {
         return None;
     }
     // This manager may have only just stopped, so wait for the others to notice.
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     round().await.into_iter().find_map(|answer| match answer {
-        Answer::Objection(alive) => Some(alive),
-        Answer::Silence | Answer::Leaderless => None,
+        ProbeResult::Objection(alive) => Some(alive),
+        ProbeResult::NoResponse | ProbeResult::Leaderless => None,
     })
 }
 
 #[derive(PartialEq)]
-enum Answer {
-    Silence,
+enum ProbeResult {
+    NoResponse,
     Leaderless,
     Objection(Alive),
 }
 
-async fn ask(dialer: &Dialer, addr: &str, own: NodeId) -> Answer {
+async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
     let channel = match dialer.connect(addr).await {
         Ok(channel) => channel,
         Err(error) => {
-            return failed_handshake(addr, &error).map_or(Answer::Silence, Answer::Objection);
+            return failed_handshake(addr, &error)
+                .map_or(ProbeResult::NoResponse, ProbeResult::Objection);
         }
     };
-    let objection = match peer_status::ask(channel).await {
+    let objection = match peer_status::fetch_status(channel).await {
         Ok(status) => recovery::objection(&status, addr, own),
         Err(refusal) if refusal.code() == Code::PermissionDenied => {
             Some(Alive::Excluded(addr.to_owned()))
         }
-        Err(_) => return Answer::Silence,
+        Err(_) => return ProbeResult::NoResponse,
     };
-    objection.map_or(Answer::Leaderless, Answer::Objection)
+    objection.map_or(ProbeResult::Leaderless, ProbeResult::Objection)
 }
 
 /// A manager that is running but fails the handshake may be the leader.
@@ -82,7 +83,7 @@ fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
 
 /// Checks that the cluster is lost, then records the fork position. A failed check changes nothing.
 pub(crate) async fn prepare(
-    force: &Force,
+    force: &ForceOptions,
     config: &ManagerConfig,
     id: RaftId,
     storage: &mut Storage,
@@ -98,7 +99,7 @@ pub(crate) async fn prepare(
             return Err(StartError::NotLost(alive));
         }
     }
-    former_managers::remember(&config.raft_dir, &addrs)?;
+    former_managers::save(&config.raft_dir, &addrs)?;
     let mut forks = forks(&config.raft_dir);
     forks.extend(membership.members.keys().map(|id| (*id, end)));
     Ok(storage::write_atomic(
@@ -116,19 +117,22 @@ fn encode(forks: &Forks) -> Vec<u8> {
 
 /// Adds the fork positions to a join response, since a removed member may contact the new manager
 /// first.
-pub(crate) fn hand_on(forks: &Forks, answer: &mut MetadataMap) {
+pub(crate) fn add_to_join_response(forks: &Forks, answer: &mut MetadataMap) {
     if !forks.is_empty() {
         answer.insert_bin(FORKS_METADATA, MetadataValue::from_bytes(&encode(forks)));
     }
 }
 
 /// Saves the fork positions from a join response.
-pub(crate) fn take_over(answer: &MetadataMap, raft_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn save_from_join_response(
+    answer: &MetadataMap,
+    raft_dir: &Path,
+) -> std::io::Result<()> {
     match answer
         .get_bin(FORKS_METADATA)
-        .and_then(|note| note.to_bytes().ok())
+        .and_then(|encoded| encoded.to_bytes().ok())
     {
-        Some(note) => storage::write_atomic(&raft_dir.join(FORKS_FILE), &note),
+        Some(encoded) => storage::write_atomic(&raft_dir.join(FORKS_FILE), &encoded),
         None => Ok(()),
     }
 }

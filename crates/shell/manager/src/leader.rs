@@ -30,7 +30,7 @@ use types::NodeId;
 
 use self::addresses::AddressRecorder;
 use self::autoscaler::Autoscaler;
-use self::certificate_expiry::CertificateLife;
+use self::certificate_expiry::CertificateExpiry;
 use self::down_nodes::DownNodeRemoval;
 use self::feature_level::FeatureLevel;
 use self::learners::LearnerPromotion;
@@ -48,7 +48,7 @@ const OUTCOMES_QUEUE: usize = 4_096;
 /// Everything a leadership needs.
 pub struct Leader {
     /// The replicated store.
-    pub ledger: Arc<Ledger>,
+    pub store: Arc<Ledger>,
     /// The raft group.
     pub quorum: Arc<dyn Quorum>,
     /// The raft node.
@@ -123,25 +123,25 @@ impl Leader {
 
     /// Runs one leadership and returns why it ended, or `None` if the manager is stopping.
     async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<End> {
-        let _to_the_end = Guard::begin(&self.ledger, leadership);
+        let _guard = StepDownGuard::begin(&self.store, leadership);
         self.logs.reset();
-        if let Err(why) = seed::bootstrap(&self.ledger, self.seed.as_ref(), self.own).await {
+        if let Err(why) = seed::bootstrap(&self.store, self.seed.as_ref(), self.own).await {
             return Some(End::Refused(why));
         }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
-        let mut parts = JoinSet::new();
-        self.spawn_threads(&mut parts, leadership, proposals);
-        self.spawn_controllers(&mut parts, leadership);
-        parts.spawn(async move {
+        let mut components = JoinSet::new();
+        self.spawn_threads(&mut components, leadership, proposals);
+        self.spawn_controllers(&mut components, leadership);
+        components.spawn(async move {
             watch_outcomes(outcomes).await;
             "watch over proposals"
         });
         self.ready.send_replace(true);
         let end = tokio::select! {
             () = deposed(self.handle.status(), leadership) => Some(End::Deposed),
-            why = self.ledger.refusal(leadership) => Some(End::Refused(why)),
-            () = self.ledger.is_behind(leadership) => Some(End::Behind),
-            ended = parts.join_next() => Some(End::Lost(match ended {
+            why = self.store.wait_for_refusal(leadership) => Some(End::Refused(why)),
+            () = self.store.wait_until_clock_lags(leadership) => Some(End::Behind),
+            ended = components.join_next() => Some(End::Lost(match ended {
                 Some(Ok(name)) => name,
                 _ => "a part that panicked",
             })),
@@ -150,72 +150,72 @@ impl Leader {
         // Stop serving as the leader at once, however long the components take to stop.
         self.ready.send_replace(false);
         // Stepping down also stops the pipeline's thread.
-        self.ledger.follow();
-        parts.shutdown().await;
+        self.store.step_down();
+        components.shutdown().await;
         end
     }
 
-    fn spawn_controllers(&self, parts: &mut JoinSet<&'static str>, leadership: Leadership) {
+    fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {
         let roles = RoleManager {
             quorum: self.quorum.clone(),
             own: self.own,
         };
-        self.spawn(parts, roles);
+        self.spawn(components, roles);
         let addresses = AddressRecorder {
             handle: self.handle.clone(),
             own: self.advertise_addr.clone(),
             moved: self.moved.clone(),
         };
-        self.spawn(parts, addresses);
-        self.spawn(parts, FeatureLevel::new(self.quorum.clone()));
-        self.spawn(parts, CertificateLife::default());
-        self.spawn(parts, RootRotation::new());
-        self.spawn(parts, DownNodeRemoval::new(self.quorum.clone()));
-        self.spawn(parts, RouteCertificates::default());
-        self.spawn(parts, self.logs.clone());
-        self.spawn(parts, LearnerPromotion::new(self.handle.clone()));
-        self.scaling.begin(self.ledger.clock(leadership));
+        self.spawn(components, addresses);
+        self.spawn(components, FeatureLevel::new(self.quorum.clone()));
+        self.spawn(components, CertificateExpiry::default());
+        self.spawn(components, RootRotation::new());
+        self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
+        self.spawn(components, RouteCertificates::default());
+        self.spawn(components, self.logs.clone());
+        self.spawn(components, LearnerPromotion::new(self.handle.clone()));
+        self.scaling.begin(self.store.clock(leadership));
         self.spawn(
-            parts,
+            components,
             Autoscaler::new(self.scaling.clone(), self.usage.clone()),
         );
     }
 
-    fn spawn(&self, parts: &mut JoinSet<&'static str>, controller: impl Controller) {
-        parts.spawn(Box::pin(drive(controller, self.ledger.clone())));
+    fn spawn(&self, components: &mut JoinSet<&'static str>, controller: impl Controller) {
+        components.spawn(Box::pin(drive(controller, self.store.clone())));
     }
 
     /// Starts the pipeline and the dispatcher, each on a thread of its own.
     fn spawn_threads(
         &self,
-        parts: &mut JoinSet<&'static str>,
+        components: &mut JoinSet<&'static str>,
         leadership: Leadership,
         proposals: mpsc::Sender<Proposal>,
     ) {
-        let (ledger, make) = (self.ledger.clone(), self.stages.clone());
-        let plan = async move { pipeline::run(&ledger, leadership, make, &proposals).await };
+        let (store, make) = (self.store.clone(), self.stages.clone());
+        let plan = async move { pipeline::run(&store, leadership, make, &proposals).await };
         let threads = self.threads.clone();
-        parts.spawn(async move {
-            on_a_thread("pipeline", &*threads, plan).await;
+        components.spawn(async move {
+            run_on_thread("pipeline", &*threads, plan).await;
             "pipeline"
         });
         // Queue calls from now on, so that an agent that connects early is not rejected.
-        let ((calls, service), ledger) = (self.dispatch.open(), self.ledger.clone());
+        let ((calls, service), store) = (self.dispatch.open(), self.store.clone());
         let (quorum, own, threads) = (self.quorum.clone(), self.own, self.threads.clone());
         let managers = Managers::new(quorum, self.membership.clone());
-        parts.spawn(async move {
+        components.spawn(async move {
             // Drop the guard here and not on the thread, which may stay busy into the next
             // leadership.
             let _service = service;
-            let dispatch = DispatchApi::lead(calls, ledger, managers, leadership, own);
-            on_a_thread("dispatcher", &*threads, dispatch).await;
+            let dispatch = DispatchApi::lead(calls, store, managers, leadership, own);
+            run_on_thread("dispatcher", &*threads, dispatch).await;
             "dispatcher"
         });
     }
 }
 
 /// Runs `work` on a dedicated thread and waits for it. Dropping the future cancels the work.
-async fn on_a_thread(
+async fn run_on_thread(
     name: &str,
     threads: &dyn Threads,
     work: impl Future<Output = ()> + Send + 'static,
@@ -236,18 +236,18 @@ async fn on_a_thread(
 }
 
 /// Steps down when dropped, so that the pipeline's thread exits even if the runtime shuts down.
-struct Guard<'a>(&'a Ledger);
+struct StepDownGuard<'a>(&'a Ledger);
 
-impl<'a> Guard<'a> {
-    fn begin(ledger: &'a Ledger, leadership: Leadership) -> Self {
-        ledger.lead(leadership);
-        Self(ledger)
+impl<'a> StepDownGuard<'a> {
+    fn begin(store: &'a Ledger, leadership: Leadership) -> Self {
+        store.become_leader(leadership);
+        Self(store)
     }
 }
 
-impl Drop for Guard<'_> {
+impl Drop for StepDownGuard<'_> {
     fn drop(&mut self) {
-        self.0.follow();
+        self.0.step_down();
     }
 }
 
@@ -286,7 +286,7 @@ async fn watch_outcomes(mut outcomes: mpsc::Receiver<Proposal>) {
     while let Some(outcome) = outcomes.recv().await {
         // The store ends the leadership after a refusal. An unknown outcome means that it has
         // already ended.
-        let _seen_by_the_ledger = outcome.await;
+        let _handled_by_the_store = outcome.await;
     }
     // The pipeline has exited, which its own task reports.
     std::future::pending().await

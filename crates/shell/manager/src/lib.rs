@@ -26,7 +26,7 @@ pub mod voter_progress;
 
 pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
-pub use manager::{Ended, Manager};
+pub use manager::{ExitReason, Manager};
 pub use manager_store::offload::blocking;
 pub use manager_store::{
     Cursor, FeedItem, Ledger, clock, entropy, former_managers, health, peer_status, quorum, raft,

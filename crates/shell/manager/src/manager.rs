@@ -11,7 +11,7 @@ use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
 use manager_store::quorum::Quorum;
 use manager_store::raft::Raft;
-use manager_store::state_machine::Machine;
+use manager_store::state_machine::StoreStateMachine;
 use manager_store::{former_managers, health, peer_status, raft};
 use overlay::Registry;
 use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
@@ -29,10 +29,10 @@ use crate::config::{ManagerConfig, Origin, StartError};
 use crate::feature_level;
 use crate::force_new_cluster;
 use crate::leader::Leader;
-use crate::retention::follow_retention;
+use crate::retention::sync_retention;
 use crate::seed::Seed;
 use crate::services::alerts::Alerts;
-use crate::services::ca::{CaApi, LedgerHost};
+use crate::services::ca::{CaApi, StoreHost};
 use crate::services::cluster_api::ClusterApi;
 use crate::services::control_api::ControlApi;
 use crate::services::dispatch::DispatchApi;
@@ -44,7 +44,7 @@ use crate::services::membership::MembershipApi;
 use crate::services::networks::{self, NetworksApi};
 use crate::services::overview::OverviewApi;
 use crate::services::usage::{UsageApi, UsageTable};
-use crate::services::view::{View, follow_leader, follow_standings};
+use crate::services::view::{View, track_access_changes, track_leader};
 use crate::services::watch::WatchApi;
 use crate::voter_progress::VoterProgress;
 
@@ -63,12 +63,12 @@ const ASSIGNMENTS_BYTES_MAX: usize = 2 << 30;
 
 /// The timeout for joining the raft group. A join waits for a leader, for any other membership
 /// change, and for a quorum.
-const JOIN_MAX: Duration = Duration::from_secs(20);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running manager.
 pub struct Manager {
     handle: Handle,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     view: Arc<View>,
     leader: watch::Receiver<LeaderAt>,
@@ -119,7 +119,7 @@ impl Dial for MemberDial {
 }
 
 /// Returns the saved raft ID, if any.
-fn known_member(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
+fn saved_raft_id(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     let path = config.raft_dir.join("member");
     let damaged = || StartError::MemberFile {
         path: path.display().to_string(),
@@ -157,27 +157,31 @@ async fn join_through(
     let request = api::JoinRequest {
         addr: config.advertise_addr.clone(),
     };
-    let reply =
-        tokio::time::timeout(JOIN_MAX, client.join(feature_level::announced(request))).await;
+    let reply = tokio::time::timeout(
+        JOIN_TIMEOUT,
+        client.join(feature_level::request_with_level(request)),
+    )
+    .await;
     let reply = reply.map_err(|_| format!("{addr}: no answer in time"))?;
     let reply = reply.map_err(|e| format!("{addr}: {}", e.message()))?;
-    force_new_cluster::take_over(reply.metadata(), &config.raft_dir).map_err(|e| e.to_string())?;
-    crate::services::unlock_key::take_over(reply.metadata(), &config.vault)
+    force_new_cluster::save_from_join_response(reply.metadata(), &config.raft_dir)
+        .map_err(|e| e.to_string())?;
+    crate::services::unlock_key::save_from_join_response(reply.metadata(), &config.vault)
         .map_err(|e| e.to_string())?;
     RaftId::new(reply.into_inner().raft_id)
         .ok_or_else(|| format!("{addr} answered without an identity"))
 }
 
-async fn identity(config: &ManagerConfig) -> Result<RaftId, StartError> {
+async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
     let no_log = || StartError::NoLog {
         path: config.raft_dir.display().to_string(),
     };
-    match (&config.origin, known_member(config)?) {
+    match (&config.origin, saved_raft_id(config)?) {
         (_, Some(id)) => Ok(id),
-        (Origin::Found(_) | Origin::Resume(Some(_)), None) => Ok(raft::fresh_raft_id()),
+        (Origin::Found(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
         (Origin::Join(addrs), None) => {
             let free_bytes = storage::available_bytes(&config.raft_dir);
-            require_room(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
+            require_free_space(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
             join(config, addrs).await
         }
         (Origin::Resume(None) | Origin::ForceNewCluster(_) | Origin::Restored, None) => {
@@ -188,11 +192,11 @@ async fn identity(config: &ManagerConfig) -> Result<RaftId, StartError> {
 
 /// Checks the free disk space before joining. Otherwise each failed attempt would leave a raft
 /// member behind that has to be removed.
-fn require_room(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
+fn require_free_space(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
     let needed_bytes = storage::DiskBudget::default().reserve_bytes;
     match needed_bytes.saturating_sub(free_bytes).div_ceil(1 << 20) {
         0 => Ok(()),
-        missing_mib => Err(StartError::NoRoom {
+        missing_mib => Err(StartError::InsufficientSpace {
             path: dir.display().to_string(),
             missing_mib,
         }),
@@ -202,21 +206,21 @@ fn require_room(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
 async fn start_replica(
     config: &ManagerConfig,
     id: RaftId,
-    machine: Machine,
+    machine: StoreStateMachine,
     peers: Arc<GrpcPeers>,
 ) -> Result<Handle, StartError> {
     let mut settings = Config::new(id, SystemEntropy.next_u64());
     settings.threads = config.environment.threads.clone();
     let mut storage = Storage::open(&config.raft_dir, id, config.vault.keys())?;
     let found = matches!(config.origin, Origin::Found(_) | Origin::Resume(Some(_)));
-    let founder = Member {
+    let first_member = Member {
         raft_id: id,
         node_id: config.node_id.to_string(),
         addr: config.advertise_addr.clone(),
     };
     Ok(match &config.origin {
         _ if found && storage.is_new() => {
-            Replica::bootstrap(settings, machine, storage, peers, &founder)?
+            Replica::bootstrap(settings, machine, storage, peers, &first_member)?
         }
         Origin::ForceNewCluster(order) => {
             force_new_cluster::prepare(order, config, id, &mut storage).await?;
@@ -247,15 +251,15 @@ impl Manager {
     /// # Errors
     /// If the log cannot be opened, or joining the raft group fails.
     pub async fn start(config: ManagerConfig) -> Result<Self, StartError> {
-        let id = identity(&config).await?;
+        let id = obtain_raft_id(&config).await?;
         let raft = Arc::new(Raft::default());
         let log = Box::new(raft.clone());
         let (encode, wall) = (
             wire::log::encode_transaction,
             config.environment.wall.clone(),
         );
-        let ledger = Ledger::with_clock(State::default(), log, encode, wall);
-        let (machine, membership) = Machine::new(ledger.clone());
+        let store = Ledger::with_clock(State::default(), log, encode, wall);
+        let (machine, membership) = StoreStateMachine::new(store.clone());
         let identity = Identity {
             cluster_id: config.cluster_id.to_string(),
             raft_id: id,
@@ -276,21 +280,21 @@ impl Manager {
             id.get(),
         );
         let dialer = Dialer::member(config.credentials.clone());
-        let rivals = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
+        let former_managers = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
         let log = (handle, membership, moved);
-        let mut manager = Self::assemble(config, log, ledger, raft, raft_service);
+        let mut manager = Self::assemble(config, log, store, raft, raft_service);
         manager.spawn(survey);
-        manager.spawn(rivals);
-        let (ledger, replica) = (manager.ledger.clone(), manager.handle.clone());
-        manager.spawn(manager_store::compaction::shed_removals(
-            ledger,
+        manager.spawn(former_managers);
+        let (store, replica) = (manager.store.clone(), manager.handle.clone());
+        manager.spawn(manager_store::compaction::evict_mass_removals(
+            store,
             move || replica.shrunk(),
         ));
         let events = manager.services.events.clone();
-        manager.spawn(events.record(manager.ledger.clone()));
+        manager.spawn(events.record(manager.store.clone()));
         manager.spawn(manager.alerts().notify());
         manager.spawn(manager.alerts().count());
-        manager.spawn(manager.images().keep_up());
+        manager.spawn(manager.images().run_reconciler());
         manager.spawn(health::log_changes(manager.status()));
         Ok(manager)
     }
@@ -306,40 +310,40 @@ impl Manager {
     fn assemble(
         config: ManagerConfig,
         (handle, membership, moved): ReplicatedLog,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         quorum: Arc<dyn Quorum>,
         raft: RaftService,
     ) -> Self {
         let (own, threads) = (config.node_id, config.environment.threads);
-        let (known, registry) = watch::channel(Registry::new(&ledger.state()));
+        let (known, registry) = watch::channel(Registry::new(&store.state()));
         let forks = force_new_cluster::forks(&config.raft_dir);
-        let mut control = ControlApi::new(ledger.clone(), quorum.clone());
+        let mut control = ControlApi::new(store.clone(), quorum.clone());
         control.credentials = Some(config.credentials.clone());
         let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
-        let images = ImageStore::new(dir, ledger.clone(), quorum.clone(), dialer, own);
+        let images = ImageStore::new(dir, store.clone(), quorum.clone(), dialer, own);
         control.images = Some(images.peers.clone());
-        let authority = Authority::new(Arc::new(LedgerHost(ledger.clone())), config.credentials);
+        let authority = Authority::new(Arc::new(StoreHost(store.clone())), config.credentials);
         let root_pem = config.root_pem.into();
         let services = Services {
-            alerts: Alerts::new(ledger.clone(), quorum.clone(), own),
+            alerts: Alerts::new(store.clone(), quorum.clone(), own),
             ca: CaApi::new(authority, root_pem, control.clone(), config.vault),
-            networks: NetworksApi::new(registry, ledger.clone(), control.clone()),
+            networks: NetworksApi::new(registry, store.clone(), control.clone()),
             control,
-            cluster: ClusterApi::new(ledger.clone(), quorum.clone(), own),
+            cluster: ClusterApi::new(store.clone(), quorum.clone(), own),
             dispatch: dispatch_api(&config.origin),
-            logs: LogBroker::new(ledger.clone()),
+            logs: LogBroker::new(store.clone()),
             raft: raft.with_forks(forks.clone()),
-            membership: MembershipApi::new(ledger.clone(), quorum.clone(), forks),
+            membership: MembershipApi::new(store.clone(), quorum.clone(), forks),
             events: EventsApi::default(),
-            exec: ExecBroker::new(ledger.clone()),
+            exec: ExecBroker::new(store.clone()),
             images,
             usage: UsageTable::default(),
-            watch: WatchApi::new(ledger.clone()),
+            watch: WatchApi::new(store.clone()),
             scaling: Arc::default(),
         };
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
-            ledger: ledger.clone(),
+            store: store.clone(),
             quorum: quorum.clone(),
             handle: handle.clone(),
             membership,
@@ -357,22 +361,31 @@ impl Manager {
         };
         let (found, leader_at) = watch::channel(LeaderAt::Unknown);
         let stop = CancellationToken::new();
-        let follow = follow_leader(handle.status(), is_ready, found, stop.clone());
-        let (changed, standings) = watch::channel(0);
-        let standing = follow_standings(ledger.clone(), changed, stop.clone());
-        let retain = follow_retention(ledger.clone(), handle.clone(), stop.clone());
+        let follow = track_leader(handle.status(), is_ready, found, stop.clone());
+        let (changed, access_changes) = watch::channel(0);
+        let access = track_access_changes(store.clone(), changed, stop.clone());
+        let retain = sync_retention(store.clone(), handle.clone(), stop.clone());
         let tasks = vec![
             tokio::spawn(leader.run(stop.clone())),
             tokio::spawn(follow),
-            tokio::spawn(standing),
+            tokio::spawn(access),
             tokio::spawn(retain),
-            tokio::spawn(networks::follow(ledger.clone(), known, stop.clone())),
+            tokio::spawn(networks::track_registry(store.clone(), known, stop.clone())),
         ];
-        let (id, knocks) = (config.cluster_id, services.ca.authority.knocks.clone());
-        let view = View::new(id, ledger.clone(), leader_at.clone(), standings, knocks);
+        let (id, unknown_nodes) = (
+            config.cluster_id,
+            services.ca.authority.unknown_nodes.clone(),
+        );
+        let view = View::new(
+            id,
+            store.clone(),
+            leader_at.clone(),
+            access_changes,
+            unknown_nodes,
+        );
         Self {
             handle,
-            ledger,
+            store,
             quorum,
             view: Arc::new(view),
             leader: leader_at,
@@ -411,14 +424,13 @@ impl Manager {
         use pb::{alerts_server, backups_server, ingress_server, users_server};
         let users = crate::services::users::UsersApi(s.control.clone());
         let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
-        let (control, ledger) = (s.control.clone(), self.ledger.clone());
+        let (control, store) = (s.control.clone(), self.store.clone());
         let backups = crate::volumes::backup::BackupsApi {
             control,
-            ledger,
+            store,
             transfers: <_>::default(),
         };
-        let ingress =
-            crate::ingress::service::IngressApi::new(&s.control, &self.ledger, &s.scaling);
+        let ingress = crate::ingress::service::IngressApi::new(&s.control, &self.store, &s.scaling);
         let scaling = ingress.scaling_api();
         let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
@@ -457,8 +469,8 @@ impl Manager {
     }
 
     fn monitoring_routes(&self) -> Routes {
-        let usage = UsageApi(self.services.usage.clone(), self.ledger.clone());
-        let overview = OverviewApi(self.ledger.clone(), self.services.control.masks.clone());
+        let usage = UsageApi(self.services.usage.clone(), self.store.clone());
+        let overview = OverviewApi(self.store.clone(), self.services.control.masks.clone());
         let events = self.services.events.clone();
         Routes::default()
             .with(pb::events_server::EventsServer::new(events))
@@ -472,8 +484,9 @@ impl Manager {
     }
 
     /// Returns the replicated store.
+    // RENAME: store
     pub fn ledger(&self) -> &Arc<Ledger> {
-        &self.ledger
+        &self.store
     }
 
     /// Returns the service that lists the cluster's problems.
@@ -498,7 +511,10 @@ impl Manager {
 
     /// Supplies node IDs and addresses of managers from another source, such as the agent. They are
     /// used only while no leader is known, because this manager may have missed an address change.
-    pub fn hear_of<'a>(&self, managers: impl Iterator<Item = (&'a String, &'a String)>) {
+    pub fn update_peer_addresses<'a>(
+        &self,
+        managers: impl Iterator<Item = (&'a String, &'a String)>,
+    ) {
         if *self.leader.borrow() == LeaderAt::Unknown {
             managers.for_each(|(node, addr)| self.services.raft.heard(node, addr));
         }
@@ -520,16 +536,16 @@ impl Manager {
     }
 
     /// Waits until this manager is removed from the raft group, fails or is stopped.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> ExitReason {
         let mut status = self.handle.status();
         let over = |s: &Arc<Status>| s.stopped.is_some() || matches!(s.removal, Removal::Done);
         match status.wait_for(over).await.map(|s| s.clone()) {
             Ok(s) => match &s.stopped {
-                Some(Stopped::Failed(why)) => Ended::Failed(why.clone()),
-                Some(Stopped::Asked) => Ended::Stopped,
-                None => Ended::Removed,
+                Some(Stopped::Failed(why)) => ExitReason::Failed(why.clone()),
+                Some(Stopped::Asked) => ExitReason::Stopped,
+                None => ExitReason::Removed,
             },
-            Err(_) => Ended::Stopped,
+            Err(_) => ExitReason::Stopped,
         }
     }
 
@@ -553,7 +569,7 @@ impl Manager {
 
 /// Why a manager exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ended {
+pub enum ExitReason {
     /// It was removed from the raft group.
     Removed,
     /// Its raft node failed.
@@ -567,10 +583,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_asked_to_let_in_a_manager_without_room_for_a_log() {
+    fn joining_requires_free_space_for_the_log() {
         let dir = Path::new("/var/lib/swarmd/raft");
-        assert!(require_room(dir, 1 << 30).is_ok());
-        let refused = require_room(dir, 60 << 20).unwrap_err().to_string();
+        assert!(require_free_space(dir, 1 << 30).is_ok());
+        let refused = require_free_space(dir, 60 << 20).unwrap_err().to_string();
         assert!(refused.ends_with("free 4 MiB"), "{refused}");
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use consensus::{Membership, RaftId};
 use manager_store::Ledger;
 use manager_store::raft::Raft;
-use manager_store::state_machine::Machine;
+use manager_store::state_machine::StoreStateMachine;
 use replica::Storage;
 use storage::{OpenLogError, StateDir};
 use store::State;
@@ -19,9 +19,9 @@ use crate::config::StartError;
 pub const MEMBER_FILE: &str = "member";
 
 /// The result of replaying a whole log, including uncommitted entries.
-pub struct Replayed {
+pub struct ReplayedLog {
     /// The cluster state.
-    pub tables: Arc<State>,
+    pub state: Arc<State>,
     membership: Membership,
 }
 
@@ -43,18 +43,18 @@ pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> 
     Ok(Storage::open(raft_dir, id, dir.vault().keys())?.end()?.0)
 }
 
-impl Replayed {
+impl ReplayedLog {
     /// Reads the raft directory of a node.
     ///
     /// # Errors
     /// If a manager could not start from it either.
     pub fn read(dir: &StateDir) -> Result<Self, StartError> {
         let log = Box::new(Arc::new(Raft::default()));
-        let ledger = Ledger::new(State::default(), log, wire::log::encode_transaction);
-        let (mut machine, _) = Machine::new(ledger.clone());
+        let store = Ledger::new(State::default(), log, wire::log::encode_transaction);
+        let (mut machine, _) = StoreStateMachine::new(store.clone());
         let membership = Storage::replay(&dir.raft(), dir.vault().keys(), &mut machine)?;
         Ok(Self {
-            tables: ledger.state(),
+            state: store.state(),
             membership,
         })
     }
@@ -77,7 +77,7 @@ impl Replayed {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn name_member(&self, raft_dir: &Path, node: NodeId) -> io::Result<bool> {
+    pub fn write_member_file(&self, raft_dir: &Path, node: NodeId) -> io::Result<bool> {
         let Some(member) = self.membership.member_of_node(&node.to_string()) else {
             return Ok(false);
         };

@@ -30,14 +30,14 @@ fn wanted(state: &State) -> Option<Retention> {
 }
 
 /// Keeps the raft node's retention up to date, until `stop` is cancelled.
-pub(crate) async fn follow_retention(ledger: Arc<Ledger>, handle: Handle, stop: CancellationToken) {
-    let (_, mut cursor) = ledger.subscribe();
-    let mut told = None;
-    let mut newest = wanted(&ledger.state());
+pub(crate) async fn sync_retention(store: Arc<Ledger>, handle: Handle, stop: CancellationToken) {
+    let (_, mut cursor) = store.subscribe();
+    let mut applied = None;
+    let mut newest = wanted(&store.state());
     loop {
-        if let Some(retention) = newest.filter(|_| newest != told) {
+        if let Some(retention) = newest.filter(|_| newest != applied) {
             handle.retain(retention).await;
-            told = newest;
+            applied = newest;
         }
         let state = tokio::select! {
             state = cursor.next_where(|c| matches!(c, Change::Cluster(_))) => state,
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_older_snapshot_stays_whatever_is_asked_for() {
+    fn always_keeps_one_older_snapshot() {
         for (old, files) in [(0, 2), (1, 2), (5, 6), (u64::MAX, usize::MAX)] {
             let raft = RaftConfig {
                 keep_old_snapshots: old,

@@ -46,7 +46,7 @@ pub struct Seed {
 /// # Errors
 /// If the write fails.
 pub async fn bootstrap(
-    ledger: &Arc<Ledger>,
+    store: &Arc<Ledger>,
     seed: Option<&Seed>,
     own: NodeId,
 ) -> Result<(), String> {
@@ -66,7 +66,7 @@ pub async fn bootstrap(
         }
         Ok(())
     };
-    ledger.write(edit).await.map_err(|e| e.to_string())
+    store.write(edit).await.map_err(|e| e.to_string())
 }
 
 pub(crate) fn cluster(seed: &Seed) -> Cluster {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use control::{ControlError, recovery};
 use manager_store::Ledger;
 use manager_store::quorum::Quorum;
-use manager_store::state_machine::Captured;
+use manager_store::state_machine::StateSnapshot;
 use manager_store::{clock, raft};
 use replica::Storage;
 use storage::StateDir;
@@ -26,10 +26,10 @@ use crate::seed::{self, Seed};
 const QUEUE: usize = 4;
 
 /// During writes, a backup sleeps this many times as long as it works, so it uses 5% of one CPU.
-const REST_FACTOR: u32 = 19;
+const DELAY_FACTOR: u32 = 19;
 
 /// Caps the sleep. A slow chunk was probably waiting for the CPU, and the reader has a timeout.
-const REST_MAX: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The store counts as busy for this long after a change. It exceeds the commit latency.
 const BUSY_FOR: Duration = Duration::from_millis(100);
@@ -37,30 +37,30 @@ const BUSY_FOR: Duration = Duration::from_millis(100);
 pub(crate) type Chunks = Pin<Box<dyn Stream<Item = Result<BackupChunk, tonic::Status>> + Send>>;
 
 /// Throttles a backup while the store is being written to.
-struct Pace {
+struct Throttle {
     version: u64,
     changed_at: Option<Instant>,
 }
 
-impl Pace {
+impl Throttle {
     /// Returns how long to sleep after a chunk that took from `began` to `now`. `version` is the
     /// store's current version.
-    fn rest(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
+    fn delay(&mut self, began: Instant, now: Instant, version: u64) -> Duration {
         if std::mem::replace(&mut self.version, version) != version {
             self.changed_at = Some(now);
         }
         match self.changed_at {
-            Some(at) if now < at + BUSY_FOR => ((now - began) * REST_FACTOR).min(REST_MAX),
+            Some(at) if now < at + BUSY_FOR => ((now - began) * DELAY_FACTOR).min(DELAY_MAX),
             _ => Duration::ZERO,
         }
     }
 }
 
 /// Streams a backup of `state`. A state is immutable, so this blocks no writes.
-pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
+pub(crate) fn chunks(state: Arc<State>, store: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
     let header = Header {
         taken_at: clock::now(),
-        term: quorum.standing().term,
+        term: quorum.raft_status().term,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         managers: quorum
             .members()
@@ -69,28 +69,30 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
             .collect(),
     };
     let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
-    let mut pace = Pace {
+    let mut throttle = Throttle {
         version: state.version(),
         changed_at: None,
     };
     // Weak, so that a stalled reader does not keep a stopped manager's log open.
-    let (ledger, mut began) = (Arc::downgrade(ledger), Instant::now());
+    let (store, mut began) = (Arc::downgrade(store), Instant::now());
     // This fails only if the reader or the manager is gone.
     let send = move |data| {
-        let version = ledger.upgrade().ok_or(())?.state().version();
-        let rest = pace.rest(began, Instant::now(), version);
-        let sent = out.blocking_send((data, rest)).map_err(drop);
+        let version = store.upgrade().ok_or(())?.state().version();
+        let delay = throttle.delay(began, Instant::now(), version);
+        let sent = out.blocking_send((data, delay)).map_err(drop);
         began = Instant::now();
         sent
     };
     tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
     // The queue is short, so sleeping here also throttles the writer.
-    Box::pin(ReceiverStream::new(chunks).then(|(data, rest)| async move {
-        if !rest.is_zero() {
-            tokio::time::sleep(rest).await;
-        }
-        Ok(BackupChunk { data })
-    }))
+    Box::pin(
+        ReceiverStream::new(chunks).then(|(data, delay)| async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(BackupChunk { data })
+        }),
+    )
 }
 
 /// Returns the state of a backup with the node `own` as a manager. For a drill, `seed` replaces the
@@ -98,7 +100,7 @@ pub(crate) fn chunks(state: Arc<State>, ledger: &Arc<Ledger>, quorum: &dyn Quoru
 ///
 /// # Errors
 /// If the changes cannot be applied to the state.
-pub fn adopted(
+pub fn restored_state(
     state: &State,
     seed: Option<&Seed>,
     own: &pki::files::NodeCredentials,
@@ -121,13 +123,17 @@ pub fn write_log(
     own: NodeId,
     addr: String,
 ) -> Result<(), StartError> {
-    let founder = consensus::Member {
-        raft_id: raft::fresh_raft_id(),
+    let first_member = consensus::Member {
+        raft_id: raft::random_raft_id(),
         node_id: own.to_string(),
         addr,
     };
-    let storage = Storage::open(&dir.raft(), founder.raft_id, dir.vault().keys())?;
-    Ok(storage.import(founder, header.term.max(1), &Captured(Arc::new(state)))?)
+    let storage = Storage::open(&dir.raft(), first_member.raft_id, dir.vault().keys())?;
+    Ok(storage.import(
+        first_member,
+        header.term.max(1),
+        &StateSnapshot(Arc::new(state)),
+    )?)
 }
 
 #[cfg(test)]
@@ -135,18 +141,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_rests_while_the_tables_change_and_only_then() {
+    fn throttles_only_during_writes() {
         let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
-        let mut pace = Pace {
+        let mut throttle = Throttle {
             version: 7,
             changed_at: None,
         };
-        let mut rest = |began, now, version| pace.rest(at(began), at(now), version).as_millis();
-        assert_eq!(rest(0, 2, 7), 0);
-        assert_eq!(rest(2, 4, 8), 38);
-        assert_eq!(rest(42, 43, 8), 19, "the next commit is under way");
-        assert_eq!(rest(200, 202, 8), 0);
-        assert_eq!(rest(202, 900, 9), 500);
+        let mut delay =
+            |began, now, version| throttle.delay(at(began), at(now), version).as_millis();
+        assert_eq!(delay(0, 2, 7), 0);
+        assert_eq!(delay(2, 4, 8), 38);
+        assert_eq!(delay(42, 43, 8), 19, "the next commit is under way");
+        assert_eq!(delay(200, 202, 8), 0);
+        assert_eq!(delay(202, 900, 9), 500);
     }
 }

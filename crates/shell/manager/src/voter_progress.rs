@@ -28,7 +28,7 @@ impl VoterProgress {
     }
 
     /// Waits until the manager is a voter. Never returns if the manager stops first.
-    pub async fn taken(&mut self) {
+    pub async fn wait_until_voter(&mut self) {
         if self.status.wait_for(votes).await.is_err() {
             // The supervisor detects that the manager has stopped.
             std::future::pending::<()>().await;

@@ -7,13 +7,13 @@ use tokio::net::TcpSocket;
 
 use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 
 /// The listen backlog. All nodes of a cluster may connect at once.
 const BACKLOG: u32 = 4_096;
 
 /// A documentation address (RFC 5737) for route lookups. No packet is sent to it.
-const SOMEWHERE_ELSE: &str = "198.51.100.1:9";
+const EXTERNAL_ADDR: &str = "198.51.100.1:9";
 
 /// The kernel's table of IPv4 routes.
 const ROUTES: &str = "/proc/net/route";
@@ -26,7 +26,7 @@ pub struct Addresses {
     /// The address that other nodes dial.
     pub advertise: String,
     /// Whether the advertise address was detected instead of configured.
-    pub guessed: bool,
+    pub is_detected: bool,
     /// The network interface that was given as the advertise address, as `NAME[:PORT]`.
     pub interface: Option<String>,
 }
@@ -36,30 +36,30 @@ impl Addresses {
     ///
     /// # Errors
     /// If a given address is invalid, or the machine's address cannot be detected.
-    pub fn settle(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
-        let settled = Self::find(config, memory)?;
-        let port = settled.advertise.rsplit(':').next();
+    pub fn resolve(config: &NodeConfig, saved: &SavedState) -> Result<Self, NodeError> {
+        let resolved = Self::find(config, saved)?;
+        let port = resolved.advertise.rsplit(':').next();
         // A joining node may remain a worker, which is never dialed.
-        let founds = matches!(config.start, Start::Init | Start::Restore { .. });
-        if founds && port.is_some_and(|port| port.parse() == Ok(0u16)) {
+        let creates_cluster = matches!(config.start, Start::Init | Start::Restore { .. });
+        if creates_cluster && port.is_some_and(|port| port.parse() == Ok(0u16)) {
             let why = "others cannot reach port 0; give a port here or with --listen-addr";
-            return Err(bad_address(&settled.advertise, why));
+            return Err(bad_address(&resolved.advertise, why));
         }
-        Ok(settled)
+        Ok(resolved)
     }
 
-    fn find(config: &NodeConfig, memory: &Memory) -> Result<Self, NodeError> {
+    fn find(config: &NodeConfig, saved: &SavedState) -> Result<Self, NodeError> {
         let default = SocketAddr::from(([0, 0, 0, 0], types::defaults::LISTEN_PORT));
-        let remembered = memory.listen_addr.parse().ok();
+        let remembered = saved.listen_addr.parse().ok();
         let listen = config.listen_addr.or(remembered).unwrap_or(default);
-        let given = memory.advertise_addr.as_str();
-        let given = Some(given).filter(|addr| !addr.is_empty() && !memory.advertise_guessed);
-        let given = memory.advertise_interface.as_deref().or(given);
+        let given = saved.advertise_addr.as_str();
+        let given = Some(given).filter(|addr| !addr.is_empty() && !saved.advertise_guessed);
+        let given = saved.advertise_interface.as_deref().or(given);
         if let Some(addr) = config.advertise_addr.as_deref().or(given) {
             let named = with_port(addr, listen.port())?;
-            let was_interface = memory.advertise_interface.as_deref() == Some(addr);
+            let was_interface = saved.advertise_interface.as_deref() == Some(addr);
             // An interface may get its address after this node has started.
-            let before = was_interface.then(|| memory.advertise_addr.clone());
+            let before = was_interface.then(|| saved.advertise_addr.clone());
             let of_interface = of_interface(&named).or(before);
             let interface = of_interface.is_some().then(|| addr.to_owned());
             let advertise = of_interface.unwrap_or(named);
@@ -70,19 +70,19 @@ impl Addresses {
                            host name";
                 return Err(bad_address(addr, why));
             }
-            let reached = || reached_at(listen, &advertise);
+            let reached = || listen_addr_for(listen, &advertise);
             return Ok(Self {
                 listen: config.listen_addr.unwrap_or_else(reached),
                 advertise,
-                guessed: false,
+                is_detected: false,
                 interface,
             });
         }
-        let advertise = machines_own(listen, config.given_managers().next(), memory)?;
+        let advertise = detect_address(listen, config.given_managers().next(), saved)?;
         Ok(Self {
-            listen: reached_at(listen, &advertise),
+            listen: listen_addr_for(listen, &advertise),
             advertise,
-            guessed: true,
+            is_detected: true,
             interface: None,
         })
     }
@@ -93,11 +93,11 @@ impl Addresses {
     }
 
     /// Records the addresses for the next start.
-    pub(crate) fn remember(&self, memory: &mut Memory) {
-        memory.listen_addr = self.listen.to_string();
-        memory.advertise_addr.clone_from(&self.advertise);
-        memory.advertise_guessed = self.guessed;
-        memory.advertise_interface.clone_from(&self.interface);
+    pub(crate) fn save_to(&self, saved: &mut SavedState) {
+        saved.listen_addr = self.listen.to_string();
+        saved.advertise_addr.clone_from(&self.advertise);
+        saved.advertise_guessed = self.is_detected;
+        saved.advertise_interface.clone_from(&self.interface);
     }
 
     /// Returns whether the advertise address is an IP address that this machine does not have.
@@ -111,7 +111,7 @@ impl Addresses {
 
     /// Returns whether the advertise address follows changes of the machine's address.
     pub(crate) fn is_dynamic(&self) -> bool {
-        (self.guessed || self.interface.is_some()) && self.listen.ip().is_unspecified()
+        (self.is_detected || self.interface.is_some()) && self.listen.ip().is_unspecified()
     }
 
     /// Binds the manager's port.
@@ -134,7 +134,7 @@ impl Addresses {
 
 /// Widens a wildcard listen address to `[::]`, which includes IPv4, if the advertise address is
 /// IPv6.
-fn reached_at(listen: SocketAddr, own: &str) -> SocketAddr {
+fn listen_addr_for(listen: SocketAddr, own: &str) -> SocketAddr {
     let is_v6 = own.parse().is_ok_and(|own: SocketAddr| own.is_ipv6());
     match listen.ip().is_unspecified() && is_v6 {
         true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, listen.port())),
@@ -190,31 +190,31 @@ fn with_port(addr: &str, port: u16) -> Result<String, NodeError> {
 
 /// Detects the source address of packets to the other managers. Without a route, falls back to the
 /// previous address or to the machine's only address.
-fn machines_own(
+fn detect_address(
     listen: SocketAddr,
     given: Option<&str>,
-    memory: &Memory,
+    saved: &SavedState,
 ) -> Result<String, NodeError> {
     if !listen.ip().is_unspecified() {
         return Ok(listen.to_string());
     }
     // Skip host names, because DNS may not be available yet.
     let is_other =
-        |addr: &&String| **addr != memory.advertise_addr && addr.parse::<SocketAddr>().is_ok();
-    let mut other = memory.managers.values().filter(is_other);
+        |addr: &&String| **addr != saved.advertise_addr && addr.parse::<SocketAddr>().is_ok();
+    let mut other = saved.managers.values().filter(is_other);
     let towards = given
         .or(other.next().map(String::as_str))
-        .unwrap_or(SOMEWHERE_ELSE);
-    let local = match local_towards(towards) {
-        None if !memory.advertise_addr.is_empty() => return Ok(memory.advertise_addr.clone()),
-        None => local_towards(SOMEWHERE_ELSE).map_or_else(only_address, Ok)?,
+        .unwrap_or(EXTERNAL_ADDR);
+    let local = match source_address(towards) {
+        None if !saved.advertise_addr.is_empty() => return Ok(saved.advertise_addr.clone()),
+        None => source_address(EXTERNAL_ADDR).map_or_else(only_address, Ok)?,
         Some(local) => local,
     };
     Ok(SocketAddr::new(local, listen.port()).to_string())
 }
 
 /// Returns the source address of packets to `addr`, if there is a route.
-fn local_towards(addr: impl ToSocketAddrs) -> Option<IpAddr> {
+fn source_address(addr: impl ToSocketAddrs) -> Option<IpAddr> {
     addr.to_socket_addrs().ok()?.find_map(|addr| {
         let any: IpAddr = match addr {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -230,7 +230,7 @@ fn local_towards(addr: impl ToSocketAddrs) -> Option<IpAddr> {
 fn only_address() -> Result<IpAddr, NodeError> {
     let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
     let found: BTreeSet<IpAddr> = neighbours(&routes)
-        .filter_map(|neighbour| local_towards((neighbour, 9)))
+        .filter_map(|neighbour| source_address((neighbour, 9)))
         .filter(|addr| !addr.is_loopback())
         .collect();
     match found.first() {
@@ -268,10 +268,10 @@ mod tests {
     use types::node::Availability;
 
     use super::*;
-    use crate::config::Runner;
+    use crate::config::ExecutorSettings;
 
     #[test]
-    fn an_advertised_address_gets_the_port_listened_on() {
+    fn advertise_address_defaults_to_the_listen_port() {
         assert_eq!(with_port("10.0.0.1", 2377).unwrap(), "10.0.0.1:2377");
         assert_eq!(with_port("10.0.0.1:99", 2377).unwrap(), "10.0.0.1:99");
         assert_eq!(with_port("fd00::1", 2377).unwrap(), "[fd00::1]:2377");
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_none_is_not_advertised() {
+    fn rejects_an_unspecified_advertise_address() {
         for nowhere in ["0.0.0.0:2377", "0.0.0.0", "[::]:2377", "::"] {
             let error = with_port(nowhere, 2377).unwrap_err().to_string();
             assert!(error.contains("unspecified"), "{nowhere}: {error}");
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertised_ipv6_address_is_listened_on_unless_somebody_says_where() {
+    fn ipv6_advertise_address_selects_an_ipv6_listener_by_default() {
         let mut config = NodeConfig {
             state_dir: PathBuf::new(),
             listen_addr: None,
@@ -296,7 +296,7 @@ mod tests {
             control_socket: PathBuf::new(),
             executor: Arc::new(SimExecutor::new(SimConfig::default())),
             plane: Arc::default(),
-            runner: Runner::default(),
+            runner: ExecutorSettings::default(),
             hostname: None,
             labels: BTreeMap::new(),
             availability: Availability::Active,
@@ -307,37 +307,37 @@ mod tests {
             address_pool: None,
             data_path: crate::DataPathOptions::default(),
         };
-        let settled = Addresses::settle(&config, &Memory::default()).unwrap();
-        assert_eq!(settled.advertise, "[fd00::1]:2377");
-        assert_eq!(settled.listen.to_string(), "[::]:2377");
+        let resolved = Addresses::resolve(&config, &SavedState::default()).unwrap();
+        assert_eq!(resolved.advertise, "[fd00::1]:2377");
+        assert_eq!(resolved.listen.to_string(), "[::]:2377");
         let asked = SocketAddr::from(([0, 0, 0, 0], 99));
         config.listen_addr = Some(asked);
-        let settled = Addresses::settle(&config, &Memory::default()).unwrap();
-        assert_eq!(settled.listen, asked);
+        let resolved = Addresses::resolve(&config, &SavedState::default()).unwrap();
+        assert_eq!(resolved.listen, asked);
         config.listen_addr = Some(SocketAddr::from(([0, 0, 0, 0], 0)));
-        let refusal = Addresses::settle(&config, &Memory::default()).unwrap_err();
+        let refusal = Addresses::resolve(&config, &SavedState::default()).unwrap_err();
         assert!(refusal.to_string().contains("port 0"), "{refusal}");
     }
 
     #[test]
     fn a_specified_listen_address_is_advertised() {
         let listen = "127.0.0.3:2377".parse().unwrap();
-        let own = machines_own(listen, None, &Memory::default());
+        let own = detect_address(listen, None, &SavedState::default());
         assert_eq!(own.unwrap(), "127.0.0.3:2377");
     }
 
     #[test]
-    fn the_machines_address_is_taken_anew_unless_somebody_gave_one() {
+    fn detects_the_address_again_unless_there_is_no_route() {
         let everywhere = "0.0.0.0:2377".parse().unwrap();
-        let memory = |other: &str| Memory {
+        let saved = |other: &str| SavedState {
             advertise_addr: "192.0.2.7:2377".into(),
             managers: [("n2".to_owned(), other.to_owned())].into(),
-            ..Memory::default()
+            ..SavedState::default()
         };
-        let now = machines_own(everywhere, None, &memory("127.0.0.9:2377"));
+        let now = detect_address(everywhere, None, &saved("127.0.0.9:2377"));
         assert_eq!(now.unwrap(), "127.0.0.1:2377");
         // Connecting to the broadcast address fails, as if there were no route.
-        let without_route = machines_own(everywhere, None, &memory("255.255.255.255:2377"));
+        let without_route = detect_address(everywhere, None, &saved("255.255.255.255:2377"));
         assert_eq!(without_route.unwrap(), "192.0.2.7:2377");
     }
 
@@ -348,14 +348,14 @@ mod tests {
             return;
         }
         let everywhere = "0.0.0.0:2377".parse().unwrap();
-        let own = machines_own(everywhere, Some("[::1]:2377"), &Memory::default()).unwrap();
+        let own = detect_address(everywhere, Some("[::1]:2377"), &SavedState::default()).unwrap();
         assert_eq!(own, "[::1]:2377");
-        assert_eq!(reached_at(everywhere, &own).to_string(), "[::]:2377");
-        assert_eq!(reached_at(everywhere, "192.0.2.7:2377"), everywhere);
+        assert_eq!(listen_addr_for(everywhere, &own).to_string(), "[::]:2377");
+        assert_eq!(listen_addr_for(everywhere, "192.0.2.7:2377"), everywhere);
     }
 
     #[test]
-    fn networks_without_a_gateway_are_found_but_for_those_of_containers() {
+    fn finds_directly_connected_networks_except_docker_bridges() {
         let number = |addr: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(addr));
         let row = |name: &str, to, through| {
             let (to, through) = (number(to), number(through));

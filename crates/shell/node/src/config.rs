@@ -64,7 +64,7 @@ pub struct NodeConfig {
     /// The data plane, which the executor starts.
     pub plane: Arc<LazyPlane>,
     /// The executor's settings, which are saved so that a restart uses the same executor.
-    pub runner: Runner,
+    pub runner: ExecutorSettings,
     /// The host name to report. `None` uses the executor's.
     pub hostname: Option<String>,
     /// Engine labels to report.
@@ -120,7 +120,7 @@ pub struct DataPathOptions {
 /// The saved settings of a node's executor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Runner {
+pub struct ExecutorSettings {
     /// Name of the executor; empty if none was chosen yet.
     pub executor: String,
     /// The address of the Docker Engine, if one was given.

@@ -19,7 +19,7 @@ use wire::swarm::v1::networks_client::NetworksClient;
 use crate::addresses::Addresses;
 use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 use crate::session::with_each_session;
 
 /// How often a report is repeated while the node waits for its effect.
@@ -56,14 +56,14 @@ fn links() -> Links {
 
 /// The advertised address, if the operator chose it and VXLAN can use it.
 pub(crate) fn advertised(addresses: &Addresses) -> Option<IpAddr> {
-    let chosen = Some(&addresses.advertise).filter(|_| !addresses.guessed)?;
+    let chosen = Some(&addresses.advertise).filter(|_| !addresses.is_detected)?;
     let ip = chosen.parse().ok().map(|addr: SocketAddr| addr.ip());
     ip.filter(|ip| !ip.is_loopback())
 }
 
 /// Returns the other addresses that the node could advertise, if its address was detected.
 pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
-    let is_free = addresses.guessed && addresses.listen.ip().is_unspecified();
+    let is_free = addresses.is_detected && addresses.listen.ip().is_unspecified();
     let chosen = addresses
         .advertise
         .parse()
@@ -83,16 +83,16 @@ pub(crate) fn alternatives(addresses: &Addresses) -> Vec<String> {
 ///
 /// # Errors
 /// If the given address is not one of this machine's.
-pub(crate) fn settle(
+pub(crate) fn resolve(
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &mut Memory,
+    saved: &mut SavedState,
 ) -> Result<(), NodeError> {
     match config.data_path.addr.as_deref() {
-        Some("") => memory.data_path_addr = None,
+        Some("") => saved.data_path_addr = None,
         // An interface may get its address after this node has started.
-        Some(given) if memory.data_path_addr.as_deref() == Some(given) => {}
-        Some(given) if local(given).is_some() => memory.data_path_addr = Some(given.to_owned()),
+        Some(given) if saved.data_path_addr.as_deref() == Some(given) => {}
+        Some(given) if local(given).is_some() => saved.data_path_addr = Some(given.to_owned()),
         Some(given) => {
             return Err(NodeError::Address {
                 flag: "--data-path-addr",
@@ -100,31 +100,31 @@ pub(crate) fn settle(
                 why: "it is not an address of this machine or an interface that has one".to_owned(),
             });
         }
-        None if matches!(config.start, Start::Run { .. }) && !has_moved(addresses, memory) => {}
-        None => memory.data_path_addr = of_new_node(addresses),
+        None if matches!(config.start, Start::Run { .. }) && !has_moved(addresses, saved) => {}
+        None => saved.data_path_addr = of_new_node(addresses),
     }
     Ok(())
 }
 
 /// Whether the data path address was the advertised one, and the node now advertises another.
-fn has_moved(addresses: &Addresses, memory: &Memory) -> bool {
+fn has_moved(addresses: &Addresses, saved: &SavedState) -> bool {
     let before = [
-        Some(&memory.advertise_addr),
-        memory.advertise_interface.as_ref(),
+        Some(&saved.advertise_addr),
+        saved.advertise_interface.as_ref(),
     ];
     let mut before = before.into_iter().flatten();
     let is_saved = |addr: &String| {
         let host = addr.parse().map(|addr: SocketAddr| addr.ip().to_string());
         let host = host.as_deref().ok().or(addr.split(':').next());
-        host == memory.data_path_addr.as_deref()
+        host == saved.data_path_addr.as_deref()
     };
-    addresses.advertise != memory.advertise_addr && before.any(is_saved)
+    addresses.advertise != saved.advertise_addr && before.any(is_saved)
 }
 
 /// An advertised address that is not the machine's belongs to NAT or a proxy, which may forward
 /// nothing but the manager's port.
 fn of_new_node(addresses: &Addresses) -> Option<String> {
-    if addresses.guessed {
+    if addresses.is_detected {
         return None;
     }
     let resolved = addresses.advertise.to_socket_addrs().ok()?;
@@ -206,19 +206,19 @@ mod tests {
 
     #[test]
     fn only_a_data_path_address_that_was_the_advertised_one_moves_with_it() {
-        let moves = |saved: Option<&str>, now: &str| {
-            let memory = Memory {
+        let moves = |addr: Option<&str>, now: &str| {
+            let saved = SavedState {
                 advertise_addr: "192.0.2.1:2377".to_owned(),
-                data_path_addr: saved.map(str::to_owned),
-                ..Memory::default()
+                data_path_addr: addr.map(str::to_owned),
+                ..SavedState::default()
             };
             let addresses = Addresses {
                 listen: ([0; 4], 2377).into(),
                 advertise: format!("{now}:2377"),
-                guessed: false,
+                is_detected: false,
                 interface: None,
             };
-            has_moved(&addresses, &memory)
+            has_moved(&addresses, &saved)
         };
         assert!(moves(Some("192.0.2.1"), "192.0.2.2"));
         assert!(!moves(Some("192.0.2.1"), "192.0.2.1"));

@@ -13,11 +13,11 @@ use wire::api::HeartbeatRequest;
 use wire::api::dispatcher_client::DispatcherClient;
 
 /// How long a leaving node tries to notify the leader. There is no retry.
-const GOODBYE_TIME_MAX: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a machine's shutdown was not announced to the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unannounced {
+pub enum AnnounceError {
     /// The node has had no session.
     #[error("no manager is known")]
     NoManager,
@@ -34,20 +34,24 @@ pub(crate) async fn announce_shutdown(
     own: NodeId,
     managers: &[(Option<NodeId>, String)],
     tasks: &[(Arc<Task>, i32)],
-) -> Result<(), Unannounced> {
+) -> Result<(), AnnounceError> {
     let ends_quorum = managers.len() < 3 && managers.iter().any(|(node, _)| *node == Some(own));
     let containers = tasks.iter().filter_map(|(task, _)| task.spec().container());
     let mut mounts = containers.flat_map(|container| &container.mounts);
     if ends_quorum && mounts.any(|mount| mount.kind != MountKind::Tmpfs && !mount.readonly) {
-        return Err(Unannounced::KeepsData);
+        return Err(AnnounceError::KeepsData);
     }
     let is_heard = departure.announce("the machine is shutting down").await;
-    is_heard.then_some(()).ok_or(Unannounced::NoManager)
+    is_heard.then_some(()).ok_or(AnnounceError::NoManager)
 }
 
 /// Tells the managers that this node is leaving, so that it can be removed before its heartbeat
 /// times out. Failures are ignored.
-pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[String], machine: u64) {
+pub(crate) async fn announce_leave(
+    credentials: Arc<Credentials>,
+    managers: &[String],
+    machine: u64,
+) {
     let mut calls = JoinSet::new();
     for addr in managers {
         let (addr, dialer) = (addr.clone(), Dialer::member(credentials.clone()));
@@ -58,5 +62,5 @@ pub(crate) async fn say_goodbye(credentials: Arc<Credentials>, managers: &[Strin
         });
     }
     let heard = async { while let Some(Ok(None)) = calls.join_next().await {} };
-    let _unheard = timeout(GOODBYE_TIME_MAX, heard).await;
+    let _unheard = timeout(LEAVE_TIMEOUT, heard).await;
 }

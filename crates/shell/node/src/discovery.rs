@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Probes addresses in rounds. An unresponsive address delays neither the others nor the next
 /// round.
 pub(crate) struct Discovery {
-    asking: JoinSet<Option<(String, String)>>,
+    probes: JoinSet<Option<(String, String)>>,
     next_round: Instant,
     other_root: watch::Sender<Option<String>>,
 }
@@ -24,7 +24,7 @@ impl Discovery {
     /// The first round is due at once.
     pub(crate) fn new() -> Self {
         Self {
-            asking: JoinSet::new(),
+            probes: JoinSet::new(),
             next_round: Instant::now(),
             other_root: watch::Sender::new(None),
         }
@@ -40,7 +40,7 @@ impl Discovery {
     pub(crate) async fn next(&mut self) -> Option<(String, String)> {
         loop {
             tokio::select! {
-                Some(asked) = self.asking.join_next() => {
+                Some(asked) = self.probes.join_next() => {
                     if let Ok(Some(found)) = asked {
                         return Some(found);
                     }
@@ -54,9 +54,9 @@ impl Discovery {
     }
 
     /// Probes an address, and identifies the manager there by its certificate.
-    pub(crate) fn ask(&mut self, dialer: Dialer, own: NodeId, addr: String) {
+    pub(crate) fn probe(&mut self, dialer: Dialer, own: NodeId, addr: String) {
         let other_root = self.other_root.clone();
-        self.asking.spawn(async move {
+        self.probes.spawn(async move {
             let answer = dialer.connect_to(&addr, own).await;
             let is_other_root = match &answer {
                 // That handshake was aborted before the manager verified this node's certificate.

@@ -27,9 +27,9 @@ const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Applies the cluster's encryption settings to one state directory.
-pub(crate) struct Protector {
+pub(crate) struct EncryptionReconciler {
     vault: Vault,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     replica: manager::Replica,
     leader: watch::Receiver<Leader>,
 }
@@ -38,11 +38,11 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io:
     tokio::task::spawn_blocking(work).await?
 }
 
-impl Protector {
+impl EncryptionReconciler {
     pub(crate) fn new(vault: Vault, manager: &Manager) -> Self {
         Self {
             vault,
-            ledger: manager.ledger().clone(),
+            store: manager.ledger().clone(),
             replica: manager.replica().clone(),
             leader: manager.leader(),
         }
@@ -50,11 +50,11 @@ impl Protector {
 
     /// Runs until the manager ends.
     pub(crate) async fn run(mut self) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         let mut backoff = RETRY_BACKOFF;
         loop {
             let leads = *self.leader.borrow_and_update() == Leader::Here;
-            let pause = match self.follow(leads).await {
+            let pause = match self.reconcile(leads).await {
                 Ok(is_done) => {
                     backoff.reset();
                     (!is_done).then(|| backoff.next_delay())
@@ -65,21 +65,21 @@ impl Protector {
                     Some(pause)
                 }
             };
-            let goes_on = tokio::select! {
+            let is_running = tokio::select! {
                 state = cursor.next_where(|c| matches!(c, Change::Cluster(_))) => state.is_some(),
                 changed = self.leader.changed() => changed.is_ok(),
                 () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => true,
             };
-            if !goes_on {
+            if !is_running {
                 return;
             }
         }
     }
 
     /// Returns whether nothing is left to do.
-    async fn follow(&self, leads: bool) -> io::Result<bool> {
-        let (vault, state) = (self.vault.clone(), self.ledger.state());
-        blocking(move || take_on(&vault, &state, leads)).await?;
+    async fn reconcile(&self, leads: bool) -> io::Result<bool> {
+        let (vault, state) = (self.vault.clone(), self.store.state());
+        blocking(move || apply_settings(&vault, &state, leads)).await?;
         let Some(key) = self.vault.resealing() else {
             return Ok(true);
         };
@@ -108,7 +108,7 @@ impl Protector {
 
 /// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
 /// key.
-fn take_on(vault: &Vault, state: &State, leads: bool) -> io::Result<()> {
+fn apply_settings(vault: &Vault, state: &State, leads: bool) -> io::Result<()> {
     storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
     let before = vault.unlock_key();
     if let Some(wanted) = state.cluster().and_then(|c| Protection::of(c)) {

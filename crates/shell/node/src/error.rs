@@ -5,11 +5,11 @@ use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};
 
 /// The remedy for a lost log that deletes nothing.
-pub(crate) const RESTORE: &str = "restore the cluster from a backup with `swarmd restore FILE`, \
+pub(crate) const RESTORE_HINT: &str = "restore the cluster from a backup with `swarmd restore FILE`, \
                                   which keeps this node's containers and volumes";
 
 /// The warning that accompanies any advice to leave the cluster after files were lost.
-pub(crate) const LEAVING_DELETES: &str = "leaving deletes this node's containers and their \
+pub(crate) const LEAVE_WARNING: &str = "leaving deletes this node's containers and their \
                                           anonymous volumes";
 
 /// Why a node cannot start or continue.
@@ -34,9 +34,9 @@ pub enum NodeError {
     /// The state directory has files of a cluster that cannot be identified.
     #[error(
         "{dir} holds files of a cluster, but nothing that says of which; \
-         {RESTORE}, or move it away to start over"
+         {RESTORE_HINT}, or move it away to start over"
     )]
-    Remains {
+    UnidentifiedCluster {
         /// The state directory.
         dir: String,
     },
@@ -129,7 +129,7 @@ pub enum NodeError {
     #[error(
         "cannot start: {file} is missing or damaged, and no unlock key opens this manager without \
          it; put a copy of it back, or `swarmd leave --force` and then join again \
-         ({LEAVING_DELETES}); where no other manager is left, {RESTORE}"
+         ({LEAVE_WARNING}); where no other manager is left, {RESTORE_HINT}"
     )]
     KeysLost {
         /// The file of the keys.
@@ -151,7 +151,7 @@ pub enum NodeError {
         "this node's certificate expired at {end}, and the cluster does not take it back ({why}); \
          to start over, `swarmd leave` and `swarmd join` again"
     )]
-    NotTakenBack {
+    ReadmissionDenied {
         /// The expiry time.
         end: String,
         /// The leader's error message.
@@ -264,7 +264,7 @@ pub enum NodeError {
     },
     /// The clock is too far from those of the managers.
     #[error(transparent)]
-    Clock(Skew),
+    Clock(ClockSkewError),
     /// The agent cannot start.
     #[error("the agent cannot start: {0}")]
     Agent(String),
@@ -281,8 +281,8 @@ pub enum NodeError {
     /// The replicated log of the only manager is gone.
     #[error(
         "cannot start: {dir} holds no replicated log, and no other manager is known to get it \
-         from; name one with --manager, {RESTORE}, or give the cluster up: \
-         `swarmd leave --force` and `swarmd init` ({LEAVING_DELETES})"
+         from; name one with --manager, {RESTORE_HINT}, or give the cluster up: \
+         `swarmd leave --force` and `swarmd init` ({LEAVE_WARNING})"
     )]
     LostLog {
         /// Directory of the log.
@@ -315,7 +315,7 @@ pub enum NodeError {
     "the clock of this machine says {own}, that of {who} {other}: set the clock that is wrong \
      (best by NTP), then start again"
 )]
-pub struct Skew {
+pub struct ClockSkewError {
     pub(crate) own: String,
     pub(crate) other: String,
     /// Names the owner of the other clock.

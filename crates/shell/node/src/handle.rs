@@ -36,7 +36,7 @@ pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infal
 #[derive(Clone)]
 pub struct LocalManager {
     /// Private, so that every read names a peer: see [`Self::reader`].
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     /// The problems of the cluster.
     pub alerts: Alerts,
     services: LocalChannel,
@@ -45,15 +45,15 @@ pub struct LocalManager {
 
 impl LocalManager {
     pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>, images: Images) -> Self {
-        let gate = (
+        let authorization = (
             AuditLayer::default(),
             GateLayer::new(credentials, manager.view()),
         );
         Self {
-            ledger: manager.ledger().clone(),
+            store: manager.ledger().clone(),
             alerts: manager.alerts(),
             services: LocalChannel::new(
-                gate.layer(manager.routes().with(ImagesServer::new(images))),
+                authorization.layer(manager.routes().with(ImagesServer::new(images))),
             ),
             leader: manager.leader(),
         }
@@ -75,7 +75,7 @@ impl LocalManager {
             _ => None,
         };
         Reader {
-            ledger: self.ledger.clone(),
+            store: self.store.clone(),
             login,
             masks: masks.clone(),
         }
@@ -83,13 +83,13 @@ impl LocalManager {
 
     /// Waits until its cluster state has reached a version.
     pub async fn reached(&self, version: u64) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while cursor.seen() < version && cursor.next().await.is_some() {}
     }
 
     /// Returns the user for a credential, if it is valid.
     pub fn authenticate(&self, login: Login) -> Option<Arc<User>> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         state.user_of(login, manager::clock::now()).cloned()
     }
 
@@ -101,7 +101,7 @@ impl LocalManager {
 
     /// Waits until a credential is no longer valid. Expiry is checked every `period`.
     pub async fn revoked(&self, login: Login, period: Duration) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while self.authenticate(login).is_some() {
             let changed = cursor.next_where(|change| matches!(change, store::Change::User(_)));
             if let Ok(None) = tokio::time::timeout(period, changed).await {
@@ -112,13 +112,13 @@ impl LocalManager {
 
     /// The host under which the web console is published.
     pub fn console_host(&self) -> Option<String> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         control::ingress::console::published(&state).map(|console| console.host.clone())
     }
 
     /// Waits until the web console is published.
     pub async fn console_published(&self) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while self.console_host().is_none() {
             let changed = cursor.next_where(|change| matches!(change, store::Change::Ingress(_)));
             if changed.await.is_none() {
@@ -135,7 +135,7 @@ impl LocalManager {
 
 /// The running local manager, and the signals for its readiness.
 #[derive(Clone)]
-pub(crate) struct Bearing {
+pub(crate) struct RunningManager {
     /// The current leader, as far as it is known.
     pub leader: watch::Receiver<Leader>,
     /// The progress toward becoming a voter.
@@ -152,7 +152,7 @@ pub struct Handle {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
-    pub(crate) bearing: watch::Receiver<Option<Bearing>>,
+    pub(crate) running_manager: watch::Receiver<Option<RunningManager>>,
     /// These two are weak, because the next node in this process needs their resources.
     pub(crate) executor: Weak<dyn Executor>,
     pub(crate) plane: Weak<LazyPlane>,
@@ -186,18 +186,21 @@ impl Handle {
 
     /// Returns the local manager, if one is running.
     pub fn manager(&self) -> Option<LocalManager> {
-        Some(self.bearing.borrow().as_ref()?.local.clone())
+        Some(self.running_manager.borrow().as_ref()?.local.clone())
     }
 
     /// Waits for a local manager, and returns it with a future that completes when it stops.
     /// Returns `None` if the node has stopped.
     pub async fn next_manager(&self) -> Option<(LocalManager, impl Future<Output = ()> + use<>)> {
-        let mut bearing = self.bearing.clone();
-        bearing.has_changed().ok()?;
-        let found = bearing.wait_for(Option::is_some).await.ok()?;
+        let mut running_manager = self.running_manager.clone();
+        running_manager.has_changed().ok()?;
+        let found = running_manager.wait_for(Option::is_some).await.ok()?;
         let manager = found.as_ref()?.local.clone();
         drop(found);
-        Some((manager, async move { drop(bearing.changed().await) }))
+        Some((
+            manager,
+            async move { drop(running_manager.changed().await) },
+        ))
     }
 
     /// Listens for web console requests from the ingress proxy.
@@ -222,11 +225,11 @@ impl Handle {
 
     /// Returns a future that completes when the current local manager stops.
     pub fn manager_stopped(&self) -> impl Future<Output = ()> + use<> {
-        let mut bearing = self.bearing.clone();
-        let runs = bearing.borrow_and_update().is_some();
+        let mut running_manager = self.running_manager.clone();
+        let runs = running_manager.borrow_and_update().is_some();
         async move {
             if runs {
-                let _ended = bearing.changed().await;
+                let _ended = running_manager.changed().await;
             }
         }
     }

@@ -35,8 +35,8 @@ const TABLE_BYTES_MAX: usize = 128 << 20;
 
 /// The leader's configuration for the proxy. Until one arrives, a running proxy is left unchanged.
 #[derive(Clone)]
-enum Told {
-    Nothing,
+enum ProxyConfig {
+    Unknown,
     Disabled,
     Table(Arc<Table>),
 }
@@ -57,32 +57,35 @@ fn addresses(listen: SocketAddr) -> Addresses {
 
 /// Runs until it is dropped. The proxy continues after that.
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
-    let (tell, told) = watch::channel(Told::Nothing);
+    let (config_tx, config) = watch::channel(ProxyConfig::Unknown);
     let (report, reported) = watch::channel(None);
     let traffic = &tasks.traffic;
     tokio::select! {
-        never = with_each_session(session.clone(), |channel| follow(channel, &tell)) => never,
+        never = with_each_session(session.clone(), |channel| watch_config(channel, &config_tx)) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
-        never = traffic.collect(&tasks.dir, told.clone()) => never,
-        never = with_each_session(session, |channel| announce(channel, reported.clone())) => never,
-        never = supervise(&tasks, addresses(listen), told, &report) => never,
+        never = traffic.collect(&tasks.dir, config.clone()) => never,
+        never = with_each_session(session, |channel| send_reports(channel, reported.clone())) => never,
+        never = supervise(&tasks, addresses(listen), config, &report) => never,
     }
 }
 
-async fn follow(channel: Channel, tell: &watch::Sender<Told>) -> Result<(), Status> {
+async fn watch_config(
+    channel: Channel,
+    config_tx: &watch::Sender<ProxyConfig>,
+) -> Result<(), Status> {
     let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
     let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
     while let Some(message) = tables.message().await? {
         match serde_json::from_slice(&message.json) {
-            _ if message.json.is_empty() => drop(tell.send_replace(Told::Disabled)),
-            Ok(table) => drop(tell.send_replace(Told::Table(Arc::new(table)))),
+            _ if message.json.is_empty() => drop(config_tx.send_replace(ProxyConfig::Disabled)),
+            Ok(table) => drop(config_tx.send_replace(ProxyConfig::Table(Arc::new(table)))),
             Err(_) => tracing::error!("cannot read the routes; upgrade this node"),
         }
     }
     Ok(())
 }
 
-async fn announce(
+async fn send_reports(
     channel: Channel,
     mut reported: watch::Receiver<Option<ProxyReport>>,
 ) -> Result<(), Status> {
@@ -101,21 +104,21 @@ async fn announce(
 async fn supervise(
     tasks: &Tasks,
     addresses: Addresses,
-    mut told: watch::Receiver<Told>,
+    mut config: watch::Receiver<ProxyConfig>,
     report: &watch::Sender<Option<ProxyReport>>,
 ) -> Infallible {
     let supervisor = Arc::new(Mutex::new(Supervisor::new(tasks.dir.clone(), addresses)));
     loop {
-        let order = told.borrow_and_update().clone();
-        let Told::Table(table) = &order else {
-            if matches!(order, Told::Disabled) {
+        let current = config.borrow_and_update().clone();
+        let ProxyConfig::Table(table) = &current else {
+            if matches!(current, ProxyConfig::Disabled) {
                 supervisor
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .stop();
                 report.send_replace(None);
             }
-            let _the_sender_outlives_this = told.changed().await;
+            let _the_sender_outlives_this = config.changed().await;
             continue;
         };
         let wanted = Wanted {
@@ -151,6 +154,6 @@ async fn supervise(
         if has_failed {
             sleep(FAILURE_PAUSE).await;
         }
-        let _either_way = timeout(PERIOD, told.changed()).await;
+        let _either_way = timeout(PERIOD, config.changed()).await;
     }
 }

@@ -24,11 +24,11 @@ use wire::api::dispatcher_client::DispatcherClient;
 use wire::swarm::v1::NetworkNews;
 
 /// The heartbeat interval: the shortest period that a cluster can configure.
-const CALL_PAUSE: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
+const HEARTBEAT_INTERVAL: Duration = types::defaults::HEARTBEAT_PERIOD_MIN;
 
 /// The timeout of a dial or a call. It can be generous, because managers are called independently.
 /// It must be, because the machine is busiest while the next daemon starts.
-const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The main process of a running task.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ pub struct Handover {
 
 /// Why a stopping node needs no keep-alive process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NoHandover {
+pub enum KeepAliveNotNeeded {
     /// No task is running.
     #[error("no task runs on this node")]
     NoTasks,
@@ -64,7 +64,7 @@ pub enum NoHandover {
     NotLocal,
     /// Neither heartbeats nor DNS are needed.
     #[error("this node is the only manager, and its tasks use no overlay network")]
-    NotMissed,
+    SoleManager,
 }
 
 impl Handover {
@@ -74,12 +74,12 @@ impl Handover {
         plane: &LazyPlane,
         managers: Vec<(Option<NodeId>, String)>,
         tasks: &[(Arc<Task>, i32)],
-    ) -> Result<Self, NoHandover> {
+    ) -> Result<Self, KeepAliveNotNeeded> {
         if tasks.is_empty() {
-            return Err(NoHandover::NoTasks);
+            return Err(KeepAliveNotNeeded::NoTasks);
         }
         if !executor.is_local() {
-            return Err(NoHandover::NotLocal);
+            return Err(KeepAliveNotNeeded::NotLocal);
         }
         let attached = plane.attached();
         let directories = attached.iter().flat_map(|all| all.networks.values());
@@ -88,9 +88,9 @@ impl Handover {
             .map(|news| NetworkNews::from(&news).encode_to_vec())
             .collect();
         let own = Some(credentials.identity().node_id);
-        let is_missed = managers.iter().any(|(node, _)| *node != own);
-        if !is_missed && networks.is_empty() {
-            return Err(NoHandover::NotMissed);
+        let has_other_managers = managers.iter().any(|(node, _)| *node != own);
+        if !has_other_managers && networks.is_empty() {
+            return Err(KeepAliveNotNeeded::SoleManager);
         }
         let process = |(task, pid): &(Arc<Task>, i32)| TaskProcess {
             pid: *pid,
@@ -128,7 +128,7 @@ impl Handover {
 /// State that the heartbeat loops share.
 #[derive(Debug, Default)]
 struct Shared {
-    is_over: AtomicBool,
+    has_given_up: AtomicBool,
     /// The next daemon has started. Until then, any session belongs to the stopping daemon.
     has_successor: AtomicBool,
     /// According to the last response, the next daemon has a session.
@@ -137,13 +137,13 @@ struct Shared {
 
 /// Sends heartbeats and serves DNS until it is dropped.
 #[derive(Debug)]
-pub struct StandIn {
+pub struct KeepAlive {
     shared: Arc<Shared>,
     calls: JoinSet<()>,
     _names: Names,
 }
 
-impl StandIn {
+impl KeepAlive {
     /// Starts both. DNS is being served when this returns.
     ///
     /// # Errors
@@ -161,7 +161,7 @@ impl StandIn {
         // Call all managers concurrently, so that a hanging one cannot use up the grace period.
         for addr in handover.managers {
             let dialer = Dialer::member(credentials.clone());
-            calls.spawn(keep_calling(dialer, addr, shared.clone()));
+            calls.spawn(heartbeat_loop(dialer, addr, shared.clone()));
         }
         Ok(Self {
             shared,
@@ -172,11 +172,11 @@ impl StandIn {
 
     /// Tells the managers to stop waiting for the node.
     pub fn give_up(&self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.shared.has_given_up.store(true, Ordering::Relaxed);
     }
 
     /// Stops sending heartbeats.
-    pub fn fall_silent(&mut self) {
+    pub fn stop_heartbeats(&mut self) {
         self.calls.abort_all();
     }
 
@@ -191,28 +191,31 @@ impl StandIn {
     }
 }
 
-async fn keep_calling(dialer: Dialer, addr: String, shared: Arc<Shared>) {
+async fn heartbeat_loop(dialer: Dialer, addr: String, shared: Arc<Shared>) {
     loop {
-        if let Ok(Ok(channel)) = timeout(CALL_TIME_MAX, dialer.connect(&addr)).await {
+        if let Ok(Ok(channel)) = timeout(CALL_TIMEOUT, dialer.connect(&addr)).await {
             let mut client = DispatcherClient::new(channel);
-            while call(&mut client, &shared).await {
-                sleep(CALL_PAUSE).await;
+            while send_heartbeat(&mut client, &shared).await {
+                sleep(HEARTBEAT_INTERVAL).await;
             }
         }
-        sleep(CALL_PAUSE).await;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
 /// Sends one heartbeat, and returns whether the leader responded.
-async fn call(client: &mut DispatcherClient<tonic::transport::Channel>, shared: &Shared) -> bool {
-    let word = match shared.is_over.load(Ordering::Relaxed) {
+async fn send_heartbeat(
+    client: &mut DispatcherClient<tonic::transport::Channel>,
+    shared: &Shared,
+) -> bool {
+    let marker = match shared.has_given_up.load(Ordering::Relaxed) {
         true => ABSENCE_OVER,
         false => ABSENCE_TASKS_RUN,
     };
     let has_successor = shared.has_successor.load(Ordering::Relaxed);
-    let session_id = word.to_owned();
+    let session_id = marker.to_owned();
     let answer = timeout(
-        CALL_TIME_MAX,
+        CALL_TIMEOUT,
         client.heartbeat(HeartbeatRequest { session_id }),
     )
     .await;

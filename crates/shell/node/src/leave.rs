@@ -14,7 +14,7 @@ use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE, STAGED_CHAIN_FILE};
 use crate::identity::key_files;
 use crate::recovery::repair;
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 use crate::{connect, departure};
 
 /// The result of leaving a cluster.
@@ -49,7 +49,7 @@ pub async fn leave(
     let dir = StateDir::open(state_dir)?;
     let shown = || dir.root().display().to_string();
     let cluster = repair::cluster(&dir)?.ok_or_else(|| NodeError::NotMember { dir: shown() })?;
-    let identity = files::claimed(&dir);
+    let identity = files::unverified_identity(&dir);
     let had_log = files::has_raft_state(&dir);
     if identity.map_or(had_log, |i| i.role == NodeRole::Manager) && !force {
         return Err(NodeError::LeavesManager { cluster });
@@ -68,10 +68,10 @@ pub async fn leave(
         Ok(executor) => executor.take_down().await.err().map(|e| e.to_string()),
         Err(_) => None,
     };
-    let memory = Memory::load(&dir).unwrap_or_default();
-    let others = repair::node(&dir).map_or_else(Vec::new, |own| memory.others(own));
+    let saved = SavedState::load(&dir).unwrap_or_default();
+    let others = repair::node(&dir).map_or_else(Vec::new, |own| saved.others(own));
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
-        departure::say_goodbye(credentials, &others, machine).await;
+        departure::announce_leave(credentials, &others, machine).await;
     }
     proxy::dismiss(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;

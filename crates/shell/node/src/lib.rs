@@ -35,18 +35,20 @@ mod volumes;
 pub use addresses::Addresses;
 pub use audit::AUDIT_TARGET;
 pub use backup_runner::GUARD_COMMAND;
-pub use config::{AddressPool, DataPathOptions, NodeConfig, RestoreOptions, Runner, Start};
+pub use config::{
+    AddressPool, DataPathOptions, ExecutorSettings, NodeConfig, RestoreOptions, Start,
+};
 pub use dataplane::{LazyPlane, USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
-pub use departure::Unannounced;
+pub use departure::AnnounceError;
 pub use error::NodeError;
 pub use handle::{Handle, LocalChannel, LocalManager};
-pub use identity::bootstrap::{Founded, found};
+pub use identity::bootstrap::{NewCluster, found};
 pub use identity::enroll::first as enroll;
-pub use keep_alive::{Handover, NoHandover, StandIn, TaskProcess};
+pub use keep_alive::{Handover, KeepAlive, KeepAliveNotNeeded, TaskProcess};
 pub use leave::{Left, leave};
 pub use node::{Node, Ready, Status};
 pub use reader::{Commits, Feed, Reader};
 pub use recovery::locked::Locked;
-pub use recovery::restore::{Backup, Restored, describe_survivor};
-pub use saved_state::Memory;
+pub use recovery::restore::{Restored, StateBackup, describe_survivor};
+pub use saved_state::SavedState;
 pub use unlocker::{LOCKED, Unlocker};

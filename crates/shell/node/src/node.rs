@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::{Agent, AgentState, Peer};
 use manager::Origin;
-use manager::force_new_cluster::Force;
+use manager::force_new_cluster::ForceOptions;
 use pki::files::NodeCredentials;
 use seal::Protection;
 use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
@@ -24,20 +24,20 @@ use crate::addresses::Addresses;
 use crate::config::{NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
-use crate::handle::{Bearing, Handle};
+use crate::handle::{Handle, RunningManager};
 use crate::identity::{bootstrap, clock_skew, enroll, expired, files, key_files};
 use crate::keep_alive::Handover;
-use crate::not_ready::{IF_MOVED, no_leader, no_session};
+use crate::not_ready::{MOVED_HINT, no_leader, no_session};
 use crate::observability::{metrics, usage};
-use crate::recovery::restore::{Backup, Restored};
+use crate::recovery::restore::{Restored, StateBackup};
 use crate::recovery::{locked, repair};
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 use crate::supervisor::Supervisor;
-use crate::volumes::runner::Backups;
+use crate::volumes::runner::VolumeRunner;
 use crate::{data_path, ingress};
 
 /// How long a new node may take to become ready.
-const READY_MAX: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay before a node first reports that it is not ready: ten times the usual startup time.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -81,8 +81,8 @@ pub struct Node {
     task: JoinHandle<Result<(), NodeError>>,
     state: watch::Receiver<AgentState>,
     facts: watch::Receiver<Option<agent::SessionFacts>>,
-    bearing: watch::Receiver<Option<Bearing>>,
-    tables: watch::Receiver<Option<Arc<manager::Ledger>>>,
+    running_manager: watch::Receiver<Option<RunningManager>>,
+    store_watch: watch::Receiver<Option<Arc<manager::Ledger>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
     vault: storage::Vault,
@@ -91,13 +91,13 @@ pub struct Node {
     processes: agent::Processes,
     proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
-    founded: bool,
+    is_new_cluster: bool,
     resumed: bool,
     restored: Option<Restored>,
 }
 
 /// The result of creating, joining, resuming or restoring a cluster.
-struct Beginning {
+struct Startup {
     credentials: NodeCredentials,
     origin: Option<Origin>,
     managers: Vec<Peer>,
@@ -106,7 +106,7 @@ struct Beginning {
     restored: Option<Restored>,
 }
 
-fn already(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
+fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
     match repair::cluster(dir)? {
         // An interrupted `init` or `join` may have left its keys.
         None => key_files::discard(dir.vault()),
@@ -131,23 +131,23 @@ async fn begin(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &mut Memory,
-) -> Result<Beginning, NodeError> {
+    saved: &mut SavedState,
+) -> Result<Startup, NodeError> {
     match &config.start {
         Start::Init => {
-            already(dir, "init")?;
+            require_no_cluster(dir, "init")?;
             let port = Some(addresses.bind()?);
-            memory.store(dir)?;
+            saved.store(dir)?;
             let protection = Protection {
                 unlock_key: config.unlock_key.clone(),
                 version: 0,
             };
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
-            let founded = bootstrap::found(dir, config.availability)?;
+            let new_cluster = bootstrap::found(dir, config.availability)?;
             let managers = vec![peer(&addresses.advertise)];
-            Ok(Beginning {
-                credentials: founded.node,
+            Ok(Startup {
+                credentials: new_cluster.node,
                 // The supervisor finds the seed on the disk, as after a crash.
                 origin: None,
                 managers,
@@ -156,19 +156,19 @@ async fn begin(
             })
         }
         Start::Join { token, addr } => {
-            already(dir, "join")?;
+            require_no_cluster(dir, "join")?;
             // A worker needs the port as soon as it is promoted.
             let port = addresses.bind()?;
             let credentials = enroll::first(addr, token, config.availability, None).await?;
             // An interrupted `init` may have left a root key, with which a manager that fails to
             // join would create its own cluster.
             bootstrap::finish(dir)?;
-            memory.store(dir)?;
+            saved.store(dir)?;
             files::store(dir, &credentials)?;
             dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
             let manager = credentials.identity.role == NodeRole::Manager;
             let origin = manager.then(|| Origin::Join(vec![addr.clone()]));
-            Ok(Beginning {
+            Ok(Startup {
                 credentials,
                 origin,
                 managers: vec![peer(addr)],
@@ -183,15 +183,15 @@ async fn begin(
             allow_second_cluster,
         } => {
             let managers = config.managers.clone();
-            let force = force_new_cluster.then_some(Force {
+            let force = force_new_cluster.then_some(ForceOptions {
                 managers,
                 allow_second_cluster,
             });
-            resume(dir, config, addresses, memory, force).await
+            resume(dir, config, addresses, saved, force).await
         }
         Start::Restore { file, options } => {
-            let backup = Backup::read(file, config.unlock_key.as_ref())?;
-            restore(dir, config, addresses, memory, (&backup, *options)).await
+            let backup = StateBackup::read(file, config.unlock_key.as_ref())?;
+            restore(dir, config, addresses, saved, (&backup, *options)).await
         }
     }
 }
@@ -200,12 +200,12 @@ async fn restore(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &mut Memory,
-    (backup, options): (&Backup, RestoreOptions),
-) -> Result<Beginning, NodeError> {
+    saved: &mut SavedState,
+    (backup, options): (&StateBackup, RestoreOptions),
+) -> Result<Startup, NodeError> {
     let port = Some(addresses.bind()?);
-    let (credentials, restored) = backup.restore(dir, config, memory, options).await?;
-    Ok(Beginning {
+    let (credentials, restored) = backup.restore(dir, config, saved, options).await?;
+    Ok(Startup {
         credentials,
         origin: Some(Origin::Restored),
         managers: vec![peer(&addresses.advertise)],
@@ -218,10 +218,10 @@ async fn restore(
 async fn credentials(
     dir: &StateDir,
     config: &NodeConfig,
-    memory: &Memory,
+    saved: &SavedState,
     is_forced: bool,
 ) -> Result<NodeCredentials, NodeError> {
-    let own = match files::load(dir).and_then(files::StoredFiles::check_but_clock) {
+    let own = match files::load(dir).and_then(files::StoredFiles::check_ignoring_expiry) {
         Ok(own) if expired::has_expired(&own.identity) => own,
         Ok(own) => return Ok(own),
         Err(error) => return repair::credentials(dir, error).await,
@@ -229,7 +229,7 @@ async fn credentials(
     if is_forced {
         return expired::from_log(dir, own).await;
     }
-    let mut managers = memory.others(own.identity.node_id);
+    let mut managers = saved.others(own.identity.node_id);
     managers.extend(config.managers.iter().cloned());
     expired::at_start(dir, own, managers).await
 }
@@ -238,17 +238,17 @@ async fn resume(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &Memory,
-    mut force: Option<Force>,
-) -> Result<Beginning, NodeError> {
-    let credentials = credentials(dir, config, memory, force.is_some()).await?;
+    saved: &SavedState,
+    mut force: Option<ForceOptions>,
+) -> Result<Startup, NodeError> {
+    let credentials = credentials(dir, config, saved, force.is_some()).await?;
     // The files may have been taken from another node's directory.
     dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
     let own = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
-        clock_skew::check_manager(memory.others(own)).await?;
+        clock_skew::check_manager(saved.others(own)).await?;
     }
-    let mut managers: Vec<_> = memory.peers().collect();
+    let mut managers: Vec<_> = saved.peers().collect();
     if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(own)) {
         known.addr.clone_from(&addresses.advertise);
     }
@@ -260,13 +260,13 @@ async fn resume(
         managers.push(peer(&addresses.advertise));
     }
     if let Some(force) = &mut force {
-        force.managers.extend(memory.others(own));
+        force.managers.extend(saved.others(own));
         if credentials.identity.role == NodeRole::Worker {
             tracing::warn!("this node is a worker: --force-new-cluster has no effect");
         }
     }
     let origin = force.map(Origin::ForceNewCluster);
-    Ok(Beginning {
+    Ok(Startup {
         credentials,
         origin,
         managers,
@@ -305,39 +305,39 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
 }
 
 /// Opens the state directory, and loads the saved state if the start mode uses it.
-fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
+fn open(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
     if !matches!(config.start, Start::Run { .. }) {
         let dir = StateDir::open(&config.state_dir)?;
-        let memory = match config.start {
-            Start::Restore { options, .. } if !options.drill => Memory::load(&dir)?,
-            _ => Memory::default(),
+        let saved = match config.start {
+            Start::Restore { options, .. } if !options.drill => SavedState::load(&dir)?,
+            _ => SavedState::default(),
         };
-        return Ok((dir, memory));
+        return Ok((dir, saved));
     }
     files::must_exist(&config.state_dir)?;
     let dir = StateDir::open(&config.state_dir)?;
     locked::unlock(&dir, config.unlock_key.as_ref())?;
-    let memory = repair::memory(&dir)?;
-    Ok((dir, memory))
+    let saved = repair::saved(&dir)?;
+    Ok((dir, saved))
 }
 
 /// Merges this start's configuration into the saved state.
-fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
+fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Addresses) {
     if let Some(addr) = config
         .given_managers()
         .find(|addr| *addr != addresses.advertise)
     {
-        memory.joined_through = addr.to_owned();
+        saved.joined_through = addr.to_owned();
     }
     if config.address_pool.is_some() {
-        memory.address_pool.clone_from(&config.address_pool);
+        saved.address_pool.clone_from(&config.address_pool);
     }
     if matches!(config.start, Start::Init) {
-        memory.data_path_port = config.data_path.port;
-        memory.encrypts_traffic = config.data_path.encrypt;
+        saved.data_path_port = config.data_path.port;
+        saved.encrypts_traffic = config.data_path.encrypt;
     }
-    memory.runner.clone_from(&config.runner);
-    addresses.remember(memory);
+    saved.runner.clone_from(&config.runner);
+    addresses.save_to(saved);
 }
 
 /// The join token is a secret, and a node that has its certificate does not need it.
@@ -387,17 +387,17 @@ impl Node {
     /// # Errors
     /// If the configuration or the state directory is unusable, or joining the cluster fails.
     pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
-        let (dir, mut memory) = open(&config)?;
-        let addresses = Addresses::settle(&config, &memory)?;
+        let (dir, mut saved) = open(&config)?;
+        let addresses = Addresses::resolve(&config, &saved)?;
         let metrics = metrics::bind(config.metrics_addr).await?;
         drop(LocalListener::bind(&config.control_socket).await?);
-        data_path::settle(&config, &addresses, &mut memory)?;
-        note(&mut memory, &config, &addresses);
-        let data_path = memory.data_path_addr.clone();
+        data_path::resolve(&config, &addresses, &mut saved)?;
+        merge_config(&mut saved, &config, &addresses);
+        let data_path = saved.data_path_addr.clone();
         // Boxed to keep this future small.
-        let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
-        let credentials = Credentials::new(beginning.credentials)?;
-        memory.node_id = credentials.identity().node_id.to_string();
+        let startup = Box::pin(begin(&dir, &config, &addresses, &mut saved)).await?;
+        let credentials = Credentials::new(startup.credentials)?;
+        saved.node_id = credentials.identity().node_id.to_string();
         forget_token(&mut config.start);
         let config = Arc::new(config);
         let machine = connect::machine(dir.root());
@@ -405,8 +405,8 @@ impl Node {
         let connect = Arc::new(connect);
         let (database, vault, worker) = (database(&dir)?, dir.vault().clone(), dir.worker());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
-        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
-        Box::pin(supervisor.begin(beginning.origin, beginning.port)).await?;
+        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, saved);
+        Box::pin(supervisor.begin(startup.origin, startup.port)).await?;
         let identity = credentials.identity();
         let routed = ingress::Tasks::new(&worker, &*config.executor);
         let agent = agent::Config {
@@ -414,35 +414,43 @@ impl Node {
             executor: config.executor.clone(),
             database,
             connect: connect.clone(),
-            managers: beginning.managers,
+            managers: startup.managers,
             amend: amend(&config, supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let (cluster, node) = (identity.cluster_id, identity.node_id);
-        let images = crate::images::source::Managers::new(node, connect.clone(), agent.facts());
+        let images =
+            crate::images::source::ManagerImageSource::new(node, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
         let subject = metrics::Subject { cluster, node };
-        let (tables, traffic) = (supervisor.tables(), routed.traffic.clone());
-        let metrics = metrics::serve(metrics, subject, tables, supervisor.bearing(), traffic);
+        let (store_watch, traffic) = (supervisor.store_watch(), routed.traffic.clone());
+        let metrics = metrics::serve(
+            metrics,
+            subject,
+            store_watch,
+            supervisor.running_manager(),
+            traffic,
+        );
         let (stop, departure) = (CancellationToken::new(), agent.departure());
-        let (state, bearing) = (agent.state(), supervisor.bearing());
-        let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
-        let backups = Backups::start(&config, &worker, (&agent, connect), &stop);
+        let (state, running_manager) = (agent.state(), supervisor.running_manager());
+        let (store_watch, facts, processes) =
+            (supervisor.store_watch(), agent.facts(), agent.processes());
+        let volume_runner = VolumeRunner::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let usage = usage::run(config.executor.clone(), processes.clone(), agent.channel());
         let report = data_path::report(config.plane.clone(), data_path, agent.channel());
-        let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
-        let work = beside(backups.during(supervised), Box::pin(report));
-        let task = tokio::spawn(beside(beside(work, ingress), metrics));
+        let supervised = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
+        let work = with_background(volume_runner.during(supervised), Box::pin(report));
+        let task = tokio::spawn(with_background(with_background(work, ingress), metrics));
         Ok(Self {
             stop,
             task,
             state,
             facts,
-            bearing,
-            tables,
+            running_manager,
+            store_watch,
             credentials,
             addresses,
             vault,
@@ -451,9 +459,9 @@ impl Node {
             processes,
             proxy_dir: ingress::dir(&worker),
             departure,
-            founded: matches!(config.start, Start::Init),
+            is_new_cluster: matches!(config.start, Start::Init),
             resumed: matches!(config.start, Start::Run { .. }),
-            restored: beginning.restored,
+            restored: startup.restored,
         })
     }
 
@@ -465,22 +473,22 @@ impl Node {
     ///
     /// # Errors
     /// If a new node times out, or the node exits first.
-    pub async fn ready(&mut self, mut tell: impl FnMut(&Status)) -> Result<Ready, NodeError> {
-        let (bearing, state) = (self.bearing.clone(), self.state.clone());
-        let served = served(bearing, state, self.credentials.clone());
-        tokio::pin!(served);
-        let mut patience = Patience::new();
+    pub async fn ready(&mut self, mut on_waiting: impl FnMut(&Status)) -> Result<Ready, NodeError> {
+        let (running_manager, state) = (self.running_manager.clone(), self.state.clone());
+        let until_ready = until_ready(running_manager, state, self.credentials.clone());
+        tokio::pin!(until_ready);
+        let mut timer = ReadyTimer::new();
         loop {
             tokio::select! {
-                () = &mut served => break,
-                () = tokio::time::sleep_until(patience.next) => {
+                () = &mut until_ready => break,
+                () = tokio::time::sleep_until(timer.next) => {
                     let Some(waiting_for) = self.waiting_for() else { break };
-                    patience.pass(self.bearing.borrow().as_ref());
-                    if patience.is_over() && !self.resumed {
-                        return Err(NodeError::NotReady { secs: READY_MAX.as_secs(), waiting_for });
+                    timer.tick(self.running_manager.borrow().as_ref());
+                    if timer.is_expired() && !self.resumed {
+                        return Err(NodeError::NotReady { secs: READY_TIMEOUT.as_secs(), waiting_for });
                     }
                     tracing::warn!(waiting_for, "not ready yet");
-                    tell(&self.status());
+                    on_waiting(&self.status());
                 }
                 ended = &mut self.task => return Err(flatten(ended).err().unwrap_or_else(|| {
                     NodeError::ManagerFailed("it ended before it was ready".into())
@@ -495,14 +503,18 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
             join_tokens: self.join_tokens(),
-            unlock_key: self.vault.unlock_key().filter(|_| self.founded),
+            unlock_key: self.vault.unlock_key().filter(|_| self.is_new_cluster),
             restored: self.restored.clone(),
         })
     }
 
     fn join_tokens(&self) -> Option<(String, String)> {
-        let tables = self.tables.borrow().clone().filter(|_| self.founded)?;
-        let state = tables.state();
+        let store_watch = self
+            .store_watch
+            .borrow()
+            .clone()
+            .filter(|_| self.is_new_cluster)?;
+        let state = store_watch.state();
         let tokens = &state.cluster()?.root_ca.join_tokens;
         Some((tokens.worker.clone(), tokens.manager.clone()))
     }
@@ -520,16 +532,16 @@ impl Node {
         if expired::has_expired(&self.credentials.identity()) {
             return Some(format!(
                 "this node's certificate has expired, and no leader has given it another yet; \
-                 {IF_MOVED}"
+                 {MOVED_HINT}"
             ));
         }
-        let bearing = self.bearing.borrow().clone();
-        if let Some(Bearing {
+        let running_manager = self.running_manager.borrow().clone();
+        if let Some(RunningManager {
             leader,
             voter_progress,
             other_root,
             ..
-        }) = &bearing
+        }) = &running_manager
         {
             if let Some(why) = voter_progress.waits_for(&self.addresses.advertise) {
                 return Some(why);
@@ -545,7 +557,7 @@ impl Node {
                 reason: Some(reason),
             } => reason.clone(),
             AgentState::Connecting { last: Some(why) } => no_session(why),
-            AgentState::Connected { .. } if is_manager == bearing.is_some() => return None,
+            AgentState::Connected { .. } if is_manager == running_manager.is_some() => return None,
             AgentState::Connected { .. } => {
                 "the node does not have the role yet that the cluster gave it".to_owned()
             }
@@ -554,8 +566,8 @@ impl Node {
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
-        self.tables.clone()
+    pub fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
+        self.store_watch.clone()
     }
 
     /// Returns the state directory's keys, with which this process can restart the node.
@@ -569,7 +581,7 @@ impl Node {
             credentials: self.credentials.clone(),
             advertise_addr: self.addresses.advertise.clone(),
             facts: self.facts.clone(),
-            bearing: self.bearing.clone(),
+            running_manager: self.running_manager.clone(),
             executor: Arc::downgrade(&self.executor),
             plane: Arc::downgrade(&self.plane),
             proxy_dir: self.proxy_dir.clone(),
@@ -580,7 +592,7 @@ impl Node {
     ///
     /// # Errors
     /// If no keep-alive process is needed.
-    pub async fn handover(&self) -> Result<Handover, crate::NoHandover> {
+    pub async fn handover(&self) -> Result<Handover, crate::KeepAliveNotNeeded> {
         let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
         let tasks = self.processes.list().await;
         Handover::of(&self.credentials, executor, &self.plane, managers, &tasks)
@@ -591,7 +603,7 @@ impl Node {
     ///
     /// # Errors
     /// If no manager is known, or the tasks should restart here with their data.
-    pub async fn announce_shutdown(&self) -> Result<(), crate::Unannounced> {
+    pub async fn announce_shutdown(&self) -> Result<(), crate::AnnounceError> {
         let (own, tasks) = (
             self.credentials.identity().node_id,
             self.processes.list().await,
@@ -620,7 +632,7 @@ impl Node {
 
 /// Runs `server` until `work` completes. It has its own task, so it responds even while `work`
 /// blocks on a hung disk. Its port is released when this returns.
-async fn beside<T>(
+async fn with_background<T>(
     work: impl Future<Output = T>,
     server: impl Future<Output = Infallible> + Send + 'static,
 ) -> T {
@@ -633,19 +645,19 @@ async fn beside<T>(
 
 /// Completes when the node is ready in its current role, which may change meanwhile. Never
 /// completes if the node exits first.
-async fn served(
-    mut bearing: watch::Receiver<Option<Bearing>>,
+async fn until_ready(
+    mut running_manager: watch::Receiver<Option<RunningManager>>,
     state: watch::Receiver<AgentState>,
     credentials: Arc<Credentials>,
 ) {
     let mut renewed = credentials.changes();
     loop {
         renewed.mark_unchanged();
-        let manager = bearing.borrow_and_update().clone();
+        let manager = running_manager.borrow_and_update().clone();
         let is_settled = manager.is_some() == (credentials.identity().role == NodeRole::Manager);
         let changed = tokio::select! {
-            () = serves(manager, state.clone()), if is_settled => return,
-            changed = bearing.changed() => changed,
+            () = components_ready(manager, state.clone()), if is_settled => return,
+            changed = running_manager.changed() => changed,
             changed = renewed.changed() => changed,
         };
         if changed.is_err() {
@@ -655,15 +667,15 @@ async fn served(
 }
 
 /// Completes when the agent and the manager, if any, are ready.
-async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>) {
+async fn components_ready(manager: Option<RunningManager>, mut state: watch::Receiver<AgentState>) {
     let mut known = true;
-    if let Some(Bearing {
+    if let Some(RunningManager {
         mut leader,
         mut voter_progress,
         ..
     }) = manager
     {
-        voter_progress.taken().await;
+        voter_progress.wait_until_voter().await;
         // `wait_for` returns a lock guard, which must not be held across the next await.
         known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
     }
@@ -675,34 +687,34 @@ async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>
 }
 
 /// The readiness deadline, and the time of the next progress report.
-struct Patience {
+struct ReadyTimer {
     next: Instant,
-    give_up: Instant,
+    deadline: Instant,
     applied: u64,
 }
 
-impl Patience {
+impl ReadyTimer {
     fn new() -> Self {
         let now = Instant::now();
         Self {
             next: now + NOTICE_AFTER,
-            give_up: now + READY_MAX,
+            deadline: now + READY_TIMEOUT,
             applied: 0,
         }
     }
 
     /// Schedules the next report, and extends the deadline if the log has made progress.
-    fn pass(&mut self, manager: Option<&Bearing>) {
+    fn tick(&mut self, manager: Option<&RunningManager>) {
         self.next = Instant::now() + NOTICE_PERIOD;
         let applied = manager.map_or(0, |manager| manager.voter_progress.applied());
         if applied > self.applied {
             self.applied = applied;
-            self.give_up = self.give_up.max(Instant::now() + READY_MAX);
+            self.deadline = self.deadline.max(Instant::now() + READY_TIMEOUT);
         }
     }
 
-    fn is_over(&self) -> bool {
-        Instant::now() >= self.give_up
+    fn is_expired(&self) -> bool {
+        Instant::now() >= self.deadline
     }
 }
 

@@ -3,7 +3,7 @@
 use agent::SessionError;
 
 /// The hint for a node that reaches no manager.
-pub(crate) const IF_MOVED: &str =
+pub(crate) const MOVED_HINT: &str =
     "if the managers have new addresses, name them with `swarmd run --manager`";
 
 /// The node's tasks keep running, because an unauthenticated peer must not be able to stop them.
@@ -23,7 +23,7 @@ pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
             true => ", and the others may be locked",
             false => "",
         };
-        format!("a majority of the managers must run and reach each other{locked}; {IF_MOVED}")
+        format!("a majority of the managers must run and reach each other{locked}; {MOVED_HINT}")
     });
     format!("no leader is known: {why}")
 }
@@ -32,7 +32,7 @@ pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
 pub(crate) fn no_session(error: &SessionError) -> String {
     match (error.other_root(), error) {
         (Some(addr), _) => has_other_root(addr),
-        (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {IF_MOVED}"),
+        (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {MOVED_HINT}"),
         (None, _) => error.to_string(),
     }
 }

@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// The cluster state as one peer may see it.
 #[derive(Clone)]
 pub struct Reader {
-    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) store: Arc<Ledger>,
     /// `None` for a peer on a local socket.
     pub(crate) login: Option<Login>,
     pub(crate) masks: Masks,
@@ -49,7 +49,7 @@ impl Reader {
     /// # Errors
     /// If the peer's credential is no longer valid.
     pub fn state(&self) -> Result<Arc<State>> {
-        self.mask(self.ledger.state())
+        self.mask(self.store.state())
     }
 
     /// Masks a shared state for this peer.
@@ -63,8 +63,8 @@ impl Reader {
 
     /// Returns the store itself, if nothing is hidden from the peer.
     pub fn unrestricted(&self) -> Option<Arc<Ledger>> {
-        let principal = self.principal(&self.ledger.state()).ok()?;
-        (principal == Principal::Unrestricted).then(|| self.ledger.clone())
+        let principal = self.principal(&self.store.state()).ok()?;
+        (principal == Principal::Unrestricted).then(|| self.store.clone())
     }
 
     /// Returns the retained commits if `wants_past` is set, and a feed of future commits.
@@ -72,8 +72,8 @@ impl Reader {
     /// # Errors
     /// As [`Self::state`].
     pub fn follow(self, wants_past: bool) -> Result<(Commits, Feed)> {
-        let (state, cursor) = self.ledger.subscribe();
-        let past = wants_past.then(|| history(&self.ledger, cursor.seen()));
+        let (state, cursor) = self.store.subscribe();
+        let past = wants_past.then(|| history(&self.store, cursor.seen()));
         let past = self.visible(past.unwrap_or_default(), state)?;
         Ok((
             past,
@@ -107,11 +107,11 @@ impl Feed {
 }
 
 /// Returns all retained commits up to a version. The oldest is found by binary search.
-fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
+fn history(store: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
     let (mut low, mut high, mut kept) = (0, upto, Vec::new());
     while low < high {
         let middle = low.midpoint(high);
-        match ledger.history(middle, upto) {
+        match store.history(middle, upto) {
             Resume::Commits(commits) => (high, kept) = (middle, commits),
             Resume::Compacted => low = middle + 1,
         }

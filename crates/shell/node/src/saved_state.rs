@@ -8,21 +8,21 @@ use serde::{Deserialize, Serialize};
 use storage::{StateDir, StateDirError};
 use types::NodeId;
 
-use crate::config::{AddressPool, Runner};
+use crate::config::{AddressPool, ExecutorSettings};
 use crate::error::NodeError;
 
-/// The file in the state directory that holds [`Memory`].
+/// The file in the state directory that holds [`SavedState`].
 ///
 /// Despite its name, it is not plain JSON: a format number and a checksum take the first five bytes
 /// (`tail -c +6 state.json | jq` reads it). Release 0.1.0 would treat plain JSON as damaged, and a
 /// worker that is downgraded to it could not be given a manager's address. A second, plain file
 /// would invite edits that have no effect. Use the flags of `swarmd run` to change it.
-pub(crate) const MEMORY_FILE: &str = "state.json";
+pub(crate) const STATE_FILE: &str = "state.json";
 
 /// The state that a node saves across restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Memory {
+pub struct SavedState {
     /// The manager's listen address.
     pub listen_addr: String,
     /// The manager's advertise address.
@@ -50,17 +50,17 @@ pub struct Memory {
     pub joined_through: String,
     /// The executor. A node that ran containers must not switch to host processes just because its
     /// engine starts late.
-    pub runner: Runner,
+    pub runner: ExecutorSettings,
 }
 
-impl Memory {
+impl SavedState {
     /// Loads the saved state. A damaged file is treated as missing, because flags can supply
     /// everything in it again.
     ///
     /// # Errors
     /// If the file cannot be read.
     pub fn load(dir: &StateDir) -> Result<Self, NodeError> {
-        let stored = match dir.read_small(MEMORY_FILE) {
+        let stored = match dir.read_small(STATE_FILE) {
             Err(StateDirError::Damaged { .. }) => None,
             read => read?,
         };
@@ -71,10 +71,10 @@ impl Memory {
 
     /// Reads the saved executor settings without locking the directory. The executor is chosen
     /// before the lock is taken.
-    pub fn runner_of(root: &Path) -> Option<Runner> {
-        let bytes = storage::read_small_file(&root.join(MEMORY_FILE)).ok()??;
-        let memory: Self = serde_json::from_slice(&bytes).ok()?;
-        Some(memory.runner).filter(|runner| !runner.executor.is_empty())
+    pub fn executor_settings(root: &Path) -> Option<ExecutorSettings> {
+        let bytes = storage::read_small_file(&root.join(STATE_FILE)).ok()??;
+        let saved: Self = serde_json::from_slice(&bytes).ok()?;
+        Some(saved.runner).filter(|runner| !runner.executor.is_empty())
     }
 
     /// Returns the managers' addresses, with their node IDs if known.
@@ -106,7 +106,7 @@ impl Memory {
             return Ok(());
         }
         let text = serde_json::to_vec_pretty(self)
-            .map_err(|e| NodeError::Identity(format!("cannot write {MEMORY_FILE}: {e}")))?;
-        Ok(dir.write_small(MEMORY_FILE, &text)?)
+            .map_err(|e| NodeError::Identity(format!("cannot write {STATE_FILE}: {e}")))?;
+        Ok(dir.write_small(STATE_FILE, &text)?)
     }
 }

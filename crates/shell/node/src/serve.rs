@@ -31,13 +31,13 @@ use crate::unlocker::{LOCKED, LockApi, Unlocker};
 const GRACE: Duration = Duration::from_millis(500);
 
 /// A server that runs until it is stopped.
-pub(crate) struct Serving {
+pub(crate) struct ServerHandle {
     stop: CancellationToken,
     closer: Closer,
     task: JoinHandle<()>,
 }
 
-impl Serving {
+impl ServerHandle {
     fn start<L>(server: Server, incoming: Incoming, layer: L, routes: Routes) -> Self
     where
         L: Layer<Routes> + Clone + Send + Sync + 'static,
@@ -82,17 +82,17 @@ pub(crate) fn manager(
     manager: &Manager,
     credentials: Arc<Credentials>,
     port: std::net::TcpListener,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = Listener::over(port, credentials.clone())?.of_cluster(manager.view());
-    let gate = (
+    let authorization = (
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),
     );
     let server = transport::server_builder();
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         server,
         listener.incoming(),
-        gate,
+        authorization,
         manager.routes(),
     ))
 }
@@ -108,19 +108,19 @@ pub(crate) async fn control(
     images: Images,
     vault: storage::Vault,
     doctor: Doctor,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
-    let gate = (
+    let authorization = (
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),
     );
     let routes = manager.routes().with(ImagesServer::new(images));
     let routes = routes.with(LockServer::new(LockApi::Running(vault)));
     let routes = routes.with(DoctorServer::new(doctor));
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
-        gate,
+        authorization,
         routes,
     ))
 }
@@ -135,11 +135,11 @@ pub(crate) fn doctor_routes(doctor: Doctor) -> Routes {
 ///
 /// # Errors
 /// If the socket cannot be created.
-pub(crate) async fn no_control(
+pub(crate) async fn worker_control(
     path: &Path,
     managers: watch::Receiver<Vec<String>>,
     routes: Routes,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let text = move || {
         let text = "this node is not a manager; run this command on a manager";
@@ -153,7 +153,7 @@ pub(crate) async fn no_control(
         text: Arc::new(text),
         except: "/swarm.v1.Doctor/",
     };
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
         layer,
@@ -165,14 +165,14 @@ pub(crate) async fn no_control(
 ///
 /// # Errors
 /// If the socket cannot be created.
-pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, NodeError> {
+pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
         kind: wire::Refusal::Locked,
         text: Arc::new(|| LOCKED.to_owned()),
         except: "/swarm.v1.Lock/Unlock",
     };
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
         (AuditLayer::default(), refuse),
@@ -228,11 +228,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn the_socket_of_a_server_that_was_stopped_can_be_had_at_once() {
+    async fn stopped_server_releases_its_socket_at_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         for round in 0..200 {
-            let serving = no_control(&path, watch::channel(Vec::new()).1, Routes::default()).await;
+            let serving =
+                worker_control(&path, watch::channel(Vec::new()).1, Routes::default()).await;
             let serving = serving.unwrap_or_else(|e| panic!("round {round}: {e}"));
             serving.stop().await;
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::{Agent, AgentState, SessionFacts};
-use manager::{Ended, Manager, ManagerConfig, Origin};
+use manager::{ExitReason, Manager, ManagerConfig, Origin};
 use pki::RootBundle;
 use pki::files::NodeCredentials;
 use storage::StateDir;
@@ -25,32 +25,32 @@ use crate::addresses::Addresses;
 use crate::config::NodeConfig;
 use crate::connect;
 use crate::discovery::Discovery;
-use crate::encryption_at_rest::Protector;
+use crate::encryption_at_rest::EncryptionReconciler;
 use crate::error::NodeError;
-use crate::handle::{Bearing, LocalManager};
+use crate::handle::{LocalManager, RunningManager};
 use crate::identity::renewal::Renewal;
 use crate::identity::{bootstrap, clock_skew, enroll, files};
-use crate::images::copier::Copier;
+use crate::images::copier::ImageCopier;
 use crate::images::resolve::Images;
 use crate::observability::doctor::Doctor;
 use crate::recovery::repair;
-use crate::saved_state::Memory;
-use crate::serve::{self, Serving};
+use crate::saved_state::SavedState;
+use crate::serve::{self, ServerHandle};
 
 /// The delay before a retry.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The manager's share of the ten seconds that the process has for shutting down.
-const MANAGER_STOP_MAX: Duration = Duration::from_secs(4);
+const MANAGER_STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a removed node waits for its tasks to stop. Most need seconds, but the executor may
 /// hang.
-const VACATE_MAX: Duration = Duration::from_secs(120);
+const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A manager with its servers.
-struct Managing {
+struct ManagerAndServer {
     manager: Manager,
-    port: Serving,
+    port: ServerHandle,
 }
 
 /// The supervisor's state.
@@ -59,41 +59,41 @@ pub(crate) struct Supervisor {
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) addresses: Addresses,
-    pub(crate) memory: Memory,
-    managing: Option<Managing>,
-    control: Option<Serving>,
+    pub(crate) saved: SavedState,
+    managing: Option<ManagerAndServer>,
+    control: Option<ServerHandle>,
     /// Shutdowns of servers and managers. As tasks, they finish even if their waiter is cancelled.
-    ending: JoinSet<()>,
+    stopping: JoinSet<()>,
     renewal: Renewal,
     /// Whether the last reconciliation failed.
-    is_behind: bool,
+    needs_retry: bool,
     /// Whether the last attempt to save the node's state succeeded.
-    is_kept: bool,
-    manager_out: watch::Sender<Option<Arc<manager::Ledger>>>,
-    bearing_out: watch::Sender<Option<Bearing>>,
+    is_saved: bool,
+    store_tx: watch::Sender<Option<Arc<manager::Ledger>>>,
+    running_manager_tx: watch::Sender<Option<RunningManager>>,
     /// The managers' addresses, for the error messages of a worker's control socket.
-    managers_out: watch::Sender<Vec<String>>,
+    managers_tx: watch::Sender<Vec<String>>,
     stored_tls: watch::Sender<Option<TlsInfo>>,
-    clock: clock_skew::Watch,
+    clock: clock_skew::JumpDetector,
     discovery: Discovery,
     /// Whether the machine had the advertised address at the last check.
     has_address: bool,
     /// The time of the next clock and address check.
-    look_at: Instant,
+    check_at: Instant,
     /// The time of the next reconciliation retry.
     retry_at: Instant,
 }
 
 /// What woke the supervisor.
-enum Woken {
+enum Event {
     Facts,
     RenewalDue,
     AgentEnded,
     Removed,
     Duplicate(String),
-    ManagerEnded(Ended),
+    ManagerEnded(ExitReason),
     Retry,
-    LookDue,
+    CheckDue,
     Discovery(Option<(String, String)>),
     Stop,
 }
@@ -105,52 +105,52 @@ impl Supervisor {
         config: Arc<NodeConfig>,
         credentials: Arc<Credentials>,
         addresses: Addresses,
-        memory: Memory,
+        saved: SavedState,
     ) -> Self {
         Self {
             renewal: Renewal::plan(&credentials.identity()),
             discovery: Discovery::new(),
             has_address: !addresses.is_foreign(),
-            look_at: Instant::now() + clock_skew::LOOK_PERIOD,
+            check_at: Instant::now() + clock_skew::POLL_INTERVAL,
             retry_at: Instant::now() + RETRY,
-            managers_out: watch::Sender::new(memory.peers().map(|peer| peer.addr).collect()),
+            managers_tx: watch::Sender::new(saved.peers().map(|peer| peer.addr).collect()),
             dir,
             config,
             credentials,
             addresses,
-            memory,
+            saved,
             managing: None,
             control: None,
-            ending: JoinSet::new(),
-            is_behind: false,
-            is_kept: true,
-            manager_out: watch::Sender::new(None),
-            bearing_out: watch::Sender::new(None),
+            stopping: JoinSet::new(),
+            needs_retry: false,
+            is_saved: true,
+            store_tx: watch::Sender::new(None),
+            running_manager_tx: watch::Sender::new(None),
             stored_tls: watch::Sender::new(None),
-            clock: clock_skew::Watch::start(),
+            clock: clock_skew::JumpDetector::start(),
         }
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub(crate) fn tables(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
-        self.manager_out.subscribe()
+    pub(crate) fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
+        self.store_tx.subscribe()
     }
 
     /// Returns the service for `swarmctl doctor`, which every role provides.
     pub(crate) fn doctor(&self) -> Doctor {
         Doctor {
             advertised: crate::data_path::advertised(&self.addresses)
-                .filter(|_| self.memory.data_path_addr.is_none()),
+                .filter(|_| self.saved.data_path_addr.is_none()),
             config: self.config.clone(),
             credentials: self.credentials.clone(),
-            ledger: self.tables(),
-            managers: self.managers_out.subscribe(),
+            store: self.store_watch(),
+            managers: self.managers_tx.subscribe(),
         }
     }
 
     /// Watches the local manager, which is `None` while none runs.
-    pub(crate) fn bearing(&self) -> watch::Receiver<Option<Bearing>> {
-        self.bearing_out.subscribe()
+    pub(crate) fn running_manager(&self) -> watch::Receiver<Option<RunningManager>> {
+        self.running_manager_tx.subscribe()
     }
 
     /// Watches the root and issuer that are on disk. The node reports these instead of the ones in
@@ -171,50 +171,50 @@ impl Supervisor {
         let (mut facts, mut state) = (agent.facts(), agent.state());
         let result = loop {
             match self.next(&mut facts, &mut state, &stop).await {
-                Woken::Stop => break Ok(()),
-                Woken::Removed => break Err(self.vacate(&agent, &stop).await),
-                Woken::Duplicate(words) => break Err(NodeError::Duplicate(words)),
-                Woken::AgentEnded => {
+                Event::Stop => break Ok(()),
+                Event::Removed => break Err(self.vacate(&agent, &stop).await),
+                Event::Duplicate(message) => break Err(NodeError::Duplicate(message)),
+                Event::AgentEnded => {
                     break Err(NodeError::Agent("it ended by itself".to_owned()));
                 }
-                Woken::ManagerEnded(Ended::Failed(failure)) => break Err(failure.into()),
-                Woken::ManagerEnded(Ended::Stopped) => self.stop_manager().await,
-                Woken::ManagerEnded(Ended::Removed) => {
+                Event::ManagerEnded(ExitReason::Failed(failure)) => break Err(failure.into()),
+                Event::ManagerEnded(ExitReason::Stopped) => self.stop_manager().await,
+                Event::ManagerEnded(ExitReason::Removed) => {
                     self.stop_manager().await;
                     if let Err(error) = self.dir.retire_raft() {
                         break Err(error.into());
                     }
                 }
-                Woken::Discovery(found) => {
+                Event::Discovery(found) => {
                     match (found, &self.managing) {
-                        (Some((node, addr)), Some(own)) => {
-                            own.manager.hear_of([(&node, &addr)].into_iter())
-                        }
-                        _ => self.look_for_managers(),
+                        (Some((node, addr)), Some(own)) => own
+                            .manager
+                            .update_peer_addresses([(&node, &addr)].into_iter()),
+                        _ => self.discover_managers(),
                     }
                     continue;
                 }
-                Woken::LookDue => {
-                    self.look_at = Instant::now() + clock_skew::LOOK_PERIOD;
-                    if !self.is_kept {
-                        self.keep();
+                Event::CheckDue => {
+                    self.check_at = Instant::now() + clock_skew::POLL_INTERVAL;
+                    if !self.is_saved {
+                        self.save();
                     }
-                    self.look_at_clock().await;
-                    if !self.follow_address().await {
+                    self.check_clock().await;
+                    if !self.update_address().await {
                         continue;
                     }
                 }
-                Woken::RenewalDue | Woken::Facts | Woken::Retry => {}
+                Event::RenewalDue | Event::Facts | Event::Retry => {}
             }
             let newest = facts.borrow().clone();
             // Unresponsive managers must not delay the shutdown.
-            let followed = tokio::select! {
-                followed = self.follow(newest.as_ref(), &agent) => followed,
+            let reconciled = tokio::select! {
+                reconciled = self.reconcile(newest.as_ref(), &agent) => reconciled,
                 () = stop.cancelled() => break Ok(()),
             };
-            self.is_behind = followed.is_err();
+            self.needs_retry = reconciled.is_err();
             self.retry_at = Instant::now() + RETRY;
-            if let Err(error) = followed {
+            if let Err(error) = reconciled {
                 tracing::warn!(%error, "the node does not match what the cluster says yet");
             }
         };
@@ -228,7 +228,7 @@ impl Supervisor {
     async fn vacate(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
         tracing::warn!("this node was removed from its cluster; its tasks are stopped");
         let tasks_left = tokio::select! {
-            left = agent.vacate(VACATE_MAX) => left,
+            left = agent.vacate(TASK_STOP_TIMEOUT) => left,
             () = stop.cancelled() => agent.vacate(Duration::ZERO).await,
         };
         NodeError::Removed { tasks_left }
@@ -236,13 +236,16 @@ impl Supervisor {
 
     /// Logs jumps of the wall clock and any resulting skew. Timers are unaffected, but the
     /// certificates that this manager signs use that clock.
-    async fn look_at_clock(&mut self) {
-        let Some((expected, found)) = self.clock.look() else {
+    async fn check_clock(&mut self) {
+        let Some((expected, found)) = self.clock.detect() else {
             return;
         };
-        let (expected, found) = (clock_skew::shown(expected), clock_skew::shown(found));
+        let (expected, found) = (
+            clock_skew::format_time(expected),
+            clock_skew::format_time(found),
+        );
         tracing::warn!("the clock of this machine was turned from {expected} to {found}");
-        self.renewal.clock_turned(&self.credentials.identity());
+        self.renewal.clock_jumped(&self.credentials.identity());
         if self.managing.is_some()
             && let Err(error) = clock_skew::check_manager(self.other_managers()).await
         {
@@ -255,7 +258,7 @@ impl Supervisor {
         facts: &mut watch::Receiver<Option<SessionFacts>>,
         state: &mut watch::Receiver<AgentState>,
         stop: &CancellationToken,
-    ) -> Woken {
+    ) -> Event {
         let ended = async {
             match &self.managing {
                 Some(managing) => managing.manager.ended().await,
@@ -264,20 +267,21 @@ impl Supervisor {
         };
         let wanted = self.wants_certificate(facts.borrow().as_ref());
         // After a failed reconciliation, an overdue renewal must not cause a busy loop.
-        let (renew_at, is_behind) = (self.renewal.at(wanted), self.is_behind);
-        let is_astray = self.wants_manager(facts.borrow().as_ref()) != self.managing.is_some();
+        let (renew_at, needs_retry) = (self.renewal.at(wanted), self.needs_retry);
+        let has_role_mismatch =
+            self.wants_manager(facts.borrow().as_ref()) != self.managing.is_some();
         tokio::select! {
-            () = stop.cancelled() => Woken::Stop,
-            ended = ended => Woken::ManagerEnded(ended),
-            dismissed = dismissed(state) => dismissed,
-            found = self.discovery.next(), if self.managing.is_some() => Woken::Discovery(found),
+            () = stop.cancelled() => Event::Stop,
+            ended = ended => Event::ManagerEnded(ended),
+            rejected = rejected(state) => rejected,
+            found = self.discovery.next(), if self.managing.is_some() => Event::Discovery(found),
             changed = facts.changed() => match changed {
-                Ok(()) => Woken::Facts,
-                Err(_) => Woken::AgentEnded,
+                Ok(()) => Event::Facts,
+                Err(_) => Event::AgentEnded,
             },
-            () = sleep_until(renew_at), if !is_behind => Woken::RenewalDue,
-            () = sleep_until(self.look_at) => Woken::LookDue,
-            () = sleep_until(self.retry_at), if is_behind || is_astray => Woken::Retry,
+            () = sleep_until(renew_at), if !needs_retry => Event::RenewalDue,
+            () = sleep_until(self.check_at) => Event::CheckDue,
+            () = sleep_until(self.retry_at), if needs_retry || has_role_mismatch => Event::Retry,
         }
     }
 
@@ -293,7 +297,7 @@ impl Supervisor {
     }
 
     /// Reconciles the role, the trusted roots and the saved state with the session.
-    async fn follow(
+    async fn reconcile(
         &mut self,
         facts: Option<&SessionFacts>,
         agent: &Agent,
@@ -301,11 +305,13 @@ impl Supervisor {
         if let Some(facts) = facts {
             // A session proves that the cluster state exists, including the root key.
             manager::blocking(|| bootstrap::finish(&self.dir))?;
-            self.remember(facts);
+            self.save_managers(facts);
             if let Some(managing) = &self.managing {
-                managing.manager.hear_of(self.memory.managers.iter());
+                managing
+                    .manager
+                    .update_peer_addresses(self.saved.managers.iter());
             }
-            self.trust(facts, agent)?;
+            self.update_roots(facts, agent)?;
         }
         if self.renewal.is_due(self.wants_certificate(facts)) {
             self.renew(agent).await;
@@ -323,9 +329,9 @@ impl Supervisor {
             (NodeRole::Worker, true) => {
                 self.stop_manager().await;
                 files::remove_logs(&self.dir)?;
-                self.serve_no_control().await
+                self.serve_worker_control().await
             }
-            (_, false) if self.control.is_none() => self.serve_no_control().await,
+            (_, false) if self.control.is_none() => self.serve_worker_control().await,
             _ => Ok(()),
         }
     }
@@ -335,12 +341,12 @@ impl Supervisor {
         let is_asked = |f: &SessionFacts| {
             f.node.certificate.state == IssuanceState::Rotate || f.node.role != self.role()
         };
-        facts.is_some_and(is_asked) || self.has_lapsed()
+        facts.is_some_and(is_asked) || self.has_invalid_certificate()
     }
 
     /// Saves the credentials and the node's state if they have changed. A failure, such as a full
     /// disk, does not stop the node, and is retried periodically.
-    fn keep(&mut self) {
+    fn save(&mut self) {
         let current = self.credentials.current();
         let node = current.node();
         let stored = manager::blocking(|| files::store(&self.dir, node));
@@ -348,16 +354,16 @@ impl Supervisor {
             self.stored_tls
                 .send_replace(node.chain.tls_info(&node.roots).ok());
         }
-        let stored = stored.and(manager::blocking(|| self.memory.store(&self.dir)));
-        let was_kept = std::mem::replace(&mut self.is_kept, stored.is_ok());
+        let stored = stored.and(manager::blocking(|| self.saved.store(&self.dir)));
+        let was_saved = std::mem::replace(&mut self.is_saved, stored.is_ok());
         if let Err(error) = stored
-            && was_kept
+            && was_saved
         {
             tracing::warn!(%error, "this node cannot save its state; continuing and retrying");
         }
     }
 
-    fn remember(&mut self, facts: &SessionFacts) {
+    fn save_managers(&mut self, facts: &SessionFacts) {
         let named = facts
             .managers
             .iter()
@@ -365,15 +371,15 @@ impl Supervisor {
         let managers: BTreeMap<_, _> = named
             .map(|(node, peer)| (node.to_string(), peer.addr.clone()))
             .collect();
-        if managers != self.memory.managers && !managers.is_empty() {
-            self.managers_out
+        if managers != self.saved.managers && !managers.is_empty() {
+            self.managers_tx
                 .send_replace(managers.values().cloned().collect());
-            self.memory.managers = managers;
-            self.keep();
+            self.saved.managers = managers;
+            self.save();
         }
     }
 
-    fn trust(&mut self, facts: &SessionFacts, agent: &Agent) -> Result<(), NodeError> {
+    fn update_roots(&mut self, facts: &SessionFacts, agent: &Agent) -> Result<(), NodeError> {
         let current = self.credentials.current();
         let NodeCredentials { roots, chain, .. } = current.node();
         if facts.root_ca.is_empty() || roots.pem() == facts.root_ca {
@@ -384,7 +390,7 @@ impl Supervisor {
             return Ok(());
         }
         self.credentials.replace_roots(&facts.root_ca)?;
-        self.keep();
+        self.save();
         tracing::info!("this node trusts the cluster's new root");
         // The next session reports it.
         agent.reconnect();
@@ -392,7 +398,7 @@ impl Supervisor {
     }
 
     fn other_managers(&self) -> Vec<String> {
-        let known = self.memory.others(self.credentials.identity().node_id);
+        let known = self.saved.others(self.credentials.identity().node_id);
         let mut given = self.config.managers.clone();
         given.retain(|addr| *addr != self.addresses.advertise && !known.contains(addr));
         [given, known].concat()
@@ -416,7 +422,7 @@ impl Supervisor {
     async fn renew(&mut self, agent: &Agent) {
         match self.try_renew().await {
             Ok(()) => {
-                self.keep();
+                self.save();
                 self.plan_renewal();
                 tracing::info!(role = self.role().name(), "certificate renewed");
                 agent.reconnect();
@@ -429,8 +435,8 @@ impl Supervisor {
     }
 
     async fn try_renew(&self) -> Result<(), NodeError> {
-        let node = match self.has_lapsed() {
-            true => Box::pin(self.come_back()).await?,
+        let node = match self.has_invalid_certificate() {
+            true => Box::pin(self.replace_invalid_certificate()).await?,
             false => self.next_certificate().await?,
         };
         if node.identity.role == NodeRole::Worker {
@@ -493,17 +499,17 @@ impl Supervisor {
             environment: manager::Environment::default(),
         })
         .await?;
-        manager.spawn(Protector::new(self.dir.vault().clone(), &manager).run());
-        manager.spawn(Copier::new(&manager, self.config.executor.clone()).run());
+        manager.spawn(EncryptionReconciler::new(self.dir.vault().clone(), &manager).run());
+        manager.spawn(ImageCopier::new(&manager, self.config.executor.clone()).run());
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,
             Err(error) => {
-                manager.stop(MANAGER_STOP_MAX).await;
+                manager.stop(MANAGER_STOP_TIMEOUT).await;
                 return Err(error);
             }
         };
         // Store the manager before the next await, so that a cancelled start can still stop it.
-        self.managing = Some(Managing { manager, port });
+        self.managing = Some(ManagerAndServer { manager, port });
         if let Err(error) = self.serve_control().await {
             self.stop_manager().await;
             return Err(error);
@@ -515,7 +521,7 @@ impl Supervisor {
     /// Exposes the manager on the control socket and within this process.
     async fn serve_control(&mut self) -> Result<(), NodeError> {
         self.stop_control().await;
-        let Some(Managing { manager, .. }) = &self.managing else {
+        let Some(ManagerAndServer { manager, .. }) = &self.managing else {
             return Ok(());
         };
         let path = &self.config.control_socket;
@@ -523,9 +529,8 @@ impl Supervisor {
         let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
         let control = serve::control(manager, credentials, path, images, vault, self.doctor());
         self.control = Some(control.await?);
-        self.manager_out
-            .send_replace(Some(manager.ledger().clone()));
-        self.bearing_out.send_replace(Some(Bearing {
+        self.store_tx.send_replace(Some(manager.ledger().clone()));
+        self.running_manager_tx.send_replace(Some(RunningManager {
             leader: manager.leader(),
             voter_progress: manager.voter_progress(),
             other_root: self.discovery.other_root(),
@@ -542,9 +547,9 @@ impl Supervisor {
     /// cluster's creation is repeated. That is safe, because no other node has joined yet.
     fn origin(&self) -> Result<Origin, NodeError> {
         let current = self.credentials.current();
-        let memory = &self.memory;
+        let saved = &self.saved;
         let seed =
-            bootstrap::unfinished(&self.dir, current.node(), self.config.availability, memory)?;
+            bootstrap::unfinished(&self.dir, current.node(), self.config.availability, saved)?;
         let known = manager::offline::member_of(&self.dir.raft()).is_some();
         Ok(match seed {
             None if !known => match self.other_managers() {
@@ -569,9 +574,9 @@ impl Supervisor {
         origin: Option<Origin>,
         port: Option<TcpListener>,
     ) -> Result<(), NodeError> {
-        self.keep();
+        self.save();
         if self.role() == NodeRole::Worker {
-            return self.serve_no_control().await;
+            return self.serve_worker_control().await;
         }
         match self.start_manager(origin, port).await {
             // The node was demoted while it was down, or its peers are unavailable. The session
@@ -591,11 +596,11 @@ impl Supervisor {
     }
 
     pub(crate) async fn stop_manager(&mut self) {
-        if let Some(Managing { manager, port }) = self.managing.take() {
-            self.manager_out.send_replace(None);
-            self.bearing_out.send_replace(None);
-            self.ending.spawn(async {
-                manager.stop(MANAGER_STOP_MAX).await;
+        if let Some(ManagerAndServer { manager, port }) = self.managing.take() {
+            self.store_tx.send_replace(None);
+            self.running_manager_tx.send_replace(None);
+            self.stopping.spawn(async {
+                manager.stop(MANAGER_STOP_TIMEOUT).await;
                 port.stop().await;
             });
             self.ended().await;
@@ -606,39 +611,39 @@ impl Supervisor {
 
     pub(crate) async fn stop_control(&mut self) {
         if let Some(control) = self.control.take() {
-            self.ending.spawn(control.stop());
+            self.stopping.spawn(control.stop());
         }
         self.ended().await;
     }
 
     /// Waits until all stopping components have released their ports and locks.
     async fn ended(&mut self) {
-        while self.ending.join_next().await.is_some() {}
+        while self.stopping.join_next().await.is_some() {}
     }
 
-    async fn serve_no_control(&mut self) -> Result<(), NodeError> {
+    async fn serve_worker_control(&mut self) -> Result<(), NodeError> {
         self.stop_control().await;
-        let managers = self.managers_out.subscribe();
+        let managers = self.managers_tx.subscribe();
         let routes = serve::doctor_routes(self.doctor());
-        let control = serve::no_control(&self.config.control_socket, managers, routes);
+        let control = serve::worker_control(&self.config.control_socket, managers, routes);
         self.control = Some(control.await?);
         Ok(())
     }
 }
 
 /// Waits until a manager reports that this node was removed or is a duplicate.
-async fn dismissed(state: &mut watch::Receiver<AgentState>) -> Woken {
+async fn rejected(state: &mut watch::Receiver<AgentState>) -> Event {
     loop {
         if let AgentState::Connecting { last: Some(why) } = &*state.borrow_and_update() {
             if why.says_removed() {
-                return Woken::Removed;
+                return Event::Removed;
             }
-            if let Some(words) = why.says_duplicate() {
-                return Woken::Duplicate(words.to_owned());
+            if let Some(message) = why.says_duplicate() {
+                return Event::Duplicate(message.to_owned());
             }
         }
         if state.changed().await.is_err() {
-            return Woken::AgentEnded;
+            return Event::AgentEnded;
         }
     }
 }

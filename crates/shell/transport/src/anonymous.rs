@@ -24,15 +24,15 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Applies the limits to anonymous calls.
 #[derive(Debug)]
 pub(crate) struct AnonymousCalls {
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 // === impl AnonymousCalls ===
 
 impl Default for AnonymousCalls {
     fn default() -> Self {
-        let places = Semaphore::new(CALLS_MAX);
-        Self { places }
+        let permits = Semaphore::new(CALLS_MAX);
+        Self { permits }
     }
 }
 
@@ -48,15 +48,15 @@ impl AnonymousCalls {
     {
         let answered = async {
             // The semaphore is never closed.
-            let _place = self.places.acquire().await;
+            let _permit = self.permits.acquire().await;
             let (head, body) = request.into_parts();
-            let body = match whole(body).await {
+            let body = match buffered(body).await {
                 Ok(body) => body,
                 Err(status) => return Ok(status.into_http()),
             };
             let answer = answer(Request::from_parts(head, body)).await?;
             let (head, body) = answer.into_parts();
-            Ok(match whole(body).await {
+            Ok(match buffered(body).await {
                 Ok(body) => Response::from_parts(head, body),
                 Err(status) => status.into_http(),
             })
@@ -64,25 +64,25 @@ impl AnonymousCalls {
         let limit = Duration::from_millis(CALL_MS_MAX);
         match timeout(limit, answered).await {
             Ok(answered) => answered,
-            Err(_) => Ok(late().into_http()),
+            Err(_) => Ok(timed_out().into_http()),
         }
     }
 }
 
-fn late() -> Status {
+fn timed_out() -> Status {
     let limit = CALL_MS_MAX / 1_000;
     Status::deadline_exceeded(format!(
         "a call without a certificate was not over within {limit} s; try again"
     ))
 }
 
-async fn whole(body: Body) -> Result<Body, Status> {
+async fn buffered(body: Body) -> Result<Body, Status> {
     // A headers-only response must stay that way, because gRPC reports errors in that form.
     if body.is_end_stream() {
         return Ok(body);
     }
     match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(whole) => Ok(Body::new(whole)),
+        Ok(buffered) => Ok(Body::new(buffered)),
         Err(error) if error.is::<LengthLimitError>() => Err(Status::resource_exhausted(format!(
             "a call without a certificate may carry {BODY_BYTES_MAX} bytes, and this one \
                  carries more"
@@ -114,14 +114,14 @@ mod tests {
 
     async fn code_of(request: Body, answer: Body) -> Option<Code> {
         let answer = |_| async { Answer::Ok(Response::new(answer)) };
-        let strangers = AnonymousCalls::default();
-        let answered = strangers.answer(Request::new(request), answer);
+        let calls = AnonymousCalls::default();
+        let answered = calls.answer(Request::new(request), answer);
         let answered = answered.await.expect("infallible");
         Status::from_header_map(answered.headers()).map(|status| status.code())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_stranger_does_not_end_or_makes_too_long_is_ended() {
+    async fn rejects_unfinished_and_oversized_bodies() {
         let late = Some(Code::DeadlineExceeded);
         assert_eq!(code_of(unfinished(b"a"), Body::empty()).await, late);
         assert_eq!(code_of(Body::empty(), unfinished(b"a")).await, late);
@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_is_handed_its_answer_as_it_was() {
-        let strangers = AnonymousCalls::default();
+    async fn returns_the_response_unchanged() {
+        let calls = AnonymousCalls::default();
         let status = Status::not_found("no such node");
         let refused = |_| async { Answer::Ok(status.into_http()) };
-        let answered = strangers.answer(Request::new(Body::empty()), refused);
+        let answered = calls.answer(Request::new(Body::empty()), refused);
         let answer = answered.await.expect("infallible");
-        let told = Status::from_header_map(answer.headers()).expect("a status");
-        assert_eq!(told.message(), "no such node");
+        let received = Status::from_header_map(answer.headers()).expect("a status");
+        assert_eq!(received.message(), "no such node");
         assert!(answer.body().is_end_stream(), "more than headers");
 
         let mut trailers = HeaderMap::new();
@@ -152,7 +152,7 @@ mod tests {
         let frames = tokio_stream::iter(frames.map(Ok::<_, Status>));
         let body = Body::new(StreamBody::new(frames));
         let granted = |_| async { Answer::Ok(Response::new(body)) };
-        let answered = strangers.answer(Request::new(Body::empty()), granted);
+        let answered = calls.answer(Request::new(Body::empty()), granted);
         let body = answered.await.expect("infallible").into_body();
         let body = body.collect().await.expect("whole");
         assert_eq!(body.trailers(), Some(&trailers));

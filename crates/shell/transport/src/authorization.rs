@@ -33,8 +33,10 @@ use crate::anonymous::AnonymousCalls;
 use crate::clock;
 use crate::connection::PeerInfo;
 use crate::credentials::Credentials;
-use crate::forward::{ClusterView, Forwarder, Forwarding, Leader, Passed, once_leading};
-use crate::interruptible_body::{Over, UntilOver};
+use crate::forward::{
+    ClusterView, ForwardedCall, Forwarder, Forwarding, Leader, wait_until_leading,
+};
+use crate::interruptible_body::{Interrupt, InterruptibleBody};
 use crate::login::on_behalf_of;
 use crate::metadata;
 
@@ -58,15 +60,16 @@ pub struct Caller {
     pub remote_addr: Option<SocketAddr>,
 }
 
-/// Puts a [`Gate`] in front of a server's services.
+/// Puts a [`Authorization`] in front of a server's services.
 #[derive(Clone, Debug)]
+// RENAME: AuthorizationLayer
 pub struct GateLayer<V> {
     shared: Arc<Shared<V>>,
 }
 
 /// Authorizes and routes the calls of one server.
 #[derive(Clone, Debug)]
-pub struct Gate<S, V> {
+pub struct Authorization<S, V> {
     inner: S,
     shared: Arc<Shared<V>>,
 }
@@ -81,7 +84,7 @@ struct Shared<V> {
 
 /// The inputs of an authorization decision.
 #[derive(Clone, Debug)]
-struct Asked {
+struct CallInfo {
     method: &'static str,
     peer: Peer,
     forwarded: Option<Forwarded>,
@@ -91,10 +94,10 @@ struct Asked {
 
 /// An authorized call.
 struct Admitted {
-    asked: Asked,
+    call_info: CallInfo,
     decision: Decision,
     /// Signals that the decision may have changed.
-    standings: watch::Receiver<u64>,
+    access_changes: watch::Receiver<u64>,
 }
 
 // === impl Caller ===
@@ -156,10 +159,10 @@ impl<V: ClusterView> GateLayer<V> {
 }
 
 impl<S, V> Layer<S> for GateLayer<V> {
-    type Service = Gate<S, V>;
+    type Service = Authorization<S, V>;
 
-    fn layer(&self, inner: S) -> Gate<S, V> {
-        Gate {
+    fn layer(&self, inner: S) -> Authorization<S, V> {
+        Authorization {
             inner,
             shared: self.shared.clone(),
         }
@@ -168,7 +171,7 @@ impl<S, V> Layer<S> for GateLayer<V> {
 
 // === impl Gate ===
 
-impl<S, V> Service<Request<Body>> for Gate<S, V>
+impl<S, V> Service<Request<Body>> for Authorization<S, V>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send,
@@ -192,7 +195,7 @@ where
         let fresh = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, fresh);
         let shared = self.shared.clone();
-        if admitted.asked.peer != Peer::Anonymous {
+        if admitted.call_info.peer != Peer::Anonymous {
             return route(shared, inner, request, admitted);
         }
         Box::pin(async move {
@@ -219,11 +222,11 @@ where
 {
     match admitted.decision.route {
         Route::Here => Box::pin(answer(shared, inner, request, admitted)),
-        Route::Leader => Box::pin(pass(shared, inner, request, admitted)),
+        Route::Leader => Box::pin(forward(shared, inner, request, admitted)),
         Route::HereOnceLeading => Box::pin(async move {
-            match once_leading(shared.view.leader()).await {
-                Ok(()) => answer_anew(shared, inner, request, admitted).await,
-                Err(denied) => Ok(turned_away(&denied)),
+            match wait_until_leading(shared.view.leader()).await {
+                Ok(()) => reauthorize_and_serve(shared, inner, request, admitted).await,
+                Err(denied) => Ok(not_leader_response(&denied)),
             }
         }),
     }
@@ -245,13 +248,13 @@ where
     request.extensions_mut().insert(caller);
     let serve = admitted.decision.row.serve;
     let leader = serve.is_by_leader().then(|| shared.view.leader());
-    let answered = on_behalf_of(admitted.asked.call().login(), inner.call(request));
+    let answered = on_behalf_of(admitted.call_info.call().login(), inner.call(request));
     let answered = async {
         let answer = answered.await?;
         Ok(match leader {
             Some(leader) => answer.map(|body| {
-                let over = Box::pin(deposed(leader));
-                Body::new(UntilOver::deposed(body, over))
+                let interrupt = Box::pin(deposed(leader));
+                Body::new(InterruptibleBody::deposed(body, interrupt))
             }),
             None => answer,
         })
@@ -259,16 +262,16 @@ where
     if !is_revocable {
         return answered.await;
     }
-    let mut over: Over = Box::pin(refused(shared, admitted));
+    let mut interrupt: Interrupt = Box::pin(access_revoked(shared, admitted));
     tokio::select! {
         biased;
-        answered = answered => Ok(answered?.map(|body| Body::new(UntilOver::refused(body, over)))),
-        refused = &mut over => Ok(refused.into_http()),
+        answered = answered => Ok(answered?.map(|body| Body::new(InterruptibleBody::access_revoked(body, interrupt)))),
+        access_revoked = &mut interrupt => Ok(access_revoked.into_http()),
     }
 }
 
 /// Authorizes a call again and serves it, after this manager has become the leader.
-async fn answer_anew<S, V>(
+async fn reauthorize_and_serve<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
     request: Request<Body>,
@@ -278,17 +281,17 @@ where
     S: Service<Request<Body>, Response = Response<Body>>,
     V: ClusterView,
 {
-    match shared.decide(admitted.asked) {
+    match shared.decide(admitted.call_info) {
         Ok(admitted) if admitted.decision.route == Route::Here => {
             answer(shared, inner, request, admitted).await
         }
-        Ok(_) => Ok(turned_away(&Denied::Loop)),
+        Ok(_) => Ok(not_leader_response(&Denied::Loop)),
         Err(denied) => Ok(status(&denied).into_http()),
     }
 }
 
 /// Forwards a call to the leader, or serves it if this manager is elected meanwhile.
-async fn pass<S, V>(
+async fn forward<S, V>(
     shared: Arc<Shared<V>>,
     inner: S,
     request: Request<Body>,
@@ -299,38 +302,44 @@ where
     V: ClusterView,
 {
     let caller = admitted.caller();
-    let passed = Passed {
+    let forwarded_call = ForwardedCall {
         request,
-        caller: (admitted.asked.call().login())
+        caller: (admitted.call_info.call().login())
             .map_or(caller.forwarded(), |login| Some(Forwarded::User(login))),
         remote_addr: caller.remote_addr,
         repeatable: admitted.decision.row.serve == Serve::Read,
     };
-    match shared.forwarder.pass(passed, shared.view.leader()).await {
+    match shared
+        .forwarder
+        .forward(forwarded_call, shared.view.leader())
+        .await
+    {
         Ok(Forwarding::Answer(answer)) => Ok(answer),
-        Ok(Forwarding::Here(request)) => answer_anew(shared, inner, request, admitted).await,
+        Ok(Forwarding::Here(request)) => {
+            reauthorize_and_serve(shared, inner, request, admitted).await
+        }
         Err(status) => Ok(status.into_http()),
     }
 }
 
 /// Completes with an error status when the caller loses access.
-async fn refused<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> Status {
+async fn access_revoked<V: ClusterView>(shared: Arc<Shared<V>>, admitted: Admitted) -> Status {
     let Admitted {
-        asked,
-        mut standings,
+        call_info,
+        mut access_changes,
         ..
     } = admitted;
-    let expires = asked.call().login().is_some();
+    let expires = call_info.call().login().is_some();
     loop {
         let changed = tokio::select! {
-            changed = standings.changed() => changed,
+            changed = access_changes.changed() => changed,
             () = async { sleep(EXPIRY_PERIOD).await }, if expires => Ok(()),
         };
         if changed.is_err() {
             // The manager is stopping, which ends its streams anyway.
             return std::future::pending().await;
         }
-        if let Err(denied) = shared.decide(asked.clone()) {
+        if let Err(denied) = shared.decide(call_info.clone()) {
             return status(&denied);
         }
     }
@@ -358,7 +367,7 @@ async fn deposed(mut leader: watch::Receiver<Leader>) -> Status {
 }
 
 /// Returns the response to a forwarded call when this manager is not the leader.
-fn turned_away(denied: &Denied) -> Response<Body> {
+fn not_leader_response(denied: &Denied) -> Response<Body> {
     let mut answer = status(denied).into_http();
     let yes = http::HeaderValue::from_static("true");
     answer.headers_mut().insert(metadata::NOT_LEADING, yes);
@@ -367,7 +376,7 @@ fn turned_away(denied: &Denied) -> Response<Body> {
 
 // === impl Asked ===
 
-impl Asked {
+impl CallInfo {
     fn call(&self) -> Call<'static> {
         Call {
             method: self.method,
@@ -391,7 +400,7 @@ impl Admitted {
             kind,
             subject,
             forwarded_by,
-            remote_addr: self.asked.remote_addr,
+            remote_addr: self.call_info.remote_addr,
         }
     }
 }
@@ -423,29 +432,29 @@ impl<V: ClusterView> Shared<V> {
             let method = path.to_owned();
             status(&Denied::UnknownMethod { method })
         })?;
-        let asked = Asked {
+        let call_info = CallInfo {
             method,
             peer,
             forwarded,
             hops: received.hops,
             remote_addr,
         };
-        self.decide(asked).map_err(|denied| status(&denied))
+        self.decide(call_info).map_err(|denied| status(&denied))
     }
 
-    fn decide(&self, asked: Asked) -> Result<Admitted, Denied> {
-        let mut standings = self.view.standings();
-        standings.mark_unchanged();
-        let call = asked.call();
-        let facts = GateFacts {
+    fn decide(&self, call_info: CallInfo) -> Result<Admitted, Denied> {
+        let mut access_changes = self.view.access_changes();
+        access_changes.mark_unchanged();
+        let call = call_info.call();
+        let facts = PolicyFacts {
             view: &self.view,
             leads: *self.view.leader().borrow() == Leader::Here,
         };
         let decision = decide(&call, &facts)?;
         Ok(Admitted {
-            asked,
+            call_info,
             decision,
-            standings,
+            access_changes,
         })
     }
 
@@ -469,12 +478,12 @@ impl<V: ClusterView> Shared<V> {
 }
 
 /// Adapts the view for `policy`, with leadership read once per call.
-struct GateFacts<'a, V> {
+struct PolicyFacts<'a, V> {
     view: &'a V,
     leads: bool,
 }
 
-impl<V: ClusterView> policy::ClusterFacts for GateFacts<'_, V> {
+impl<V: ClusterView> policy::ClusterFacts for PolicyFacts<'_, V> {
     fn cluster_id(&self) -> ClusterId {
         self.view.cluster_id()
     }
@@ -531,9 +540,9 @@ mod tests {
     const WATCH: &str = "/swarm.v1.Cluster/WatchService";
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    struct Led(watch::Sender<Leader>);
+    struct FakeView(watch::Sender<Leader>);
 
-    impl ClusterView for Led {
+    impl ClusterView for FakeView {
         fn cluster_id(&self) -> ClusterId {
             ClusterId::MIN
         }
@@ -542,7 +551,7 @@ mod tests {
             Standing::Known(NodeRole::Manager)
         }
 
-        fn standings(&self) -> watch::Receiver<u64> {
+        fn access_changes(&self) -> watch::Receiver<u64> {
             watch::channel(0).1
         }
 
@@ -576,9 +585,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_manager_that_ends_while_another_leads_ends_its_answers() {
-        let (says, leader) = watch::channel(Leader::Unknown);
-        drop(says);
+    async fn stopping_follower_ends_leader_only_streams() {
+        let (sender, leader) = watch::channel(Leader::Unknown);
+        drop(sender);
         let minute = Duration::from_secs(60);
         let ended = tokio::time::timeout(minute, deposed(leader)).await;
         assert!(ended.is_ok_and(|status| status.message().contains("does not lead")));
@@ -595,17 +604,17 @@ mod tests {
             (Leader::Unknown, "no leader"),
             (nowhere, "cannot be reached"),
         ] {
-            let view = Arc::new(Led(watch::Sender::new(leader)));
+            let view = Arc::new(FakeView(watch::Sender::new(leader)));
             let silent = tower::service_fn(|_: Request<Body>| {
                 std::future::pending::<Result<Response<Body>, Infallible>>()
             });
-            let mut gate = GateLayer::new(credentials(), view).layer(silent);
+            let mut authorization = GateLayer::new(credentials(), view).layer(silent);
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(WATCH);
             request
                 .extensions_mut()
                 .insert(PeerInfo::Local { uid: None });
-            let answer = tokio::time::timeout(Duration::from_secs(5), gate.call(request));
+            let answer = tokio::time::timeout(Duration::from_secs(5), authorization.call(request));
             let answer = answer.await.expect("in time").expect("answered");
             let status = Status::from_header_map(answer.headers()).expect("a status");
             assert!(status.message().contains(why), "{status}");
@@ -613,34 +622,38 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_was_passed_to_a_follower_is_turned_away_soon() {
+    async fn follower_rejects_a_forwarded_call_quickly() {
         let (_says, leader) = watch::channel(Leader::Elsewhere(crate::LeaderAddress {
             node_id: NodeId::MAX,
             addr: "nowhere".to_owned(),
             term: 1,
         }));
-        let led = tokio::time::timeout(Duration::from_secs(2), once_leading(leader)).await;
+        let led = tokio::time::timeout(Duration::from_secs(2), wait_until_leading(leader)).await;
         assert!(matches!(led, Ok(Err(Denied::Loop))));
     }
 
     #[tokio::test]
-    async fn a_local_reader_is_told_when_the_manager_that_answers_it_leads_no_more() {
-        let view = Arc::new(Led(watch::Sender::new(Leader::Here)));
+    async fn local_stream_ends_when_leadership_is_lost() {
+        let view = Arc::new(FakeView(watch::Sender::new(Leader::Here)));
         // Sends one message, and then hangs.
-        let says_little = tower::service_fn(|_: Request<Body>| async {
+        let hanging_stream = tower::service_fn(|_: Request<Body>| async {
             let frames =
                 tokio_stream::once(Ok::<_, Status>(hyper::body::Frame::data("news".into())));
             let frames = tokio_stream::StreamExt::chain(frames, tokio_stream::pending());
             let body = Body::new(http_body_util::StreamBody::new(frames));
             Ok::<_, Infallible>(Response::new(body))
         });
-        let mut gate = GateLayer::new(credentials(), view.clone()).layer(says_little);
+        let mut authorization = GateLayer::new(credentials(), view.clone()).layer(hanging_stream);
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = http::Uri::from_static(WATCH);
         request
             .extensions_mut()
             .insert(PeerInfo::Local { uid: None });
-        let mut body = gate.call(request).await.expect("answered").into_body();
+        let mut body = authorization
+            .call(request)
+            .await
+            .expect("answered")
+            .into_body();
         let news = body.frame().await.expect("a frame").expect("whole");
         assert_eq!(news.into_data().expect("data"), "news");
         view.0.send_replace(Leader::Unknown);

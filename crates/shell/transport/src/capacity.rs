@@ -51,12 +51,12 @@ pub(crate) struct Throttle(Option<Instant>);
 
 impl Throttle {
     /// Whether to warn now.
-    pub(crate) fn passes(&mut self) -> bool {
-        let passes = self.0.is_none_or(|last| last.elapsed() >= WARNING_PERIOD);
-        if passes {
+    pub(crate) fn allows(&mut self) -> bool {
+        let allows = self.0.is_none_or(|last| last.elapsed() >= WARNING_PERIOD);
+        if allows {
             self.0 = Some(Instant::now());
         }
-        passes
+        allows
     }
 }
 
@@ -99,7 +99,7 @@ impl Capacity {
         let is_crowded =
             role.is_none() && open.anonymous.len() >= ANONYMOUS_MAX.min(self.descriptors / 4);
         if (is_full || is_crowded) && !open.evict() && role != Some(NodeRole::Manager) {
-            if open.warnings.passes() {
+            if open.warnings.allows() {
                 tracing::warn!(
                     limit = self.descriptors,
                     "nodes are rejected for lack of file descriptors; raise the hard limit of open \
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_make_room_workers_are_turned_away_and_managers_get_in() {
+    fn evicts_anonymous_peers_rejects_workers_and_admits_managers() {
         let capacity = Capacity::new(64);
         let admit = |role, host| {
             let close = CancellationToken::new();

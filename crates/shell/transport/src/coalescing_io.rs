@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_headers_that_await_a_body_wait_and_only_for_one_turn() {
+    fn yields_once_only_for_headers_that_precede_a_body() {
         let mut io = CoalescingIo::new(Vec::new());
         let mut turns = |bytes: &[u8]| {
             let cx = &mut Context::from_waker(Waker::noop());

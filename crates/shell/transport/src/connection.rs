@@ -23,9 +23,9 @@ use crate::network::Stream;
 use crate::revocation::{self, Members};
 
 /// A peer must send data within this time after the handshake. Keep-alive pings start only then.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lifetime of an anonymous connection after its first data. Joining takes two short calls.
-const ANONYMOUS_LIFE: Duration = Duration::from_secs(30);
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The peer of a connection. It is stored in the extensions of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct Connection {
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
     /// When to close the connection, if it has a time limit.
     deadline: Option<Pin<Box<Sleep>>>,
-    has_spoken: bool,
+    has_sent_data: bool,
     _permit: Option<Permit>,
     _revocation: Option<AbortOnDropHandle<()>>,
 }
@@ -165,8 +165,8 @@ impl Connection {
             io: Io::Tls(Box::new(stream)),
             peer,
             closed: Box::pin(close.cancelled_owned()),
-            deadline: Some(Box::pin(sleep(SILENCE_MAX))),
-            has_spoken: false,
+            deadline: Some(Box::pin(sleep(FIRST_DATA_TIMEOUT))),
+            has_sent_data: false,
             _permit: Some(permit),
         })
     }
@@ -178,7 +178,7 @@ impl Connection {
             peer: PeerInfo::Local { uid },
             closed: Box::pin(closer.token().cancelled_owned()),
             deadline: None,
-            has_spoken: false,
+            has_sent_data: false,
             _permit: None,
             _revocation: None,
         }
@@ -215,9 +215,9 @@ impl AsyncRead for Connection {
             Io::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Io::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         };
-        if buf.filled().len() > filled && !std::mem::replace(&mut this.has_spoken, true) {
+        if buf.filled().len() > filled && !std::mem::replace(&mut this.has_sent_data, true) {
             let is_anonymous = matches!(this.peer, PeerInfo::Anonymous { .. });
-            this.deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_LIFE)));
+            this.deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_LIFETIME)));
         }
         if let Some(deadline) = &mut this.deadline
             && deadline.as_mut().poll(cx).is_ready()
@@ -279,7 +279,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_peer_without_a_certificate_is_closed_soon_if_silent_and_later_if_not() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        for (words, life) in [("", SILENCE_MAX), ("PRI", ANONYMOUS_LIFE)] {
+        for (words, life) in [("", FIRST_DATA_TIMEOUT), ("PRI", ANONYMOUS_LIFETIME)] {
             let (ours, mut theirs) = UnixStream::pair().expect("sockets");
             theirs.write_all(words.as_bytes()).await.expect("written");
             if !words.is_empty() {
@@ -289,7 +289,7 @@ mod tests {
                 peer: PeerInfo::Anonymous {
                     addr: ([10, 0, 0, 5], 99).into(),
                 },
-                deadline: Some(Box::pin(sleep(SILENCE_MAX))),
+                deadline: Some(Box::pin(sleep(FIRST_DATA_TIMEOUT))),
                 ..Connection::local(ours, &Closer::default())
             };
             let start = tokio::time::Instant::now();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_node_has_its_own_address_also_where_ipv6_is_listened_on() {
+    fn converts_ipv4_mapped_addresses() {
         let shown = |from: &str| {
             let addr = from.parse().expect("an address");
             let addr = PeerInfo::Anonymous { addr }.addr();

@@ -66,7 +66,7 @@ pub enum DialError {
     },
     /// The server has a worker certificate.
     #[error("{addr} is a node of this cluster, but not a manager; use the address of a manager")]
-    NotInThatRole {
+    WorkerCertificate {
         /// The dialed address.
         addr: String,
     },
@@ -86,7 +86,7 @@ pub enum DialError {
         /// The dialed address.
         addr: String,
         /// The direction of the error, and its size if known.
-        problem: ClockOff,
+        problem: ValidityError,
     },
     /// The manager refuses this node's certificate.
     #[error("{addr} refuses this node's certificate: {because}")]
@@ -94,7 +94,7 @@ pub enum DialError {
         /// The dialed address.
         addr: String,
         /// The reason, derived from the TLS alert.
-        because: RefusedBecause,
+        because: RejectionReason,
     },
     /// The local socket cannot be opened.
     #[error("cannot reach the local socket {path}: {reason}")]
@@ -116,7 +116,7 @@ pub enum DialError {
 
 /// A certificate is outside its validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClockOff {
+pub enum ValidityError {
     /// By a known amount.
     #[error("its {0}")]
     By(#[from] ClockProblem),
@@ -130,7 +130,7 @@ pub enum ClockOff {
 
 /// Why a manager rejected a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RefusedBecause {
+pub enum RejectionReason {
     /// It is outside its validity period according to the manager's clock.
     #[error(
         "it has expired or is not valid yet by that manager's clock; synchronise the clocks, or \
@@ -169,7 +169,7 @@ impl DialError {
             self,
             Self::OtherCluster { .. }
                 | Self::CertificateRefused {
-                    because: RefusedBecause::UnknownAuthority,
+                    because: RejectionReason::UnknownAuthority,
                     ..
                 }
         )
@@ -214,18 +214,26 @@ impl DialError {
         let clock = |addr, problem| Self::Clock { addr, problem };
         match refused {
             E::UnknownIssuer | E::BadSignature => Self::OtherCluster { addr },
-            E::NotValidForName | E::NotValidForNameContext { .. } => Self::NotInThatRole { addr },
-            E::Expired => clock(addr, ClockOff::Expired),
-            E::NotValidYet => clock(addr, ClockOff::NotYetValid),
+            E::NotValidForName | E::NotValidForNameContext { .. } => {
+                Self::WorkerCertificate { addr }
+            }
+            E::Expired => clock(addr, ValidityError::Expired),
+            E::NotValidYet => clock(addr, ValidityError::NotYetValid),
             E::ExpiredContext { not_after, .. } => {
                 let end = Timestamp::from_secs(not_after.as_secs());
                 let problem = validity_problem(Timestamp::ZERO, end, now);
-                clock(addr, problem.map_or(ClockOff::Expired, ClockOff::By))
+                clock(
+                    addr,
+                    problem.map_or(ValidityError::Expired, ValidityError::By),
+                )
             }
             E::NotValidYetContext { not_before, .. } => {
                 let start = Timestamp::from_secs(not_before.as_secs());
                 let problem = validity_problem(start, Timestamp::MAX, now);
-                clock(addr, problem.map_or(ClockOff::NotYetValid, ClockOff::By))
+                clock(
+                    addr,
+                    problem.map_or(ValidityError::NotYetValid, ValidityError::By),
+                )
             }
             other => Self::NotAManager {
                 addr,
@@ -237,13 +245,13 @@ impl DialError {
     fn alert(addr: String, alert: AlertDescription) -> Self {
         use AlertDescription as A;
         let because = match alert {
-            A::CertificateExpired => RefusedBecause::NotValidNow,
-            A::UnknownCA | A::DecryptError => RefusedBecause::UnknownAuthority,
+            A::CertificateExpired => RejectionReason::NotValidNow,
+            A::UnknownCA | A::DecryptError => RejectionReason::UnknownAuthority,
             A::AccessDenied
             | A::BadCertificate
             | A::CertificateUnknown
             | A::CertificateRevoked
-            | A::UnsupportedCertificate => RefusedBecause::NotANode,
+            | A::UnsupportedCertificate => RejectionReason::NotANode,
             other => {
                 let reason = format!("it ended the handshake with {other:?}");
                 return Self::NotAManager { addr, reason };

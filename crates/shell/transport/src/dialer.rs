@@ -23,7 +23,7 @@ use crate::coalescing_io::CoalescingIo;
 use crate::credentials::{ALPN_H2, Credentials, ReplaceError, joining_config, trusting_config};
 use crate::dial_error::{DialError, explain};
 use crate::network::{self, Network, NetworkChoice};
-use crate::prefixed_io::{FirstWords, PrefixedIo};
+use crate::prefixed_io::{Preface, PrefixedIo};
 
 /// The TCP connect timeout, for all addresses of a name together.
 const CONNECT_MS_MAX: u64 = 3_000;
@@ -60,7 +60,7 @@ enum Trust {
     /// Presents no certificate, and requires one with the CA's name.
     Joining(Arc<ClientConfig>),
     /// Presents no certificate, and accepts any.
-    Anybody(Arc<ClientConfig>),
+    Unverified(Arc<ClientConfig>),
 }
 
 type Stream = PrefixedIo<TlsStream<network::Stream>>;
@@ -97,7 +97,7 @@ impl Dialer {
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
     pub fn root_download() -> Result<Self, ReplaceError> {
         Ok(Self {
-            trust: Trust::Anybody(Arc::new(trusting_config()?)),
+            trust: Trust::Unverified(Arc::new(trusting_config()?)),
             network: None,
         })
     }
@@ -190,7 +190,7 @@ impl Trust {
     fn config(&self) -> Arc<ClientConfig> {
         match self {
             Self::Member(credentials) => credentials.current().client.clone(),
-            Self::Joining(config) | Self::Anybody(config) => config.clone(),
+            Self::Joining(config) | Self::Unverified(config) => config.clone(),
         }
     }
 
@@ -199,7 +199,7 @@ impl Trust {
     fn server_name(&self) -> &'static str {
         match self {
             Self::Member(_) => MANAGER_OU,
-            Self::Joining(_) | Self::Anybody(_) => CA_NAME,
+            Self::Joining(_) | Self::Unverified(_) => CA_NAME,
         }
     }
 }
@@ -337,11 +337,11 @@ async fn tls(
             });
         }
     }
-    let mut stream = PrefixedIo::nothing(stream);
-    match stream.first_words().await.map_err(failed)? {
-        FirstWords::Http2 => Ok(stream),
-        FirstWords::Closed => Err(not_manager("it closed the connection after the handshake")),
-        FirstWords::Other => Err(not_manager("it speaks TLS, but not HTTP/2")),
+    let mut stream = PrefixedIo::new(stream);
+    match stream.read_preface().await.map_err(failed)? {
+        Preface::Http2 => Ok(stream),
+        Preface::Closed => Err(not_manager("it closed the connection after the handshake")),
+        Preface::Other => Err(not_manager("it speaks TLS, but not HTTP/2")),
     }
 }
 
@@ -355,9 +355,9 @@ mod tests {
 
     /// Resolves a name to two addresses. The first never responds.
     #[derive(Debug)]
-    struct HalfDark;
+    struct FirstAddressDown;
 
-    impl Network for HalfDark {
+    impl Network for FirstAddressDown {
         fn lookup(&self, _addr: &str) -> io::Result<Vec<SocketAddr>> {
             Ok([1, 2].map(|host| ([10, 0, 0, host], 2377).into()).to_vec())
         }
@@ -375,8 +375,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_dead_address_of_a_name_does_not_hide_a_live_one() {
-        let network: NetworkChoice = Some(Arc::new(HalfDark));
+    async fn tries_the_next_address_after_a_dead_one() {
+        let network: NetworkChoice = Some(Arc::new(FirstAddressDown));
         let start = Instant::now();
         tcp(&network, "managers:2377").await.expect("connected");
         assert!(start.elapsed() < Duration::from_millis(CONNECT_MS_MAX));

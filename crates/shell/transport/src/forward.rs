@@ -23,7 +23,7 @@ use types::{ClusterId, NodeId};
 use crate::credentials::Credentials;
 use crate::dial_error::{DialError, explain};
 use crate::dialer::{Dialer, STALLING_CALLS_MAX};
-use crate::interruptible_body::{Over, UntilOver};
+use crate::interruptible_body::{Interrupt, InterruptibleBody};
 use crate::metadata;
 use crate::replay_body::ReplayBody;
 
@@ -39,14 +39,15 @@ const NEXT_LEADER_WAIT_MS: u64 = 1_000;
 const OTHER_LEADER_WAIT_MS: u64 = 500;
 /// How long to wait for a deposed leader's response. If it is still running, it responds at once
 /// and knows the outcome best.
-const LAST_WORDS_MS: u64 = 250;
+const DEPOSED_RESPONSE_WAIT_MS: u64 = 250;
 /// Calls in flight are abandoned after this long without any leader. It is far longer than an
 /// election, and short enough to respond within five seconds.
-const SILENCE_MS: u64 = 2_000;
+const LEADERLESS_TIMEOUT_MS: u64 = 2_000;
 /// The warning for a write whose outcome is unknown.
-const DOUBT: &str = "what it changes may or may not have been done: look, and try again";
+const UNKNOWN_OUTCOME_HINT: &str =
+    "what it changes may or may not have been done: look, and try again";
 /// Calls that carry bulk data and may have slow readers.
-const LOGS: [&str; 6] = [
+const BULK_METHODS: [&str; 6] = [
     "/swarm.v1.Backups/Transfer",
     "/docker.swarmkit.v1.LogBroker/PublishLogs",
     "/docker.swarmkit.v1.Logs/SubscribeLogs",
@@ -69,7 +70,7 @@ pub trait ClusterView: Send + Sync + 'static {
     }
 
     /// Watches a counter that changes whenever the access of a node or user may have changed.
-    fn standings(&self) -> watch::Receiver<u64>;
+    fn access_changes(&self) -> watch::Receiver<u64>;
 
     /// Watches the current leader, as far as this manager knows.
     fn leader(&self) -> watch::Receiver<Leader>;
@@ -88,8 +89,8 @@ impl<V: ClusterView> ClusterView for Arc<V> {
         (**self).standing(node_id)
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        (**self).standings()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        (**self).access_changes()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {
@@ -121,7 +122,7 @@ pub struct LeaderAddress {
 }
 
 /// A call to forward to the leader.
-pub(crate) struct Passed {
+pub(crate) struct ForwardedCall {
     pub(crate) request: Request<Body>,
     /// The original caller, or `None` if it is this node.
     pub(crate) caller: Option<Forwarded>,
@@ -154,7 +155,7 @@ pub(crate) struct Forwarder {
     calls: LeaderChannel,
     /// A separate connection for bulk data. A stalled reader ties up flow-control capacity, which
     /// would block heartbeats.
-    logs: LeaderChannel,
+    bulk: LeaderChannel,
 }
 
 /// A shared channel to the leader.
@@ -193,7 +194,7 @@ impl Forwarder {
             credentials,
             dialer,
             calls: LeaderChannel::default(),
-            logs: LeaderChannel {
+            bulk: LeaderChannel {
                 calls_max: Some(STALLING_CALLS_MAX),
                 ..LeaderChannel::default()
             },
@@ -201,19 +202,19 @@ impl Forwarder {
     }
 
     /// Waits for a reachable leader, forwards a call, and returns the response.
-    pub(crate) async fn pass(
+    pub(crate) async fn forward(
         &self,
-        passed: Passed,
+        forwarded_call: ForwardedCall,
         leader: watch::Receiver<Leader>,
     ) -> Result<Forwarding, Status> {
-        let lane = match passed.request.uri().path() {
-            path if LOGS.contains(&path) => &self.logs,
+        let lane = match forwarded_call.request.uri().path() {
+            path if BULK_METHODS.contains(&path) => &self.bulk,
             _ => &self.calls,
         };
         let mut deadline = Instant::now() + Duration::from_millis(LEADER_WAIT_MS);
-        let mut outgoing = match passed.repeatable {
-            true => ReplayBody::keep(passed.request).await?,
-            false => ReplayBody::Once(passed.request),
+        let mut outgoing = match forwarded_call.repeatable {
+            true => ReplayBody::keep(forwarded_call.request).await?,
+            false => ReplayBody::Once(forwarded_call.request),
         };
         loop {
             let destination = self.destination(lane, leader.clone(), deadline);
@@ -223,17 +224,22 @@ impl Forwarder {
             };
             let (mut request, again) = outgoing.split();
             let hop = self.credentials.identity().node_id.to_string();
-            let remote_addr = passed.remote_addr;
-            metadata::add(request.headers_mut(), passed.caller, remote_addr, &hop);
+            let remote_addr = forwarded_call.remote_addr;
+            metadata::add(
+                request.headers_mut(),
+                forwarded_call.caller,
+                remote_addr,
+                &hop,
+            );
             request.extensions_mut().clear();
             let attempt = attempt(request, &to, channel, leader.clone(), again.is_some());
             let lost = match attempt.await {
-                Attempt::Answered(answer) if !turned_away(&answer) => {
+                Attempt::Answered(answer) if !is_not_leader_response(&answer) => {
                     return Ok(Forwarding::Answer(answer));
                 }
                 Attempt::Answered(answer) => Ok(Forwarding::Answer(answer)),
                 Attempt::Lost(status) => {
-                    forget(lane, &to).await;
+                    drop_channel(lane, &to).await;
                     Err(status)
                 }
             };
@@ -268,7 +274,7 @@ impl Forwarder {
                             Err(_) => return Err(no_leader(failed.as_ref())),
                         },
                         // Dialing a dead machine takes seconds.
-                        () = leads_no_more(leader.clone(), &address) => continue,
+                        () = leader_changed(leader.clone(), &address) => continue,
                     }
                     deadline.min(Instant::now() + Duration::from_millis(REDIAL_MS))
                 }
@@ -324,10 +330,10 @@ async fn attempt(
     leader: watch::Receiver<Leader>,
     repeatable: bool,
 ) -> Attempt {
-    let mut over: Over = Box::pin(deposed(leader.clone(), to.clone()));
+    let mut interrupt: Interrupt = Box::pin(deposed(leader.clone(), to.clone()));
     let moved = async {
         match repeatable {
-            true => leads_no_more(leader, to).await,
+            true => leader_changed(leader, to).await,
             false => std::future::pending().await,
         }
     };
@@ -335,19 +341,19 @@ async fn attempt(
         biased;
         answer = send(channel, request, repeatable) => answer,
         () = moved => Err(Status::unavailable("leadership moved to another manager")),
-        over = &mut over => Err(over),
+        interrupt = &mut interrupt => Err(interrupt),
     };
     match answer {
-        Ok(answer) => {
-            Attempt::Answered(answer.map(|body| Body::new(UntilOver::deposed(body, over))))
-        }
+        Ok(answer) => Attempt::Answered(
+            answer.map(|body| Body::new(InterruptibleBody::deposed(body, interrupt))),
+        ),
         Err(status) => Attempt::Lost(status),
     }
 }
 
 /// Drops the cached channel. If the leader is dead, the next call then waits for its successor.
 /// Failing that call at once would make agents back off for longer than an election takes.
-async fn forget(lane: &LeaderChannel, leader: &LeaderAddress) {
+async fn drop_channel(lane: &LeaderChannel, leader: &LeaderAddress) {
     let mut cached = lane.cached.lock().await;
     if cached.as_ref().is_some_and(|c| c.leader == *leader) {
         *cached = None;
@@ -355,36 +361,36 @@ async fn forget(lane: &LeaderChannel, leader: &LeaderAddress) {
 }
 
 /// Holds a forwarded call until this manager leads. It may be elected but not ready yet.
-pub(crate) async fn once_leading(mut leader: watch::Receiver<Leader>) -> Result<(), Denied> {
+pub(crate) async fn wait_until_leading(mut leader: watch::Receiver<Leader>) -> Result<(), Denied> {
     let start = Instant::now();
     loop {
-        let patience = match *leader.borrow_and_update() {
+        let wait_ms = match *leader.borrow_and_update() {
             Leader::Here => return Ok(()),
             Leader::Unknown => LEADER_WAIT_MS,
             Leader::Elsewhere(_) => OTHER_LEADER_WAIT_MS,
         };
         tokio::select! {
             changed = leader.changed() => changed.map_err(|_| Denied::Loop)?,
-            () = sleep_until(start + Duration::from_millis(patience)) => return Err(Denied::Loop),
+            () = sleep_until(start + Duration::from_millis(wait_ms)) => return Err(Denied::Loop),
         }
     }
 }
 
 /// Returns whether the receiver rejected the call, without effect, because it is not the leader.
-fn turned_away(answer: &Response<Body>) -> bool {
+fn is_not_leader_response(answer: &Response<Body>) -> bool {
     answer.headers().contains_key(metadata::NOT_LEADING)
 }
 
 /// Waits briefly for a leader other than `to`, which may itself be about to become ready.
 async fn wait_for_another(leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     tokio::select! {
-        () = leads_no_more(leader, to) => {}
+        () = leader_changed(leader, to) => {}
         () = sleep(Duration::from_millis(REDIAL_MS)) => {}
     }
 }
 
 /// Completes when a leader other than `to` is known.
-async fn leads_no_more(mut leader: watch::Receiver<Leader>, to: &LeaderAddress) {
+async fn leader_changed(mut leader: watch::Receiver<Leader>, to: &LeaderAddress) {
     let moved = |now: &Leader| match now {
         Leader::Elsewhere(now) => now != to,
         Leader::Here => true,
@@ -398,7 +404,7 @@ async fn leads_no_more(mut leader: watch::Receiver<Leader>, to: &LeaderAddress) 
 }
 
 /// Completes when no leader has been known for longer than an election takes.
-async fn silent(mut leader: watch::Receiver<Leader>) {
+async fn leaderless(mut leader: watch::Receiver<Leader>) {
     loop {
         let lost = leader.wait_for(|now| *now == Leader::Unknown).await.is_ok();
         if !lost {
@@ -408,7 +414,7 @@ async fn silent(mut leader: watch::Receiver<Leader>) {
         tokio::select! {
             // `false` means that this manager is stopping, so let the timer expire.
             true = found => {}
-            () = sleep(Duration::from_millis(SILENCE_MS)) => return,
+            () = sleep(Duration::from_millis(LEADERLESS_TIMEOUT_MS)) => return,
         }
     }
 }
@@ -416,16 +422,16 @@ async fn silent(mut leader: watch::Receiver<Leader>) {
 /// Completes with the caller's error once no response from `to` can be expected.
 async fn deposed(leader: watch::Receiver<Leader>, to: LeaderAddress) -> Status {
     let replaced = async {
-        leads_no_more(leader.clone(), &to).await;
-        sleep(Duration::from_millis(LAST_WORDS_MS)).await;
+        leader_changed(leader.clone(), &to).await;
+        sleep(Duration::from_millis(DEPOSED_RESPONSE_WAIT_MS)).await;
     };
     tokio::select! {
         () = replaced => Status::unavailable(format!(
-            "leadership moved to another manager during the call; {DOUBT}"
+            "leadership moved to another manager during the call; {UNKNOWN_OUTCOME_HINT}"
         )),
-        () = silent(leader.clone()) => Status::unavailable(format!(
+        () = leaderless(leader.clone()) => Status::unavailable(format!(
             "the leader fell silent during the call and the cluster has no other: a majority of \
-             the managers must be running and reach each other; {DOUBT}"
+             the managers must be running and reach each other; {UNKNOWN_OUTCOME_HINT}"
         )),
     }
 }
@@ -440,7 +446,7 @@ async fn send(
     answer.map_err(|error| match explain(&error) {
         // The leader may have applied the write before it died, so a retry could apply it twice.
         None if !repeatable => Status::unavailable(format!(
-            "the connection to the leader broke during the call; {DOUBT}"
+            "the connection to the leader broke during the call; {UNKNOWN_OUTCOME_HINT}"
         )),
         _ => not_sent(&error),
     })

@@ -15,7 +15,7 @@ use crate::capacity::first_of_busiest;
 const HANDSHAKES_MAX: usize = 256;
 /// A handshake cannot be evicted before this time. It is several times what a full set takes on two
 /// busy cores. Otherwise a slow manager would start them all and finish none. Dialers wait for 3 s.
-const UNDISTURBED_MS: u64 = 1_500;
+const EVICTION_GRACE_MS: u64 = 1_500;
 
 /// The pending handshakes of a listener. Dropping it aborts them.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Handshakes {
     max: usize,
     tasks: JoinSet<()>,
     /// The oldest first.
-    under_way: VecDeque<Handshake>,
+    pending: VecDeque<Handshake>,
 }
 
 #[derive(Debug)]
@@ -41,11 +41,11 @@ impl Handshakes {
         Self {
             max: descriptors.clamp(1, HANDSHAKES_MAX),
             tasks: JoinSet::new(),
-            under_way: VecDeque::new(),
+            pending: VecDeque::new(),
         }
     }
 
-    /// Begins the handshake of a peer, after [`Handshakes::make_room`].
+    /// Begins the handshake of a peer, after [`Handshakes::wait_for_capacity`].
     pub(crate) fn begin(
         &mut self,
         from: IpAddr,
@@ -53,21 +53,21 @@ impl Handshakes {
     ) {
         let task = self.tasks.spawn(handshake);
         let since = Instant::now();
-        self.under_way.push_back(Handshake { from, since, task });
+        self.pending.push_back(Handshake { from, since, task });
     }
 
     /// Waits until another handshake may begin, because one has finished or can be evicted.
-    pub(crate) async fn make_room(&mut self) {
+    pub(crate) async fn wait_for_capacity(&mut self) {
         loop {
             while self.tasks.try_join_next().is_some() {}
-            self.under_way.retain(|one| !one.task.is_finished());
-            if self.under_way.len() < self.max {
+            self.pending.retain(|one| !one.task.is_finished());
+            if self.pending.len() < self.max {
                 return;
             }
-            let (next, due) = self.next_to_go();
+            let (next, due) = self.next_to_evict();
             if due > Instant::now() {
                 drop(timeout_at(due, self.tasks.join_next()).await);
-            } else if let Some(gone) = self.under_way.remove(next) {
+            } else if let Some(gone) = self.pending.remove(next) {
                 gone.task.abort();
                 debug!(peer = %gone.from, "TLS handshake ended to make room for another");
             }
@@ -75,10 +75,10 @@ impl Handshakes {
     }
 
     /// Returns the next handshake to evict, and the earliest time for that.
-    fn next_to_go(&self) -> (usize, Instant) {
-        let next = first_of_busiest(self.under_way.iter().map(|one| one.from)).unwrap_or_default();
-        let undisturbed = Duration::from_millis(UNDISTURBED_MS);
-        (next, self.under_way[next].since + undisturbed)
+    fn next_to_evict(&self) -> (usize, Instant) {
+        let next = first_of_busiest(self.pending.iter().map(|one| one.from)).unwrap_or_default();
+        let grace = Duration::from_millis(EVICTION_GRACE_MS);
+        (next, self.pending[next].since + grace)
     }
 }
 
@@ -98,26 +98,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_address_that_connects_without_end_pushes_nobody_else_out() {
+    async fn flood_from_one_address_evicts_no_other_peer() {
         let mut handshakes = Handshakes::new(usize::MAX);
         handshakes.begin(address(1), pending());
         for _ in 0..4 * HANDSHAKES_MAX {
-            handshakes.make_room().await;
+            handshakes.wait_for_capacity().await;
             handshakes.begin(address(2), pending());
         }
-        assert_eq!(handshakes.under_way[0].from, address(1));
-        assert_eq!(handshakes.under_way.len(), HANDSHAKES_MAX);
+        assert_eq!(handshakes.pending[0].from, address(1));
+        assert_eq!(handshakes.pending.len(), HANDSHAKES_MAX);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silent_peers_from_everywhere_keep_nobody_waiting_for_long() {
+    async fn stalled_peers_delay_new_handshakes_only_briefly() {
         let start = Instant::now();
         let mut handshakes = Handshakes::new(usize::MAX);
         for number in 0..2 * HANDSHAKES_MAX {
-            handshakes.make_room().await;
+            handshakes.wait_for_capacity().await;
             handshakes.begin(address(number), pending());
         }
-        assert!(start.elapsed() < Duration::from_millis(2 * UNDISTURBED_MS));
+        assert!(start.elapsed() < Duration::from_millis(2 * EVICTION_GRACE_MS));
     }
 
     #[tokio::test(start_paused = true)]
@@ -125,10 +125,10 @@ mod tests {
         let finished = Arc::new(AtomicUsize::new(0));
         let mut handshakes = Handshakes::new(usize::MAX);
         for number in 0..1_000 {
-            handshakes.make_room().await;
+            handshakes.wait_for_capacity().await;
             let finished = finished.clone();
             handshakes.begin(address(number), async move {
-                sleep(Duration::from_millis(UNDISTURBED_MS / 2)).await;
+                sleep(Duration::from_millis(EVICTION_GRACE_MS / 2)).await;
                 finished.fetch_add(1, Ordering::Relaxed);
             });
         }

@@ -15,20 +15,20 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// Completes with the status that ends the response.
-pub(crate) type Over = Pin<Box<dyn Future<Output = Status> + Send>>;
+pub(crate) type Interrupt = Pin<Box<dyn Future<Output = Status> + Send>>;
 
-pub(crate) struct UntilOver {
+pub(crate) struct InterruptibleBody {
     inner: Body,
-    over: Over,
+    interrupt: Interrupt,
     broken: fn(Status) -> Status,
     /// Whether frames that have already arrived are still delivered.
     drains: bool,
     ended: bool,
 }
 
-impl UntilOver {
+impl InterruptibleBody {
     /// Wraps a leader's response. Frames that arrived before it was deposed are still delivered.
-    pub(crate) fn deposed(inner: Body, over: Over) -> Self {
+    pub(crate) fn deposed(inner: Body, interrupt: Interrupt) -> Self {
         let broken = |why: Status| {
             let why = why.message();
             Status::unavailable(format!(
@@ -37,7 +37,7 @@ impl UntilOver {
         };
         Self {
             inner,
-            over,
+            interrupt,
             broken,
             drains: true,
             ended: false,
@@ -45,10 +45,10 @@ impl UntilOver {
     }
 
     /// Wraps a response that ends at once, without further frames, when the caller loses access.
-    pub(crate) fn refused(inner: Body, over: Over) -> Self {
+    pub(crate) fn access_revoked(inner: Body, interrupt: Interrupt) -> Self {
         Self {
             inner,
-            over,
+            interrupt,
             broken: |status| status,
             drains: false,
             ended: false,
@@ -63,7 +63,7 @@ impl UntilOver {
     }
 }
 
-impl HttpBody for UntilOver {
+impl HttpBody for InterruptibleBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -76,7 +76,7 @@ impl HttpBody for UntilOver {
             return Poll::Ready(None);
         }
         if !this.drains
-            && let Poll::Ready(status) = this.over.as_mut().poll(cx)
+            && let Poll::Ready(status) = this.interrupt.as_mut().poll(cx)
         {
             return this.end(&status);
         }
@@ -96,7 +96,7 @@ impl HttpBody for UntilOver {
             Poll::Pending => {}
         }
         if this.drains
-            && let Poll::Ready(status) = this.over.as_mut().poll(cx)
+            && let Poll::Ready(status) = this.interrupt.as_mut().poll(cx)
         {
             return this.end(&status);
         }

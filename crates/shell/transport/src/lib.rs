@@ -3,7 +3,7 @@
 //! - [`Credentials`] holds a node's key, chain and roots. They can be replaced without a restart.
 //! - [`Listener`] and [`LocalListener`] accept connections and identify their peers.
 //! - [`Dialer`] opens HTTP/2 channels, with descriptive errors.
-//! - [`Gate`] wraps all services of a manager. It checks each call with `policy`, and then attaches
+//! - [`Authorization`] wraps all services of a manager. It checks each call with `policy`, and then attaches
 //!   the [`Caller`] to the request or forwards the call to the leader.
 //!
 //! This crate decodes no messages. It handles calls as opaque HTTP/2 requests.
@@ -32,10 +32,10 @@ mod routes;
 mod server;
 mod verify;
 
-pub use authorization::{Caller, Gate, GateLayer};
+pub use authorization::{Authorization, Caller, GateLayer};
 pub use connection::{Closer, Connection, PeerInfo};
 pub use credentials::{Credentials, ReplaceError, Snapshot};
-pub use dial_error::{ClockOff, DialError, RefusedBecause, explain};
+pub use dial_error::{DialError, RejectionReason, ValidityError, explain};
 pub use dialer::{Dialer, STALLING_CALLS_MAX, connect_local};
 pub use forward::{ClusterView, Leader, LeaderAddress};
 pub use listener::{BindError, Incoming, Listener};

@@ -164,29 +164,29 @@ impl Listener {
         let capacity = Capacity::of_process();
         let mut handshakes = Handshakes::new(capacity.handshakes());
         let mut warnings = Throttle::default();
-        let strangers = Arc::new(Mutex::new(Throttle::default()));
+        let root_warnings = Arc::new(Mutex::new(Throttle::default()));
         loop {
             let (stream, addr) = match self.tcp.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    if warnings.passes() {
+                    if warnings.allows() {
                         warn!(%error, addr = %self.addr, "cannot accept a connection");
                     }
                     tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
                     continue;
                 }
             };
-            handshakes.make_room().await;
+            handshakes.wait_for_capacity().await;
             let trust = (self.credentials.clone(), self.members.clone());
             let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
-            let strangers = strangers.clone();
+            let root_warnings = root_warnings.clone();
             handshakes.begin(addr.ip(), async move {
                 match handshake(trust, stream, addr, &closer, &capacity).await {
                     // The server is gone only when it shuts down.
                     Ok(connection) => drop(ready.send(connection).await),
                     Err(error)
                         if DialError::tls("", &error, clock::now()).is_other_root()
-                            && strangers.lock().is_ok_and(|mut seen| seen.passes()) =>
+                            && root_warnings.lock().is_ok_and(|mut seen| seen.allows()) =>
                     {
                         warn!(peer = %addr, "rejected a node that uses a different root CA");
                     }

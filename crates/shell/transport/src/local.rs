@@ -98,7 +98,7 @@ impl LocalListener {
                     }
                 }
                 Err(error) => {
-                    if warnings.passes() {
+                    if warnings.allows() {
                         let path = self.file.as_ref().map(|file| &file.path);
                         warn!(%error, ?path, "cannot accept a connection");
                     }

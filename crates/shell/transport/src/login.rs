@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_has_lost_its_caller_is_nobody() {
+    async fn spawned_task_does_not_inherit_the_login() {
         let user = Some(Login(Sha256([1; 32])));
         let both = async {
             (

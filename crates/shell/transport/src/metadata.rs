@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_added_is_what_is_read_and_nothing_stays() {
+    fn metadata_round_trips_and_is_stripped() {
         for caller in [Forwarded::Anonymous, Forwarded::Node(subject())] {
             let mut headers = HeaderMap::new();
             headers.insert("te", HeaderValue::from_static("trailers"));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn two_units_or_half_an_identity_are_not_read_as_anybody() {
+    fn rejects_duplicate_units_and_partial_identities() {
         let whole = || {
             let mut headers = HeaderMap::new();
             add(&mut headers, Some(Forwarded::Node(subject())), None, "hop");

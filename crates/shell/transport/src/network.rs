@@ -14,9 +14,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The future of an operation on a [`Network`].
+// RENAME: IoFuture
 pub type Soon<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A connection of a simulated network.
+// RENAME: SimulatedStream
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
@@ -34,6 +36,7 @@ pub trait Network: std::fmt::Debug + Send + Sync {
 }
 
 /// A listener on a simulated network.
+// RENAME: SimulatedListener
 pub trait Accepts: Send + Sync {
     /// The address.
     fn local_addr(&self) -> io::Result<SocketAddr>;

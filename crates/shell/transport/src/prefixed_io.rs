@@ -25,7 +25,7 @@ pub(crate) struct PrefixedIo<S> {
 
 /// What the server sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FirstWords {
+pub(crate) enum Preface {
     /// The beginning of HTTP/2.
     Http2,
     /// The end of the stream.
@@ -36,7 +36,7 @@ pub(crate) enum FirstWords {
 
 impl<S> PrefixedIo<S> {
     /// Wraps a stream.
-    pub(crate) fn nothing(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self {
             first: Bytes::new(),
             stream,
@@ -48,16 +48,16 @@ impl<S: AsyncRead + Unpin> PrefixedIo<S> {
     /// Waits for the first frame header.
     ///
     /// Not cancellation-safe: bytes read before a cancellation stay in `self`, later ones follow.
-    pub(crate) async fn first_words(&mut self) -> io::Result<FirstWords> {
+    pub(crate) async fn read_preface(&mut self) -> io::Result<Preface> {
         let mut seen = [0; FRAME_HEADER_BYTES];
         let mut length = 0;
         while length < FRAME_HEADER_BYTES {
             match self.stream.read(&mut seen[length..]).await? {
                 0 => {
                     return Ok(if length == 0 {
-                        FirstWords::Closed
+                        Preface::Closed
                     } else {
-                        FirstWords::Other
+                        Preface::Other
                     });
                 }
                 more => length += more,
@@ -67,9 +67,9 @@ impl<S: AsyncRead + Unpin> PrefixedIo<S> {
         let stream_id = &seen[5..];
         let settings = seen[3] == SETTINGS && stream_id == [0; 4];
         Ok(if settings {
-            FirstWords::Http2
+            Preface::Http2
         } else {
-            FirstWords::Other
+            Preface::Other
         })
     }
 }
@@ -113,23 +113,20 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PrefixedIo<S> {
 mod tests {
     use super::*;
 
-    async fn words(bytes: &'static [u8]) -> (FirstWords, Vec<u8>) {
-        let mut stream = PrefixedIo::nothing(bytes);
-        let words = stream.first_words().await.expect("memory");
+    async fn words(bytes: &'static [u8]) -> (Preface, Vec<u8>) {
+        let mut stream = PrefixedIo::new(bytes);
+        let words = stream.read_preface().await.expect("memory");
         let mut all = Vec::new();
         stream.read_to_end(&mut all).await.expect("memory");
         (words, all)
     }
 
     #[tokio::test]
-    async fn what_was_read_ahead_is_read_again() {
+    async fn replays_peeked_bytes() {
         let settings = b"\0\0\x06\x04\0\0\0\0\0abcdef";
-        assert_eq!(
-            words(settings).await,
-            (FirstWords::Http2, settings.to_vec())
-        );
+        assert_eq!(words(settings).await, (Preface::Http2, settings.to_vec()));
         let html = b"HTTP/1.1 400 Bad Request\r\n";
-        assert_eq!(words(html).await, (FirstWords::Other, html.to_vec()));
-        assert_eq!(words(b"").await, (FirstWords::Closed, Vec::new()));
+        assert_eq!(words(html).await, (Preface::Other, html.to_vec()));
+        assert_eq!(words(b"").await, (Preface::Closed, Vec::new()));
     }
 }

@@ -46,10 +46,10 @@ pub(crate) async fn watch(
 
 async fn removed(members: Members, node: NodeId) -> Option<()> {
     let view = members.0?;
-    let mut standings = view.standings();
-    standings.mark_unchanged();
+    let mut access_changes = view.access_changes();
+    access_changes.mark_unchanged();
     while view.standing(node) != Standing::Removed {
-        standings.changed().await.ok()?;
+        access_changes.changed().await.ok()?;
     }
     Some(())
 }

@@ -49,18 +49,18 @@ impl ServerVerifier {
 }
 
 /// Converts a verification error to the TLS error that selects the peer's alert.
-fn refusal(error: ChainError, now: UnixTime) -> Error {
+fn tls_error(error: ChainError, now: UnixTime) -> Error {
     let seconds = now.as_secs();
-    let moment = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+    let unix_time = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
     let reason = match error {
         ChainError::Clock(ClockProblem::Expired { by }) => CertificateError::ExpiredContext {
             time: now,
-            not_after: moment(seconds.saturating_sub(by.as_secs())),
+            not_after: unix_time(seconds.saturating_sub(by.as_secs())),
         },
         ChainError::Clock(ClockProblem::NotYetValid { by }) => {
             CertificateError::NotValidYetContext {
                 time: now,
-                not_before: moment(seconds.saturating_add(by.as_secs())),
+                not_before: unix_time(seconds.saturating_add(by.as_secs())),
             }
         }
         ChainError::UnknownAuthority => CertificateError::UnknownIssuer,
@@ -124,7 +124,7 @@ impl ClientCertVerifier for ClientVerifier {
                 clock::of_handshake(now),
                 Usage::Client,
             )
-            .map_err(|error| refusal(error, now))?;
+            .map_err(|error| tls_error(error, now))?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -147,7 +147,7 @@ impl ServerCertVerifier for ServerVerifier {
                 clock::of_handshake(now),
                 Usage::Server,
             )
-            .map_err(|error| refusal(error, now))?;
+            .map_err(|error| tls_error(error, now))?;
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         Ok(ServerCertVerified::assertion())
     }

@@ -87,7 +87,7 @@ async fn signed(by: &[&ExternalCa], order: &CertificateOrder<'_>) -> Result<Stri
 }
 
 #[tokio::test]
-async fn nothing_is_taken_but_what_was_ordered() {
+async fn rejects_responses_that_do_not_match_the_request() {
     let (ours, csr, other_key) = (root(), csr(), csr());
     let (order, role) = (order(&csr), NodeRole::Manager);
     for (body, why) in [
@@ -111,28 +111,28 @@ async fn nothing_is_taken_but_what_was_ordered() {
             r#"it says "no\nway""#,
         ),
         (Some(json!("<html>")), "holds no certificate"),
-        (Some(json!("x".repeat(ANSWER_BYTES_MAX))), "length limit"),
+        (Some(json!("x".repeat(RESPONSE_BYTES_MAX))), "length limit"),
     ] {
-        let said = signed(&[&authority(&ours, body).await], &order)
+        let error = signed(&[&authority(&ours, body).await], &order)
             .await
             .unwrap_err();
-        assert!(said.contains(why), "{said}");
+        assert!(error.contains(why), "{error}");
     }
-    let mut stranger = authority(&root(), answer(&ours, &order)).await;
-    stranger.ca_cert = ours.certificate_pem().to_vec();
-    let said = signed(&[&stranger], &order).await.unwrap_err();
-    assert!(said.contains("invalid peer certificate"), "{said}");
+    let mut untrusted = authority(&root(), answer(&ours, &order)).await;
+    untrusted.ca_cert = ours.certificate_pem().to_vec();
+    let error = signed(&[&untrusted], &order).await.unwrap_err();
+    assert!(error.contains("invalid peer certificate"), "{error}");
 }
 
 #[tokio::test]
-async fn a_silent_authority_is_named_and_does_not_hide_the_next() {
+async fn unresponsive_ca_is_reported_and_does_not_block_the_next() {
     let (ours, csr) = (root(), csr());
     let silent = authority(&ours, None).await;
     let good = authority(&ours, answer(&ours, &order(&csr))).await;
     signed(&[&silent, &good], &order(&csr)).await.unwrap();
-    let said = signed(&[&silent], &order(&csr)).await.unwrap_err();
+    let error = signed(&[&silent], &order(&csr)).await.unwrap_err();
     assert!(
-        said.contains(&format!("{} did not answer", silent.url)),
-        "{said}"
+        error.contains(&format!("{} did not answer", silent.url)),
+        "{error}"
     );
 }

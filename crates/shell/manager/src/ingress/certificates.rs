@@ -33,7 +33,7 @@ const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 const PROPAGATION_TIME: Duration = Duration::from_secs(3);
 
 /// Debounces passes that are triggered by changes.
-const PAUSE: Duration = Duration::from_millis(250);
+const DEBOUNCE: Duration = Duration::from_millis(250);
 
 /// Gets and renews the certificates of routes.
 #[derive(Default)]
@@ -46,16 +46,10 @@ pub(crate) struct RouteCertificates {
 }
 
 impl RouteCertificates {
-    fn start_job(
-        &mut self,
-        ledger: &Arc<Ledger>,
-        ingress: &Arc<Ingress>,
-        host: String,
-        step: Step,
-    ) {
+    fn start_job(&mut self, store: &Arc<Ledger>, ingress: &Arc<Ingress>, host: String, step: Step) {
         if self.busy.len() < HOSTS_IN_FLIGHT_MAX && self.busy.insert(host.clone()) {
             let job = Job {
-                ledger: ledger.clone(),
+                store: store.clone(),
                 registration: self.registration.clone(),
                 ingress: ingress.clone(),
                 host,
@@ -68,18 +62,18 @@ impl RouteCertificates {
 impl Controller for RouteCertificates {
     const NAME: &'static str = "certificates of routes";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         let Some(ingress) = state.ingress().cloned() else {
-            return Next::IDLE.or_change(is_of_ingress).debounced(PAUSE);
+            return Next::IDLE.or_change(is_ingress_change).debounced(DEBOUNCE);
         };
         let now = clock::now();
         let (schedule, obsolete) = (rules::schedule(&state), rules::obsolete(&state, now));
-        let is_done = upkeep(ledger, &ingress, obsolete).await;
+        let is_done = maintain(store, &ingress, obsolete).await;
         let mut pause = RECHECK_PERIOD;
         for (at, host, step) in schedule {
             match at > now {
                 true => pause = pause.min(at.since(now)),
-                false => self.start_job(ledger, &ingress, host, step),
+                false => self.start_job(store, &ingress, host, step),
             }
         }
         let next = if is_done {
@@ -87,7 +81,7 @@ impl Controller for RouteCertificates {
         } else {
             Next::RETRY
         };
-        next.or_change(affects_routes).debounced(PAUSE)
+        next.or_change(affects_routes).debounced(DEBOUNCE)
     }
 
     async fn woken(&mut self) {
@@ -98,20 +92,20 @@ impl Controller for RouteCertificates {
     }
 }
 
-fn is_of_ingress(change: &Change) -> bool {
+fn is_ingress_change(change: &Change) -> bool {
     matches!(change, Change::Ingress(_) | Change::Proxy(_))
 }
 
 fn affects_routes(change: &Change) -> bool {
-    is_of_ingress(change) || matches!(change, Change::Service(_) | Change::Node(_))
+    is_ingress_change(change) || matches!(change, Change::Service(_) | Change::Node(_))
 }
 
 /// Removes obsolete rows and creates the local CA. Returns whether all of that is done.
-async fn upkeep(ledger: &Ledger, ingress: &Ingress, obsolete: Vec<store::Key>) -> bool {
+async fn maintain(store: &Ledger, ingress: &Ingress, obsolete: Vec<store::Key>) -> bool {
     let mut is_done = true;
     for key in obsolete {
         let remove = |draft: &mut Draft| control::crud::run(draft, Action::Remove(key));
-        is_done &= ledger.write(remove).await.is_ok();
+        is_done &= store.write(remove).await.is_ok();
     }
     if !ingress.local_ca.is_empty() {
         return is_done;
@@ -120,12 +114,12 @@ async fn upkeep(ledger: &Ledger, ingress: &Ingress, obsolete: Vec<store::Key>) -
     let Ok(root) = Root::generate(&name, &PRIVATE_DOMAINS, clock::now().secs()) else {
         return false;
     };
-    let store = |row: &mut Ingress| {
+    let set_ca = |row: &mut Ingress| {
         if row.local_ca.is_empty() {
             (row.local_ca, row.local_ca_key) = (root.certificate, secret(root.key));
         }
     };
-    let written = ledger.write(|draft: &mut Draft| rules::edit_ingress(draft, ingress, store));
+    let written = store.write(|draft: &mut Draft| rules::edit_ingress(draft, ingress, set_ca));
     written.await.is_ok() && is_done
 }
 
@@ -137,13 +131,13 @@ fn text(secret: &SecretBytes) -> String {
     String::from_utf8_lossy(secret.expose()).into_owned()
 }
 
-fn unstored<E>(_: E) -> Error {
+fn write_error<E>(_: E) -> Error {
     Error::transient("the cluster did not store a step of the order")
 }
 
 /// One step toward the certificate of a host.
 struct Job {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     /// Held while the account is created, so that there is only one.
     registration: Arc<Mutex<()>>,
     /// The ingress when the job began. Nothing is stored if its settings have changed since.
@@ -170,10 +164,10 @@ impl Job {
                 let _the_next_attempt_finds_out = self.edit_ingress(forget).await;
             }
             let (kind, now) = ((error.is_transient, error.retry_after), clock::now());
-            let note = |row: &mut HostCertificate| {
+            let record_failure = |row: &mut HostCertificate| {
                 row.attempts = rules::failed(&row.attempts, error.message, kind, now);
             };
-            if self.edit_host(note).await.is_err() {
+            if self.edit_host(record_failure).await.is_err() {
                 sleep(PROPAGATION_TIME).await;
             }
         }
@@ -183,24 +177,24 @@ impl Job {
     async fn edit_host(&self, edit: impl FnOnce(&mut HostCertificate)) -> Result<(), Error> {
         let of = (&*self.ingress, self.host.as_str());
         let write = |draft: &mut Draft| rules::edit_host(draft, of, &mut SystemEntropy, edit);
-        self.ledger.write(write).await.map_err(unstored)
+        self.store.write(write).await.map_err(write_error)
     }
 
     async fn edit_ingress(&self, edit: impl FnOnce(&mut Ingress)) -> Result<(), Error> {
         let write = |draft: &mut Draft| rules::edit_ingress(draft, &self.ingress, edit);
-        self.ledger.write(write).await.map_err(unstored)
+        self.store.write(write).await.map_err(write_error)
     }
 
     /// Returns the latest committed ingress.
     fn current(&self) -> Arc<Ingress> {
-        self.ledger
+        self.store
             .state()
             .ingress()
             .unwrap_or(&self.ingress)
             .clone()
     }
 
-    async fn store(&self, pem: String, directory: &str) -> Result<(), Error> {
+    async fn save_certificate(&self, pem: String, directory: &str) -> Result<(), Error> {
         let (now, read) = (clock::now(), inspect(pem.as_bytes(), &self.host));
         let read = read.map_err(|why| Error::fatal(format!("the answer of the CA {why}")))?;
         let not_after = Timestamp::from_secs(read.not_after);
@@ -227,7 +221,7 @@ impl Job {
             key: text(&ingress.local_ca_key),
         };
         let pem = root.issue(&self.host, clock::now().secs())?;
-        self.store(pem, "").await
+        self.save_certificate(pem, "").await
     }
 
     async fn register(&self) -> Result<(), Error> {
@@ -260,6 +254,7 @@ impl Job {
         let (account, key) = (self.account().await?, text(key));
         sleep(PROPAGATION_TIME).await;
         let pem = account.complete(&self.host, &Order { url, key }).await?;
-        self.store(pem, &self.ingress.settings.acme_directory).await
+        self.save_certificate(pem, &self.ingress.settings.acme_directory)
+            .await
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use control::ingress::{self, status, table};
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::{Cursor, Ledger};
 use store::{Change, State};
 use tokio::sync::mpsc;
@@ -22,7 +22,7 @@ use crate::services::control_api::ControlApi;
 use crate::services::scaling::{Scaling, ScalingApi};
 
 /// Changes within this interval are sent as one routing table.
-const COALESCING_PAUSE: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -30,15 +30,15 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(crate) struct IngressApi {
     control: ControlApi,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     scaling: Arc<Scaling>,
 }
 
 impl IngressApi {
-    pub(crate) fn new(control: &ControlApi, ledger: &Arc<Ledger>, scaling: &Arc<Scaling>) -> Self {
+    pub(crate) fn new(control: &ControlApi, store: &Arc<Ledger>, scaling: &Arc<Scaling>) -> Self {
         Self {
             control: control.clone(),
-            ledger: ledger.clone(),
+            store: store.clone(),
             scaling: scaling.clone(),
         }
     }
@@ -47,12 +47,12 @@ impl IngressApi {
     pub(crate) fn scaling_api(&self) -> ScalingApi {
         let Self {
             control,
-            ledger,
+            store,
             scaling,
         } = self.clone();
         ScalingApi {
             control,
-            ledger,
+            store,
             scaling,
         }
     }
@@ -65,7 +65,7 @@ fn encoded(state: &State, node: NodeId) -> Result<Vec<u8>, Status> {
 }
 
 /// Sends a node its routing table after every change.
-async fn tell(
+async fn stream_tables(
     node: NodeId,
     (mut state, mut cursor): (Arc<State>, Cursor),
     out: mpsc::Sender<Result<pb::ProxyTable, Status>>,
@@ -74,7 +74,7 @@ async fn tell(
     loop {
         let routed = state.enabled_ingress().map(|_| table::routed(&state));
         let rows = routed.as_ref().map_or(0, |_| state.tasks().len());
-        let json = aside(rows, || encoded(&state, node));
+        let json = blocking_if_large(rows, || encoded(&state, node));
         // Do not retain an old state while waiting.
         drop(state);
         if sent.as_ref() != json.as_ref().ok() {
@@ -84,7 +84,7 @@ async fn tell(
                 return;
             }
         }
-        tokio::time::sleep(COALESCING_PAUSE).await;
+        tokio::time::sleep(BATCH_INTERVAL).await;
         let matters = |change: &Change| match &routed {
             Some(routed) => table::is_affected_by(change, routed),
             None => matches!(change, Change::Ingress(_)),
@@ -145,7 +145,7 @@ impl pb::ingress_server::Ingress for IngressApi {
     ) -> Reply<Self::ListRoutesStream> {
         let state = self.control.read_unmasked().await?;
         let traffic = |service, route: &str| self.scaling.of_route(service, route);
-        let all = aside(state.tasks().len(), || {
+        let all = blocking_if_large(state.tasks().len(), || {
             status::routes(&state, clock::now(), traffic)
         });
         Ok(Response::new(Box::pin(tokio_stream::iter(
@@ -161,14 +161,14 @@ impl pb::ingress_server::Ingress for IngressApi {
         // A proxy must not go back to an older table.
         self.control.read().await?;
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(tell(node, self.ledger.subscribe(), out));
+        tokio::spawn(stream_tables(node, self.store.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
     async fn report(&self, request: Request<pb::ProxyReport>) -> Reply<pb::ReportProxyResponse> {
         let (node, report) = (Caller::of(&request)?.node_id()?, request.into_inner());
-        let store = |draft: &mut _| ingress::report(draft, node, report);
-        self.control.edit(store).await?;
+        let record = |draft: &mut _| ingress::report(draft, node, report);
+        self.control.edit(record).await?;
         Ok(Response::new(pb::ReportProxyResponse {}))
     }
 }

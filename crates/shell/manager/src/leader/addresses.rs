@@ -26,13 +26,13 @@ fn outdated(
     (own_id, own): (RaftId, &str),
     moved: &Addresses,
 ) -> Vec<Member> {
-    let says = |id: &RaftId| match *id == own_id {
+    let advertised_addr = |id: &RaftId| match *id == own_id {
         true => Some(own),
         false => moved.get(id).map(String::as_str),
     };
     let members = members.iter();
     let differs = |(id, member): (&RaftId, &Member)| {
-        let addr = says(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
+        let addr = advertised_addr(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
         Some(Member {
             addr: addr.to_owned(),
             ..member.clone()
@@ -53,9 +53,13 @@ impl Controller for AddressRecorder {
 
     async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
         drop(state);
-        let said = self.moved.borrow_and_update().clone();
+        let advertised = self.moved.borrow_and_update().clone();
         let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));
-        for member in outdated(&status.membership.members, (status.id, &self.own), &said) {
+        for member in outdated(
+            &status.membership.members,
+            (status.id, &self.own),
+            &advertised,
+        ) {
             let (node, addr) = (member.node_id.clone(), member.addr.clone());
             match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
@@ -102,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_says_of_itself_is_recorded_and_the_leaders_own_too() {
+    fn records_advertised_addresses_including_the_leaders() {
         assert!(recorded("a:1", &[]).is_empty());
         assert!(recorded("a:1", &[(2, "b:1")]).is_empty(), "as it was");
         assert_eq!(recorded("a:1", &[(2, "x:1")]), [(2, "x:1".to_owned())]);
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_dial_is_not_recorded() {
+    fn ignores_invalid_addresses() {
         for bad in ["", "b", "b:0", "0.0.0.0:1", ":1"] {
             assert!(recorded("a:1", &[(2, bad)]).is_empty(), "{bad:?}");
         }

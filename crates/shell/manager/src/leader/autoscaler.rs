@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use autoscale::{Change, Order, PERIOD, is_watched};
 use manager_store::Ledger;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
 use types::Task;
 
@@ -30,12 +30,12 @@ impl Autoscaler {
     }
 
     /// If the write fails, the next pass decides again.
-    async fn carry_out(&self, ledger: &Ledger, order: Order) {
+    async fn execute(&self, store: &Ledger, order: Order) {
         let edit = |draft: &mut Draft| {
             let step = order.step(draft.state()).ok_or(())?;
             draft.add(step).map_err(drop)
         };
-        if ledger.write(edit).await.is_err() {
+        if store.write(edit).await.is_err() {
             return;
         }
         let service = &order.service.spec.annotations.name;
@@ -53,13 +53,13 @@ impl Autoscaler {
 impl Controller for Autoscaler {
     const NAME: &'static str = "autoscaler";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         // After an idle period, collect measurements for one period first.
         if std::mem::take(&mut self.is_idle) {
             return Next::after(PERIOD);
         }
         let cpu = |task: &Task| Some(self.usage.task(task.node_id?, task.id)?.nano_cpus);
-        let (orders, has_work) = aside(state.services().len(), || {
+        let (orders, has_work) = blocking_if_large(state.services().len(), || {
             let orders = self.scaling.plan(&state, &cpu);
             (orders, state.services().iter().any(|s| is_watched(s)))
         });
@@ -68,7 +68,7 @@ impl Controller for Autoscaler {
             return Next::IDLE.or_change(is_of_watched_service);
         }
         for order in orders {
-            self.carry_out(ledger, order).await;
+            self.execute(store, order).await;
         }
         Next::after(PERIOD)
     }
@@ -76,7 +76,7 @@ impl Controller for Autoscaler {
     async fn woken(&mut self) {
         match self.is_idle {
             true => std::future::pending().await,
-            false => self.scaling.called().await,
+            false => self.scaling.wake_requested().await,
         }
     }
 }

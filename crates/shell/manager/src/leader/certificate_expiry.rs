@@ -15,9 +15,9 @@ const PACE: Duration = Duration::from_millis(20);
 
 /// Applies the certificate expiry setting to existing certificates.
 #[derive(Default)]
-pub(super) struct CertificateLife(Shortening);
+pub(super) struct CertificateExpiry(Shortening);
 
-impl CertificateLife {
+impl CertificateExpiry {
     /// Returns the next node that must renew, without advancing past it.
     async fn next_node(&mut self, state: &State) -> Option<NodeId> {
         loop {
@@ -30,15 +30,15 @@ impl CertificateLife {
     }
 }
 
-impl Controller for CertificateLife {
+impl Controller for CertificateExpiry {
     const NAME: &'static str = "life of certificates";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         let Some(node) = self.next_node(&state).await else {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         };
         let ask = |draft: &mut Draft| certificate::shorten(draft, node);
-        if ledger.write(ask).await.is_err() {
+        if store.write(ask).await.is_err() {
             return Next::RETRY;
         }
         self.0.advance();

@@ -33,7 +33,7 @@ impl DownNodeRemoval {
 impl Controller for DownNodeRemoval {
     const NAME: &'static str = "removal of down nodes";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         if down_nodes::limit(&state).is_none() {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
@@ -41,7 +41,7 @@ impl Controller for DownNodeRemoval {
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
             // The next pass retries a failed write.
-            if let Ok(true) = ledger.write(remove).await {
+            if let Ok(true) = store.write(remove).await {
                 let name = state.node_name(id);
                 tracing::info!(node = %id, name, "removed a node that was down");
             }

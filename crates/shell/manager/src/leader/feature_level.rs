@@ -13,7 +13,7 @@ use types::level::NEWEST;
 use crate::controller::{Controller, Next};
 use crate::feature_level::support;
 
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Raises the feature level when it is due.
 pub(super) struct FeatureLevel {
@@ -30,9 +30,9 @@ impl FeatureLevel {
 
 impl Controller for FeatureLevel {
     const NAME: &'static str = "feature level";
-    const START_DELAY: Duration = LOOK_PERIOD;
+    const START_DELAY: Duration = POLL_INTERVAL;
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         if state.feature_level() >= NEWEST {
             return Next::IDLE;
         }
@@ -49,10 +49,10 @@ impl Controller for FeatureLevel {
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
         // The next pass or the next leader retries a failed write.
-        if let Ok(Some(_)) = ledger.write(raise).await {
-            let level = ledger.state().feature_level();
+        if let Ok(Some(_)) = store.write(raise).await {
+            let level = store.state().feature_level();
             tracing::info!(level, "the feature level of the cluster has risen");
         }
-        Next::after(LOOK_PERIOD)
+        Next::after(POLL_INTERVAL)
     }
 }

@@ -19,17 +19,17 @@ const IDLE_PAUSE: Duration = Duration::from_millis(3);
 ///
 /// All proposals are sent to `proposals`, whose receiver must await them to detect refusals.
 pub async fn run(
-    ledger: &Ledger,
+    store: &Ledger,
     leadership: Leadership,
-    make: Arc<MakeStages>,
+    create_stages: Arc<MakeStages>,
     proposals: &mpsc::Sender<Proposal>,
 ) {
-    let Some(Head { state, clock, .. }) = ledger.head(leadership, 0) else {
+    let Some(Head { state, clock, .. }) = store.head(leadership, 0) else {
         return;
     };
-    let pipeline = Pipeline::new(make, state, clock.now());
+    let pipeline = Pipeline::new(create_stages, state, clock.now());
     let mut driver = Driver {
-        ledger,
+        store,
         leadership,
         proposals,
         pipeline,
@@ -39,12 +39,12 @@ pub async fn run(
         if !has_planned {
             tokio::time::sleep(IDLE_PAUSE).await;
         }
-        driver.rest().await;
+        driver.wait_for_work().await;
     }
 }
 
 struct Driver<'a> {
-    ledger: &'a Ledger,
+    store: &'a Ledger,
     leadership: Leadership,
     proposals: &'a mpsc::Sender<Proposal>,
     pipeline: Pipeline,
@@ -53,7 +53,7 @@ struct Driver<'a> {
 
 impl Driver<'_> {
     /// Waits until the head advances or the next pass is due.
-    async fn rest(&mut self) {
+    async fn wait_for_work(&mut self) {
         let due = self.pipeline.next_pass(self.clock.now());
         let due = due.map(|at| self.clock.instant(at));
         if due.is_some_and(|due| due <= Instant::now()) {
@@ -62,7 +62,7 @@ impl Driver<'_> {
         let seen = self.pipeline.head().version();
         tokio::select! {
             biased;
-            () = self.ledger.head_moved(self.leadership, seen) => {}
+            () = self.store.wait_for_head(self.leadership, seen) => {}
             () = sleep_until(due) => {}
         }
     }
@@ -70,10 +70,10 @@ impl Driver<'_> {
     /// Returns `None` if the leadership has ended.
     fn catch_up(&mut self) -> Option<()> {
         let head = self
-            .ledger
+            .store
             .head(self.leadership, self.pipeline.head().version())?;
         self.pipeline
-            .catch_up(head.state, head.news, self.clock.now());
+            .catch_up(head.state, head.commits, self.clock.now());
         Some(())
     }
 
@@ -90,13 +90,13 @@ impl Driver<'_> {
                 continue;
             }
             has_planned = true;
-            let (proposals, dropped) = self.ledger.propose_plan(self.leadership, plan)?;
+            let (proposals, dropped) = self.store.propose_plan(self.leadership, plan)?;
             tracing::debug!(stage = stage.name(), planned, dropped, "planned");
             for proposal in proposals {
                 // The receiver ends with the leadership, and so does this loop.
                 let _gone = self.proposals.send(proposal).await;
             }
-            self.ledger.is_roomy(self.leadership).await;
+            self.store.wait_for_capacity(self.leadership).await;
             self.catch_up()?;
         }
         Some(has_planned)
@@ -120,9 +120,9 @@ mod tests {
     const LATER: Duration = Duration::from_secs(60);
 
     /// A log that keeps everything in flight.
-    struct Silent;
+    struct PendingLog;
 
-    impl Log for Silent {
+    impl Log for PendingLog {
         fn propose(&self, _: Leadership, _: Bytes) -> Proposal {
             Box::pin(std::future::pending())
         }
@@ -157,29 +157,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stages_look_when_something_changed_or_their_moment_has_come_and_never_else() {
-        let ledger = Ledger::new(State::default(), Box::new(Silent), |_| Bytes::new());
-        ledger.lead(LEADERSHIP);
-        let looks = Arc::new(AtomicUsize::new(0));
+    async fn stages_run_only_after_a_change_or_their_wake_time() {
+        let store = Ledger::new(State::default(), Box::new(PendingLog), |_| Bytes::new());
+        store.become_leader(LEADERSHIP);
+        let passes = Arc::new(AtomicUsize::new(0));
         let (proposals, _outcomes) = mpsc::channel(1);
-        let (of_run, counter) = (ledger.clone(), looks.clone());
+        let (of_run, counter) = (store.clone(), passes.clone());
         let running = tokio::spawn(async move {
-            let make = move |_: &State, _: Timestamp| {
+            let create_stages = move |_: &State, _: Timestamp| {
                 let stage: Box<dyn Stage> = Box::new(Counting(counter.clone()));
                 vec![stage]
             };
-            run(&of_run, LEADERSHIP, Arc::new(make), &proposals).await;
+            run(&of_run, LEADERSHIP, Arc::new(create_stages), &proposals).await;
         });
         let after = async |span: Duration| {
             tokio::time::advance(span).await;
             tokio::task::yield_now().await;
-            looks.load(Ordering::Relaxed)
+            passes.load(Ordering::Relaxed)
         };
         assert_eq!(after(Duration::ZERO).await, 1);
         assert_eq!(after(LATER / 2).await, 1);
         assert_eq!(after(LATER).await, 2);
         assert_eq!(after(LATER * 60).await, 2);
-        let written = ledger.propose_plan(LEADERSHIP, {
+        let written = store.propose_plan(LEADERSHIP, {
             let mut plan = Plan::default();
             let create = store::Action::Create(extension().into());
             plan.push(store::Step::unguarded(create));
@@ -187,7 +187,7 @@ mod tests {
         });
         assert!(written.is_some());
         assert_eq!(after(Duration::ZERO).await, 3);
-        ledger.follow();
+        store.step_down();
         running.await.unwrap();
     }
 }

@@ -24,19 +24,19 @@ pub(super) struct RoleManager {
 impl Controller for RoleManager {
     const NAME: &'static str = "role manager";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         let members = self.quorum.members();
-        let (mut moved, mut next) = (false, Next::after(PERIOD));
+        let (mut has_progressed, mut next) = (false, Next::after(PERIOD));
         for duty in duties(&state, &members, self.own) {
-            match fulfil(ledger, &*self.quorum, &members, &duty).await {
-                Ok(()) => moved = true,
+            match execute(store, &*self.quorum, &members, &duty).await {
+                Ok(()) => has_progressed = true,
                 Err(why) => {
                     tracing::warn!(?duty, %why, "a role change has to wait");
                     next = Next::RETRY;
                 }
             }
         }
-        match moved {
+        match has_progressed {
             // Another step may be due now, and removing a raft member triggers no node change.
             true => Next::NOW,
             false => next.or_change(|change| change.kind() == store::Kind::Node),
@@ -44,15 +44,15 @@ impl Controller for RoleManager {
     }
 }
 
-async fn fulfil(
-    ledger: &Ledger,
+async fn execute(
+    store: &Ledger,
     quorum: &dyn Quorum,
     members: &[Member],
     duty: &Duty,
 ) -> Result<(), String> {
     match *duty {
-        Duty::Promote(id) => set_role(ledger, id, NodeRole::Manager).await,
-        Duty::Demote(id) => set_role(ledger, id, NodeRole::Worker).await,
+        Duty::Promote(id) => set_role(store, id, NodeRole::Manager).await,
+        Duty::Demote(id) => set_role(store, id, NodeRole::Worker).await,
         _ if duty.costs_quorum(members) => {
             Err("the remaining managers would have no quorum".into())
         }
@@ -61,9 +61,9 @@ async fn fulfil(
     }
 }
 
-async fn set_role(ledger: &Ledger, id: NodeId, role: NodeRole) -> Result<(), String> {
+async fn set_role(store: &Ledger, id: NodeId, role: NodeRole) -> Result<(), String> {
     let edit = |draft: &mut Draft| control::node::follow_role(draft, id, role);
-    ledger.write(edit).await.map_err(|e| e.to_string())
+    store.write(edit).await.map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_has_to_go_gives_leadership_away_first() {
+    fn demoted_leader_transfers_leadership_first() {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Worker), (2, Manager, Manager)]);
         assert_eq!(
@@ -141,10 +141,10 @@ mod tests {
 
     impl Log for Committing {
         fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
-            let ledger = self.0.get().and_then(Weak::upgrade).expect("a ledger");
+            let store = self.0.get().and_then(Weak::upgrade).expect("a store");
             Box::pin(async move {
                 let decode = || panic!("the leader does not decode its own");
-                ledger.apply([(leadership.term, decode)]);
+                store.apply([(leadership.term, decode)]);
                 Ok(())
             })
         }
@@ -157,7 +157,7 @@ mod tests {
             self.0.lock().unwrap().clone()
         }
 
-        fn standing(&self) -> RaftStatus {
+        fn raft_status(&self) -> RaftStatus {
             RaftStatus::default()
         }
 
@@ -184,23 +184,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_cannot_be_spared_goes_on_leading() {
+    async fn leader_does_not_step_down_if_that_loses_the_quorum() {
         let log = Committing::default();
-        let ledger = Ledger::new(State::default(), Box::new(log), |_| Bytes::new());
+        let store = Ledger::new(State::default(), Box::new(log), |_| Bytes::new());
         let mut members = vec![member(1), member(2), member(3)];
         members[2].reachable = false;
         let quorum = Members(Mutex::new(members.clone()));
         let step_down = Duty::StepDown(id(1));
-        let why = fulfil(&ledger, &quorum, &members, &step_down).await;
+        let why = execute(&store, &quorum, &members, &step_down).await;
         assert!(why.unwrap_err().contains("no quorum"));
         members[2].reachable = true;
-        let why = fulfil(&ledger, &quorum, &members, &step_down).await;
+        let why = execute(&store, &quorum, &members, &step_down).await;
         assert_eq!(why.unwrap_err(), "nobody takes it");
     }
 
     #[tokio::test]
-    async fn a_manager_that_has_left_the_log_is_a_worker_at_once_and_is_asked_for_its_certificate()
-    {
+    async fn removed_member_is_demoted_at_once_and_must_renew_its_certificate() {
         use NodeRole::{Manager, Worker};
         let state = state(&[
             (1, Manager, Manager),
@@ -208,27 +207,22 @@ mod tests {
             (3, Manager, Manager),
         ]);
         let log = Committing::default();
-        let ledger = Ledger::new(state, Box::new(log.clone()), |_| Bytes::new());
-        assert!(log.0.set(Arc::downgrade(&ledger)).is_ok());
-        ledger.lead(Leadership { term: 1, epoch: 1 });
+        let store = Ledger::new(state, Box::new(log.clone()), |_| Bytes::new());
+        assert!(log.0.set(Arc::downgrade(&store)).is_ok());
+        store.become_leader(Leadership { term: 1, epoch: 1 });
         let members = Members(Mutex::new(vec![member(1), member(2), member(3)]));
-        let (_, mut changes) = ledger.subscribe();
+        let (_, mut changes) = store.subscribe();
         let demoted = async {
             loop {
-                changes.next().await.expect("the ledger lives");
-                let node = ledger
-                    .state()
-                    .nodes()
-                    .get(id(2))
-                    .cloned()
-                    .expect("the node");
+                changes.next().await.expect("the store lives");
+                let node = store.state().nodes().get(id(2)).cloned().expect("the node");
                 if node.role == Worker {
                     return node.certificate.state;
                 }
             }
         };
         let (quorum, own) = (Arc::new(members), id(1));
-        let running = drive(RoleManager { quorum, own }, ledger.clone());
+        let running = drive(RoleManager { quorum, own }, store.clone());
         let state = tokio::select! {
             _ = running => panic!("it runs until it is dropped"),
             state = tokio::time::timeout(PERIOD / 2, demoted) => state,
@@ -240,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn promotion_is_immediate_and_strays_are_removed() {
+    fn promotes_at_once_and_removes_members_without_a_node() {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Worker, Manager)]);
         assert_eq!(duties(&state, &[member(1)], id(1)), [Duty::Promote(id(2))]);

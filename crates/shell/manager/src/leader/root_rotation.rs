@@ -34,14 +34,14 @@ impl RootRotation {
 impl Controller for RootRotation {
     const NAME: &'static str = "rotation of the root";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         let now = Timestamp::ZERO.plus(self.start.elapsed());
         match step(&mut self.rotator, &state, now) {
             None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
             Some(Step::Wait) => {}
-            Some(Step::Ask(nodes)) => drop(ledger.write(|d: &mut Draft| ask(d, &nodes)).await),
+            Some(Step::Ask(nodes)) => drop(store.write(|d: &mut Draft| ask(d, &nodes)).await),
             Some(Step::Advance) => {
-                let written = ledger.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
+                let written = store.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
                 if let Ok(Some(phase)) = written.await {
                     tracing::info!(?phase, "a phase of the root's rotation has ended");
                 }

@@ -10,8 +10,8 @@ use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
 use manager_store::clock::Steady;
 use manager_store::entropy::SystemEntropy;
-use manager_store::raft::{Raft, fresh_raft_id};
-use manager_store::state_machine::Machine;
+use manager_store::raft::{Raft, random_raft_id};
+use manager_store::state_machine::StoreStateMachine;
 use replica::{
     Applied, Config, PeerReports, Peers, Replica, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,
@@ -25,13 +25,13 @@ use super::*;
 use control::certificate::new_node;
 
 /// The timeout of every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const START: Timestamp = Timestamp(1_700_000_000_000_000_000);
 
-struct Nobody;
+struct NoPeers;
 
-impl Peers for Nobody {
+impl Peers for NoPeers {
     fn attach(&self, _: PeerReports) {}
     fn membership(&self, _: &Membership) {}
     fn send(&self, _: RaftId, _: Vec<Message>) {}
@@ -69,7 +69,7 @@ impl Barrier {
     }
 }
 
-struct Held(Machine, Arc<Barrier>);
+struct Held(StoreStateMachine, Arc<Barrier>);
 
 impl StateMachine for Held {
     fn apply(&mut self, committed: &[Applied]) {
@@ -91,7 +91,7 @@ impl StateMachine for Held {
 }
 
 /// Returns a cluster state with one manager.
-fn tables(own: NodeId) -> State {
+fn initial_state(own: NodeId) -> State {
     let certificate = Certificate::default();
     let node = new_node(own, NodeRole::Manager, Availability::Active, certificate, 0);
     let mut state = State::default();
@@ -106,8 +106,8 @@ fn tables(own: NodeId) -> State {
 }
 
 /// The only manager of a cluster.
-struct Alone {
-    ledger: Arc<Ledger>,
+struct SingleManager {
+    store: Arc<Ledger>,
     barrier: Arc<Barrier>,
     /// The wall clock's offset, in seconds.
     ahead: Arc<AtomicU64>,
@@ -117,7 +117,7 @@ struct Alone {
     _dir: tempfile::TempDir,
 }
 
-impl Alone {
+impl SingleManager {
     fn start(threads: Arc<dyn Threads>, stages: Arc<MakeStages>) -> Self {
         let raft = Arc::new(Raft::default());
         let ahead = Arc::new(AtomicU64::new(0));
@@ -126,17 +126,17 @@ impl Alone {
             let ahead = Duration::from_secs(set.load(Ordering::Relaxed));
             clock.now().plus(ahead)
         };
-        let ledger = Ledger::with_clock(
-            tables(NodeId::MIN),
+        let store = Ledger::with_clock(
+            initial_state(NodeId::MIN),
             Box::new(raft.clone()),
             wire::log::encode_transaction,
             Arc::new(wall),
         );
-        let (machine, membership) = Machine::new(ledger.clone());
+        let (machine, membership) = StoreStateMachine::new(store.clone());
         let barrier = Arc::new(Barrier::default());
         let dir = tempfile::tempdir().unwrap();
-        let (id, own) = (fresh_raft_id(), NodeId::MIN);
-        let founder = Member {
+        let (id, own) = (random_raft_id(), NodeId::MIN);
+        let first_member = Member {
             raft_id: id,
             node_id: own.to_string(),
             addr: "m:1".into(),
@@ -146,23 +146,23 @@ impl Alone {
         let storage = Storage::open(dir.path(), id, &Default::default()).unwrap();
         let machine = Held(machine, barrier.clone());
         let handle =
-            Replica::bootstrap(config, machine, storage, Arc::new(Nobody), &founder).unwrap();
+            Replica::bootstrap(config, machine, storage, Arc::new(NoPeers), &first_member).unwrap();
         raft.install(handle.clone());
         let (ready, is_ready) = watch::channel(false);
         let (moved, addresses) = watch::channel(Addresses::default());
         let leader = Leader {
-            ledger: ledger.clone(),
+            store: store.clone(),
             quorum: raft,
             handle,
             membership,
             dispatch: DispatchApi::new(),
-            logs: LogBroker::new(ledger.clone()),
+            logs: LogBroker::new(store.clone()),
             scaling: Arc::default(),
             usage: <_>::default(),
             stages,
             threads,
             own,
-            advertise_addr: founder.addr,
+            advertise_addr: first_member.addr,
             moved: addresses,
             seed: None,
             ready,
@@ -170,7 +170,7 @@ impl Alone {
         let stop = CancellationToken::new();
         tokio::spawn(leader.run(stop.clone()));
         Self {
-            ledger,
+            store,
             barrier,
             ahead,
             ready: is_ready,
@@ -181,17 +181,17 @@ impl Alone {
     }
 
     /// Waits until the manager's readiness as the leader equals `wanted`.
-    async fn leaderships(&mut self, wanted: bool) {
-        let leaderships = self.ready.wait_for(|ready| *ready == wanted);
-        let waited = tokio::time::timeout(PATIENCE, leaderships).await;
+    async fn wait_ready(&mut self, wanted: bool) {
+        let wait_ready = self.ready.wait_for(|ready| *ready == wanted);
+        let waited = tokio::time::timeout(TIMEOUT, wait_ready).await;
         waited.expect("in time").expect("it lives");
     }
 }
 
 /// A stage that panics when it sees an extension, once.
-struct Fragile(Arc<AtomicBool>);
+struct PanickingStage(Arc<AtomicBool>);
 
-impl Stage for Fragile {
+impl Stage for PanickingStage {
     fn kind(&self) -> StageKind {
         StageKind::Reaper
     }
@@ -206,57 +206,57 @@ impl Stage for Fragile {
 }
 
 #[tokio::test]
-async fn no_leadership_begins_over_what_one_that_lost_a_part_has_in_flight() {
+async fn leadership_after_a_panic_waits_for_entries_in_flight() {
     let panicked = Arc::new(AtomicBool::new(false));
     let stages = move |_: &State, _: Timestamp| {
-        let stage: Box<dyn Stage> = Box::new(Fragile(panicked.clone()));
+        let stage: Box<dyn Stage> = Box::new(PanickingStage(panicked.clone()));
         vec![stage]
     };
-    let mut alone = Alone::start(Arc::new(SystemThreads), Arc::new(stages));
-    alone.leaderships(true).await;
-    alone.barrier.set(true);
+    let mut manager = SingleManager::start(Arc::new(SystemThreads), Arc::new(stages));
+    manager.wait_ready(true).await;
+    manager.barrier.set(true);
     let extension = Extension {
         id: ExtensionId::random(&mut SystemEntropy),
         meta: Meta::default(),
         annotations: Annotations::named("a"),
         description: String::new(),
     };
-    let ledger = alone.ledger.clone();
+    let store = manager.store.clone();
     let create = Step::unguarded(Action::Create(extension.into()));
-    let written = tokio::spawn(async move { ledger.write(|draft| draft.add(create)).await });
-    alone.leaderships(false).await;
-    let early = alone.ready.wait_for(|ready| *ready);
+    let written = tokio::spawn(async move { store.write(|draft| draft.add(create)).await });
+    manager.wait_ready(false).await;
+    let early = manager.ready.wait_for(|ready| *ready);
     let early = tokio::time::timeout(LEADERSHIP_PAUSE * 5, early)
         .await
         .is_ok();
-    alone.barrier.set(false);
+    manager.barrier.set(false);
     assert!(!early, "what is in the log is not applied yet");
-    alone.leaderships(true).await;
-    assert_eq!(alone.ledger.state().extensions().len(), 1);
+    manager.wait_ready(true).await;
+    assert_eq!(manager.store.state().extensions().len(), 1);
     written.await.unwrap().unwrap();
-    alone.stop.cancel();
+    manager.stop.cancel();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leadership_that_began_with_a_clock_behind_ends_and_the_next_goes_by_the_right_time() {
+async fn lagging_clock_restarts_the_leadership_at_the_correct_time() {
     let stages = |_: &State, _: Timestamp| Vec::<Box<dyn Stage>>::new();
-    let mut alone = Alone::start(Arc::new(Tasks), Arc::new(stages));
-    alone.leaderships(true).await;
-    let first = alone.ledger.leadership().unwrap();
+    let mut manager = SingleManager::start(Arc::new(Tasks), Arc::new(stages));
+    manager.wait_ready(true).await;
+    let first = manager.store.leadership().unwrap();
     let night = Duration::from_secs(8 * 3_600);
-    alone.ahead.store(night.as_secs(), Ordering::Relaxed);
-    alone.leaderships(false).await;
-    alone.leaderships(true).await;
-    let next = alone.ledger.leadership().unwrap();
+    manager.ahead.store(night.as_secs(), Ordering::Relaxed);
+    manager.wait_ready(false).await;
+    manager.wait_ready(true).await;
+    let next = manager.store.leadership().unwrap();
     assert!(next > first);
-    let now = alone.ledger.head(next, 0).unwrap().clock.now();
+    let now = manager.store.head(next, 0).unwrap().clock.now();
     assert!(now >= START.plus(night), "{now}");
-    alone.stop.cancel();
+    manager.stop.cancel();
 }
 
 #[tokio::test]
-async fn no_leadership_begins_while_there_is_no_room_on_the_disk() {
-    let id = fresh_raft_id();
+async fn no_leadership_begins_on_a_full_disk() {
+    let id = random_raft_id();
     let leads = |disk| {
         Arc::new(Status {
             id,
@@ -276,11 +276,11 @@ async fn no_leadership_begins_while_there_is_no_room_on_the_disk() {
             stopped: None,
         })
     };
-    let (told, mut status) = watch::channel(leads(Disk::Full));
+    let (sender, mut status) = watch::channel(leads(Disk::Full));
     let mut lifecycle = LeaderLifecycle::default();
     let early = next_leadership(&mut status, &mut lifecycle).now_or_never();
     assert_eq!(early, None);
-    told.send_replace(leads(Disk::Ok));
+    sender.send_replace(leads(Disk::Ok));
     let begun = next_leadership(&mut status, &mut lifecycle).await;
     assert_eq!(begun.map(|l| l.term), Some(3));
 }

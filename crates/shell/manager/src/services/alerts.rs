@@ -12,7 +12,7 @@ use control::webhook::{self, Pending};
 use futures_util::future::join_all;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
 use manager_store::{FeedItem, Ledger};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ use wire::swarm::v1 as pb;
 
 use self::webhook_url::Url;
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
 /// How often the leader checks for problems and retries failed deliveries.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub struct Alerts {
     control: ControlApi,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     own: NodeId,
     /// Why the last delivery to a webhook failed.
@@ -51,11 +51,11 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub(crate) fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
-        let control = ControlApi::new(ledger.clone(), quorum.clone());
+    pub(crate) fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
+        let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             control,
-            ledger,
+            store,
             quorum,
             own,
             errors: Arc::default(),
@@ -85,8 +85,8 @@ impl Alerts {
 
     /// All problems, the critical ones first.
     pub fn problems(&self) -> Vec<pb::Problem> {
-        let (state, managers) = (self.ledger.state(), self.managers());
-        aside(state.tasks().len(), || {
+        let (state, managers) = (self.store.state(), self.managers());
+        blocking_if_large(state.tasks().len(), || {
             problems::list(&state, &managers, clock::now())
         })
     }
@@ -102,12 +102,12 @@ impl Alerts {
 
     /// Keeps the counters up to date until it is dropped.
     pub(crate) async fn count(self) {
-        let (state, mut cursor) = self.ledger.subscribe();
+        let (state, mut cursor) = self.store.subscribe();
         self.counters().follow_services(&state);
         drop(state);
-        while let Some(news) = cursor.next().await {
+        while let Some(update) = cursor.next().await {
             let mut counters = self.counters();
-            match news {
+            match update {
                 FeedItem::Afresh(state) => counters.follow_services(&state),
                 FeedItem::Commits(commits, _) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
@@ -127,8 +127,8 @@ impl Alerts {
         loop {
             tokio::time::sleep(PERIOD).await;
             let (webhooks, leads) = (
-                self.ledger.state().webhooks().clone(),
-                self.ledger.leadership().is_some(),
+                self.store.state().webhooks().clone(),
+                self.store.leadership().is_some(),
             );
             pending.retain(|id, _| leads && webhooks.contains(*id));
             self.errors()
@@ -152,7 +152,7 @@ impl Alerts {
     }
 
     async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
-        let body = report(&self.ledger.state(), &webhook.reported, current, &due);
+        let body = report(&self.store.state(), &webhook.reported, current, &due);
         if let Err(error) = Box::pin(send(webhook, &body)).await {
             if self.errors().insert(webhook.id, error.clone()).is_none() {
                 let webhook = &webhook.annotations.name;
@@ -163,7 +163,7 @@ impl Alerts {
         self.errors().remove(&webhook.id);
         // If this fails the report is sent again, which is better than losing one.
         let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
-        let _repeated = self.ledger.write(record).await;
+        let _repeated = self.store.write(record).await;
     }
 }
 
@@ -176,7 +176,7 @@ async fn send(webhook: &Webhook, body: &Value) -> Result<(), String> {
 }
 
 /// Neutralizes markup and mentions, which chat services would interpret in user-chosen names.
-fn inert(text: &str) -> String {
+fn escape_markup(text: &str) -> String {
     let plain = |c| match c {
         '<' | '[' => '(',
         '>' | ']' => ')',
@@ -207,15 +207,15 @@ fn report(
         } else {
             "Warning"
         };
-        text += &format!("\n{word}: {}", inert(&problem.message));
+        text += &format!("\n{word}: {}", escape_markup(&problem.message));
     }
     text.extend(
         resolved
             .iter()
-            .map(|key| format!("\nResolved: {}", inert(key))),
+            .map(|key| format!("\nResolved: {}", escape_markup(key))),
     );
     let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
-    let shown = |problem: &&pb::Problem| {
+    let to_json = |problem: &&pb::Problem| {
         json!({
             "key": problems::key(problem),
             "kind": problem.kind,
@@ -231,7 +231,7 @@ fn report(
         "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
         "text": text,
         "content": text,
-        "problems": all.iter().map(shown).collect::<Vec<_>>(),
+        "problems": all.iter().map(to_json).collect::<Vec<_>>(),
         "resolved": resolved,
     })
 }
@@ -280,7 +280,7 @@ impl pb::alerts_server::Alerts for Alerts {
         request: Request<pb::WebhookRequest>,
     ) -> Reply<pb::WebhookResponse> {
         let state = self.control.read().await?;
-        let webhook = webhook::find(&state, &request.get_ref().name).or_refuse()?;
+        let webhook = webhook::find(&state, &request.get_ref().name).or_status()?;
         let mut current = self.problems();
         current.truncate(PROBLEMS_MAX);
         let keys = current.iter().map(problems::key).collect();

@@ -16,29 +16,29 @@ use types::{Entropy, Timestamp};
 use wire::api;
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::{OrRefuse, refusal, write_status};
+use crate::services::control_api::status::{OrStatus, error_status, write_status};
 use control::{ControlError, crud};
 
 /// Serves certificates.
 #[derive(Clone)]
 pub struct CaApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     root_pem: Arc<[u8]>,
     control: ControlApi,
     vault: Vault,
-    pub(crate) authority: Arc<Authority<LedgerHost>>,
+    pub(crate) authority: Arc<Authority<StoreHost>>,
 }
 
 impl CaApi {
     /// Creates the service. `root_pem` is served until the cluster object exists.
     pub fn new(
-        authority: Authority<LedgerHost>,
+        authority: Authority<StoreHost>,
         root_pem: Arc<[u8]>,
         control: ControlApi,
         vault: Vault,
     ) -> Self {
         Self {
-            ledger: authority.host.0.clone(),
+            store: authority.host.0.clone(),
             root_pem,
             control,
             vault,
@@ -48,10 +48,10 @@ impl CaApi {
 }
 
 /// Adapts the replicated store for the CA.
-pub struct LedgerHost(pub Arc<Ledger>);
+pub struct StoreHost(pub Arc<Ledger>);
 
-impl Host for LedgerHost {
-    fn tables(&self) -> Arc<State> {
+impl Host for StoreHost {
+    fn state(&self) -> Arc<State> {
         self.0.state()
     }
 
@@ -62,8 +62,8 @@ impl Host for LedgerHost {
         self.0.write(edit).await.map_err(write_status)
     }
 
-    fn refusal(error: ControlError) -> Status {
-        refusal(error)
+    fn error_status(error: ControlError) -> Status {
+        error_status(error)
     }
 
     fn now() -> Timestamp {
@@ -89,7 +89,7 @@ impl api::ca_server::Ca for CaApi {
         &self,
         _: Request<api::GetRootCaCertificateRequest>,
     ) -> Result<Response<api::GetRootCaCertificateResponse>, Status> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         let stored = state.cluster().map(|c| c.root_ca.ca_cert.clone());
         let pem = stored.unwrap_or_else(|| self.root_pem.to_vec());
         let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
@@ -103,7 +103,7 @@ impl api::ca_server::Ca for CaApi {
         _: Request<api::GetUnlockKeyRequest>,
     ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
         let state = self.control.read().await?;
-        Ok(crate::services::unlock_key::shown(&state, &self.vault).await)
+        Ok(crate::services::unlock_key::get(&state, &self.vault).await)
     }
 }
 
@@ -114,15 +114,15 @@ impl api::node_ca_server::NodeCa for CaApi {
         request: Request<api::IssueNodeCertificateRequest>,
     ) -> Result<Response<api::IssueNodeCertificateResponse>, Status> {
         let subject = Caller::of(&request)?.subject;
-        let is_own = request.metadata().contains_key(OWN_AGENT_LABEL);
+        let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
         let request = request.into_inner();
         let availability = availability(request.availability())?;
         let (authority, csr) = (&self.authority, request.csr);
         let node = match subject {
-            Some(subject) => authority.renew(subject.node_id, csr, is_own).await?,
+            Some(subject) => authority.renew(subject.node_id, csr, is_swarmd).await?,
             None => {
                 authority
-                    .first(&request.token, csr, availability, is_own)
+                    .issue_first(&request.token, csr, availability, is_swarmd)
                     .await?
             }
         };
@@ -137,9 +137,9 @@ impl api::node_ca_server::NodeCa for CaApi {
         request: Request<api::NodeCertificateStatusRequest>,
     ) -> Result<Response<api::NodeCertificateStatusResponse>, Status> {
         let id = request.into_inner().node_id;
-        let (mut state, mut cursor) = self.ledger.subscribe();
+        let (mut state, mut cursor) = self.store.subscribe();
         loop {
-            let node = crud::find(state.nodes(), &id).or_refuse()?;
+            let node = crud::find(state.nodes(), &id).or_status()?;
             if !matches!(
                 node.certificate.state,
                 IssuanceState::Unknown | IssuanceState::Renew | IssuanceState::Pending

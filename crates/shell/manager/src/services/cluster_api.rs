@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use manager_store::entropy::SystemEntropy;
 use manager_store::health::Problem;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
-use manager_store::report::Report;
+use manager_store::report::ManagerReport;
 use manager_store::{Cursor, FeedItem, Ledger};
 use store::{Draft, State};
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use types::{NodeId, ServiceId};
 use wire::{api, swarm::v1 as pb};
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::{OrRefuse, write_status};
+use crate::services::control_api::status::{OrStatus, write_status};
 use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
@@ -46,7 +46,7 @@ const REMOVAL_PERIOD: Duration = Duration::from_millis(300);
 /// Serves `swarm.v1.Cluster`.
 #[derive(Clone)]
 pub struct ClusterApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     control: ControlApi,
     node_id: NodeId,
@@ -54,10 +54,10 @@ pub struct ClusterApi {
 
 impl ClusterApi {
     /// Creates the service for the manager on `node_id`.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
-        let control = ControlApi::new(ledger.clone(), quorum.clone());
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
+        let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
-            ledger,
+            store,
             quorum,
             control,
             node_id,
@@ -65,7 +65,7 @@ impl ClusterApi {
     }
 }
 
-fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb::Member {
+fn member(member: &Member, report: ManagerReport, state: &State, by_leader: bool) -> pb::Member {
     use pb::member::{Reachability, Role};
     let role = match (member.leader, member.voter) {
         (true, _) => Role::Leader,
@@ -103,9 +103,9 @@ async fn watch_service(
     use pb::service_progress::Phase;
     let mut progress = Progress::new(id);
     loop {
-        let (tasks, counts_anew) = (state.tasks().len(), progress.counts_anew());
-        let message = aside(tasks, || progress.message(&state, rows));
-        let counted = message.tasks_desired.min(tasks as u64) * u64::from(counts_anew);
+        let (tasks, needs_recount) = (state.tasks().len(), progress.counts_anew());
+        let message = blocking_if_large(tasks, || progress.message(&state, rows));
+        let counted = message.tasks_desired.min(tasks as u64) * u64::from(needs_recount);
         let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
         let phase = message.phase();
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
@@ -120,17 +120,17 @@ async fn watch_service(
         let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
         loop {
             // The state may be newer than the commits that have been read so far.
-            let is_abreast = cursor.seen() == state.version();
-            if is_abreast {
-                progress.keep_up(&state);
+            let is_caught_up = cursor.seen() == state.version();
+            if is_caught_up {
+                progress.run_reconciler(&state);
             }
-            let news = tokio::select! {
+            let update = tokio::select! {
                 biased;
                 () = out.closed() => return,
-                () = sleep_until(due), if is_abreast && progress.has_news() => break,
-                news = cursor.next() => news,
+                () = sleep_until(due), if is_caught_up && progress.has_news() => break,
+                update = cursor.next() => update,
             };
-            match news {
+            match update {
                 Some(FeedItem::Commits(commits, newest)) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| progress.observe(change));
@@ -144,28 +144,28 @@ async fn watch_service(
 }
 
 async fn watch_removal(
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     mut cursor: Cursor,
     mut removal: Removal,
     out: mpsc::Sender<Result<pb::RemovalProgress, Status>>,
 ) {
     loop {
-        let progress = removal.progress(&ledger.state());
+        let progress = removal.progress(&store.state());
         let is_last = progress.tasks_running == 0;
         if out.send(Ok(progress)).await.is_err() || is_last {
             return;
         }
         let due = Instant::now() + REMOVAL_PERIOD;
         while !removal.is_over()
-            && let Ok(news) = tokio::time::timeout_at(due, cursor.next()).await
+            && let Ok(update) = tokio::time::timeout_at(due, cursor.next()).await
         {
-            match news {
+            match update {
                 Some(FeedItem::Commits(commits, _)) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| removal.observe(change));
                 }
                 Some(FeedItem::Afresh(state)) => {
-                    aside(state.tasks().len(), || removal.count(&state))
+                    blocking_if_large(state.tasks().len(), || removal.count(&state))
                 }
                 None => return,
             }
@@ -179,14 +179,14 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         let members = self.quorum.members();
-        let standing = self.quorum.standing();
+        let raft_status = self.quorum.raft_status();
         let leader = members.iter().find(|m| m.leader);
         let leads = leader.is_some_and(|m| m.node_id == self.node_id);
         let mut reports = self.quorum.reports();
-        let own = reports.entry(standing.raft_id).or_default();
-        let differ = self.ledger.differ_since().map(Problem::TablesDiffer);
+        let own = reports.entry(raft_status.raft_id).or_default();
+        let differ = self.store.diverged_since().map(Problem::StateDiverged);
         own.problems.extend(differ.as_ref().map(Into::into));
         let disk = own.disk.clone();
         let shown = |m: &Member| {
@@ -204,9 +204,9 @@ impl pb::cluster_server::Cluster for ClusterApi {
                 .unwrap_or_default(),
             node_id: self.node_id.to_string(),
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
-            term: standing.term,
-            commit_index: standing.committed,
-            applied_index: standing.applied,
+            term: raft_status.term,
+            commit_index: raft_status.committed,
+            applied_index: raft_status.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
             feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
             remove_down_nodes_after_secs: control::down_nodes::limit(&state)
@@ -218,7 +218,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             has_quorum: has_quorum(&members, self.node_id),
             counts: Some(control::cluster::counts(&state)),
-            tables_differ_since: self.ledger.differ_since().unwrap_or_default(),
+            tables_differ_since: self.store.diverged_since().unwrap_or_default(),
             ..Default::default()
         }))
     }
@@ -232,7 +232,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
         let state = self.control.read().await?;
         Ok(Response::new(state_backup::chunks(
             state,
-            &self.ledger,
+            &self.store,
             &*self.quorum,
         )))
     }
@@ -260,7 +260,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
         let leader = self.quorum.members().into_iter().find(|m| m.leader);
         Ok(Response::new(pb::TransferLeadershipResponse {
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
-            term: self.quorum.standing().term,
+            term: self.quorum.raft_status().term,
         }))
     }
 
@@ -270,7 +270,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RotateCertificateResponse>, Status> {
         let id = request.into_inner().node_id;
         let edit = |draft: &mut store::Draft| control::node::rotate(draft, &id);
-        let node = self.ledger.write(edit).await.map_err(write_status)?;
+        let node = self.store.write(edit).await.map_err(write_status)?;
         tracing::info!(node = %node.id, "asked for a new certificate");
         let node = control::node::shown(&node, &self.quorum.members());
         Ok(Response::new(pb::RotateCertificateResponse {
@@ -284,7 +284,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::SetNodeRemovalResponse>, Status> {
         let limit = Duration::from_secs(request.get_ref().after_secs);
         let edit = |draft: &mut store::Draft| control::down_nodes::set_limit(draft, limit);
-        let changed = self.ledger.write(edit).await.map_err(write_status)?;
+        let changed = self.store.write(edit).await.map_err(write_status)?;
         Ok(Response::new(pb::SetNodeRemovalResponse { changed }))
     }
 
@@ -313,11 +313,11 @@ impl pb::cluster_server::Cluster for ClusterApi {
         request: Request<pb::WatchRemovalRequest>,
     ) -> Result<Response<Self::WatchRemovalStream>, Status> {
         self.control.read().await?;
-        let (state, cursor) = self.ledger.subscribe();
+        let (state, cursor) = self.store.subscribe();
         let count = || Removal::new(&state, request.get_ref());
-        let removal = aside(state.tasks().len(), count);
+        let removal = blocking_if_large(state.tasks().len(), count);
         let (out, stream) = mpsc::channel(QUEUE);
-        tokio::spawn(watch_removal(self.ledger.clone(), cursor, removal, out));
+        tokio::spawn(watch_removal(self.store.clone(), cursor, removal, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -327,7 +327,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let task = control::task::find(&state, &request.task_id).or_refuse()?;
+        let task = control::task::find(&state, &request.task_id).or_status()?;
         Ok(Response::new(control::explain::of(
             &state,
             task,
@@ -344,14 +344,14 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<Self::WatchServiceStream>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let service = crud::find(state.services(), &request.service_id).or_refuse()?;
+        let service = crud::find(state.services(), &request.service_id).or_status()?;
         // Progress quotes the output of health checks.
-        let principal = crate::services::control_api::access::principal(&self.ledger.state())?;
-        principal.require_service(&state, service).or_refuse()?;
+        let principal = crate::services::control_api::access::principal(&self.store.state())?;
+        principal.require_service(&state, service).or_status()?;
         let id = service.id;
         let (out, stream) = mpsc::channel(QUEUE);
         let what = (id, request.tasks_max as usize, request.until_settled);
-        tokio::spawn(watch_service(self.ledger.subscribe(), what, out));
+        tokio::spawn(watch_service(self.store.subscribe(), what, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -359,12 +359,12 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         request: Request<pb::PlanServiceRequest>,
     ) -> Result<Response<pb::PlanServiceResponse>, Status> {
-        let change = control::plan::Change::read(request.into_inner()).or_refuse()?;
+        let change = control::plan::Change::read(request.into_inner()).or_status()?;
         let state = self.control.read().await?;
-        let rehearse = move || control::plan::of(&state, change, manager_store::clock::now());
-        let reply = tokio::task::spawn_blocking(rehearse).await;
+        let dry_run = move || control::plan::of(&state, change, manager_store::clock::now());
+        let reply = tokio::task::spawn_blocking(dry_run).await;
         let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
-        Ok(Response::new(reply.or_refuse()?))
+        Ok(Response::new(reply.or_status()?))
     }
 
     async fn check_changes(
@@ -411,15 +411,15 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RebalanceResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let asked = Asked::read(&state, &request).or_refuse()?;
+        let asked = Asked::read(&state, &request).or_status()?;
         let now = manager_store::clock::now();
         if request.stop {
             self.control.edit(rebalance::stop).await?;
             let state = self.control.read().await?;
             return Ok(Response::new(rebalance::plan(&state, asked, now)));
         }
-        let look = move || rebalance::plan(&state, asked, now);
-        let planned = tokio::task::spawn_blocking(look).await;
+        let plan = move || rebalance::plan(&state, asked, now);
+        let planned = tokio::task::spawn_blocking(plan).await;
         let mut reply =
             planned.map_err(|e| Status::internal(format!("the planning ended: {e}")))?;
         let moves = u32::try_from(reply.moves.len()).unwrap_or(u32::MAX);
@@ -459,8 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_hears_of_a_leader_knows_that_there_is_a_majority_and_nothing_of_the_others()
-    {
+    fn follower_infers_the_quorum_but_not_peer_reachability() {
         let by_follower = members([true, true, false, false, false]);
         assert!(has_quorum(&by_follower, id(2)));
         assert!(
@@ -469,9 +468,9 @@ mod tests {
         );
         assert!(!has_quorum(&by_follower[1..], id(2)), "nobody leads");
         let state = State::default();
-        let other = member(&by_follower[4], Report::default(), &state, false);
+        let other = member(&by_follower[4], ManagerReport::default(), &state, false);
         assert_eq!(other.reachability(), pb::member::Reachability::Unspecified);
-        let other = member(&by_follower[4], Report::default(), &state, true);
+        let other = member(&by_follower[4], ManagerReport::default(), &state, true);
         assert_eq!(other.reachability(), pb::member::Reachability::Unreachable);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use control::events::EventLog;
 use manager_store::Ledger;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use store::Resume;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,10 +24,10 @@ pub(crate) struct EventsApi(watch::Sender<EventLog>);
 
 impl EventsApi {
     /// Adds the events of every commit, beginning with those that were replayed from the log.
-    pub(crate) async fn record(self, ledger: Arc<Ledger>) {
-        let (_, mut cursor) = ledger.subscribe();
+    pub(crate) async fn record(self, store: Arc<Ledger>) {
+        let (_, mut cursor) = store.subscribe();
         loop {
-            self.catch_up(&ledger);
+            self.catch_up(&store);
             if cursor.next().await.is_none() {
                 return;
             }
@@ -35,21 +35,21 @@ impl EventsApi {
         }
     }
 
-    fn catch_up(&self, ledger: &Ledger) {
+    fn catch_up(&self, store: &Ledger) {
         let seen = self.0.borrow().version();
-        let feed = ledger.feed();
+        let feed = store.feed();
         let after = oldest_kept(&feed, seen);
         let Resume::Commits(commits) = feed.after(after, usize::MAX) else {
             return;
         };
         drop(feed);
-        let (state, rows) = (ledger.state(), commits.iter().map(|c| c.changes.len()));
+        let (state, rows) = (store.state(), commits.iter().map(|c| c.changes.len()));
         let add = |log: &mut EventLog| {
             log.skip_to(after);
             commits.iter().for_each(|commit| log.add(&state, commit));
             log.version() != seen
         };
-        aside(rows.sum(), || self.0.send_if_modified(add));
+        blocking_if_large(rows.sum(), || self.0.send_if_modified(add));
     }
 }
 
@@ -82,8 +82,8 @@ async fn relay(
                 .for_each(control::access::mask_event);
         }
         (request.after, request.tail) = (batch.position, None);
-        let has_news = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
-        if (has_news && out.send(Ok(batch)).await.is_err()) || !request.follow {
+        let should_send = std::mem::take(&mut is_first) || batch.missed || !batch.events.is_empty();
+        if (should_send && out.send(Ok(batch)).await.is_err()) || !request.follow {
             return;
         }
         tokio::select! {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use manager_store::Ledger;
-use manager_store::entropy::fresh_id;
+use manager_store::entropy::random_id;
 use store::State;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -22,7 +22,7 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 
 use crate::services::control_api::access::principal;
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
 /// The number of buffered input or output chunks.
 const QUEUE: usize = 32;
@@ -31,89 +31,89 @@ const QUEUE: usize = 32;
 const OFFERS_QUEUE: usize = 256;
 
 /// How long a node may take to accept a command.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Inputs = mpsc::Receiver<Result<pb::ExecInput, Status>>;
 type Outputs = mpsc::Sender<Result<pb::ExecOutput, Status>>;
 
 /// A command that was offered to a node and is not accepted yet.
-struct Offered {
+struct PendingCommand {
     node: NodeId,
     inputs: Inputs,
     outputs: Outputs,
     /// Cancelled when either stream ends, to close the other.
-    over: CancellationToken,
+    cancel: CancellationToken,
 }
 
 #[derive(Default)]
-struct Parties {
+struct BrokerState {
     listeners: BTreeMap<NodeId, mpsc::Sender<Result<pb::ExecOffer, Status>>>,
-    offered: BTreeMap<String, Offered>,
+    offered: BTreeMap<String, PendingCommand>,
 }
 
 /// Serves `swarm.v1.Exec`.
 #[derive(Clone)]
 pub struct ExecBroker {
-    ledger: Arc<Ledger>,
-    parties: Arc<Mutex<Parties>>,
+    store: Arc<Ledger>,
+    inner: Arc<Mutex<BrokerState>>,
 }
 
 impl ExecBroker {
     /// Creates a broker with no connected nodes.
-    pub fn new(ledger: Arc<Ledger>) -> Self {
+    pub fn new(store: Arc<Ledger>) -> Self {
         Self {
-            ledger,
-            parties: Arc::default(),
+            store,
+            inner: Arc::default(),
         }
     }
 
-    fn parties(&self) -> MutexGuard<'_, Parties> {
-        self.parties.lock().unwrap_or_else(|e| e.into_inner())
+    fn inner(&self) -> MutexGuard<'_, BrokerState> {
+        self.inner.lock().unwrap_or_else(|e| e.into_inner())
     }
 
     /// Offers a command to its node, and returns the offer's ID.
-    fn offer(&self, offered: Offered) -> Result<String, Status> {
+    fn offer(&self, offered: PendingCommand) -> Result<String, Status> {
         let node = offered.node;
-        let id = fresh_id();
-        let mut parties = self.parties();
+        let id = random_id();
+        let mut inner = self.inner();
         let offer = pb::ExecOffer { id: id.clone() };
-        let listener = parties.listeners.get(&node);
+        let listener = inner.listeners.get(&node);
         if listener.is_none_or(|listener| listener.try_send(Ok(offer)).is_err()) {
-            drop(parties);
-            let name = self.ledger.state().node_name(node);
+            drop(inner);
+            let name = self.store.state().node_name(node);
             return Err(Status::failed_precondition(format!(
                 "node {name} takes no commands: it is not connected, or a stock Docker Engine"
             )));
         }
-        parties.offered.insert(id.clone(), offered);
+        inner.offered.insert(id.clone(), offered);
         Ok(id)
     }
 
     /// Relays the client's input to the node until either side closes.
-    async fn carry(
+    async fn relay_input(
         self,
         id: String,
         first: pb::ExecInput,
-        mut said: Streaming<pb::ExecInput>,
+        mut incoming: Streaming<pb::ExecInput>,
         inputs: mpsc::Sender<Result<pb::ExecInput, Status>>,
-        over: CancellationToken,
+        cancel: CancellationToken,
     ) {
-        let _ends_both = over.clone().drop_guard();
+        let _ends_both = cancel.clone().drop_guard();
         let mut next = Some(first);
         let feed = async {
             while let Some(input) = next {
                 if inputs.send(Ok(input)).await.is_err() {
                     return;
                 }
-                next = said.message().await.ok().flatten();
+                next = incoming.message().await.ok().flatten();
             }
         };
         let late = async {
-            sleep(ANSWER_TIME_MAX).await;
-            let offered = self.parties().offered.remove(&id);
+            sleep(ACCEPT_TIMEOUT).await;
+            let offered = self.inner().offered.remove(&id);
             match offered {
                 Some(offered) => {
-                    let name = self.ledger.state().node_name(offered.node);
+                    let name = self.store.state().node_name(offered.node);
                     let text = format!("node {name} did not begin with the command");
                     let _nobody_waits = offered.outputs.send(Err(Status::unavailable(text))).await;
                 }
@@ -124,9 +124,9 @@ impl ExecBroker {
             () = feed => {}
             () = late => {}
             () = inputs.closed() => {}
-            () = over.cancelled() => {}
+            () = cancel.cancelled() => {}
         }
-        self.parties().offered.remove(&id);
+        self.inner().offered.remove(&id);
     }
 }
 
@@ -139,11 +139,11 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
         Some(Input::Command(command)) => (&command.task_id, true),
         Some(Input::Request(request)) if request.task_id.is_empty() => {
             let node = control::crud::find(state.nodes(), &request.node_id);
-            return Ok(node.or_refuse()?.id);
+            return Ok(node.or_status()?.id);
         }
         Some(Input::Examine(examine)) => {
             let node = control::crud::find(state.nodes(), &examine.node_id);
-            return Ok(node.or_refuse()?.id);
+            return Ok(node.or_status()?.id);
         }
         Some(Input::Request(request)) => (&request.task_id, false),
         _ => {
@@ -162,13 +162,17 @@ fn node_of(state: &State, first: &pb::ExecInput) -> Result<NodeId, Status> {
 }
 
 /// Relays the node's output to the client.
-async fn relay(mut said: Streaming<pb::ExecOutput>, outputs: Outputs, over: CancellationToken) {
-    let _ends_both = over.clone().drop_guard();
+async fn relay_output(
+    mut incoming: Streaming<pb::ExecOutput>,
+    outputs: Outputs,
+    cancel: CancellationToken,
+) {
+    let _ends_both = cancel.clone().drop_guard();
     loop {
         let output = tokio::select! {
-            output = said.message() => output,
+            output = incoming.message() => output,
             () = outputs.closed() => return,
-            () = over.cancelled() => Ok(None),
+            () = cancel.cancelled() => Ok(None),
         };
         let (output, is_last) = match output {
             Ok(Some(output)) => {
@@ -199,21 +203,24 @@ impl pb::exec_server::Exec for ExecBroker {
         &self,
         request: Request<Streaming<pb::ExecInput>>,
     ) -> Result<Response<Self::RunStream>, Status> {
-        let mut said = request.into_inner();
-        let first = said.message().await?.unwrap_or_default();
-        let state = self.ledger.state();
-        principal(&state)?.may_run(&state, &first).or_refuse()?;
+        let mut incoming = request.into_inner();
+        let first = incoming.message().await?.unwrap_or_default();
+        let state = self.store.state();
+        principal(&state)?.may_run(&state, &first).or_status()?;
         let node = node_of(&state, &first)?;
         let (sender, inputs) = mpsc::channel(QUEUE);
         let (outputs, reader) = mpsc::channel(QUEUE);
-        let over = CancellationToken::new();
-        let id = self.offer(Offered {
+        let cancel = CancellationToken::new();
+        let id = self.offer(PendingCommand {
             node,
             inputs,
             outputs,
-            over: over.clone(),
+            cancel: cancel.clone(),
         })?;
-        tokio::spawn(self.clone().carry(id, first, said, sender, over));
+        tokio::spawn(
+            self.clone()
+                .relay_input(id, first, incoming, sender, cancel),
+        );
         Ok(Response::new(ReceiverStream::new(reader)))
     }
 
@@ -223,7 +230,7 @@ impl pb::exec_server::Exec for ExecBroker {
     ) -> Result<Response<Self::ListenStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (listener, offers) = mpsc::channel(OFFERS_QUEUE);
-        self.parties().listeners.insert(node, listener);
+        self.inner().listeners.insert(node, listener);
         Ok(Response::new(ReceiverStream::new(offers)))
     }
 
@@ -232,24 +239,24 @@ impl pb::exec_server::Exec for ExecBroker {
         request: Request<Streaming<pb::ExecOutput>>,
     ) -> Result<Response<Self::ServeStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let mut said = request.into_inner();
-        let first = said.message().await?.unwrap_or_default();
+        let mut incoming = request.into_inner();
+        let first = incoming.message().await?.unwrap_or_default();
         let Some(Output::OfferId(id)) = first.output else {
             return Err(Status::invalid_argument("the first message names no offer"));
         };
-        let mut parties = self.parties();
-        let is_its = parties
+        let mut inner = self.inner();
+        let is_for_node = inner
             .offered
             .get(&id)
             .is_some_and(|offered| offered.node == node);
-        let offered = if is_its {
-            parties.offered.remove(&id)
+        let offered = if is_for_node {
+            inner.offered.remove(&id)
         } else {
             None
         };
-        drop(parties);
+        drop(inner);
         let offered = offered.ok_or_else(|| Status::not_found(format!("no command {id}")))?;
-        tokio::spawn(relay(said, offered.outputs, offered.over));
+        tokio::spawn(relay_output(incoming, offered.outputs, offered.cancel));
         Ok(Response::new(ReceiverStream::new(offered.inputs)))
     }
 }

@@ -18,16 +18,16 @@ use control::{Member, member::member_of, member::survives_without};
 /// Serves `RaftMembership` and `Health`.
 #[derive(Clone)]
 pub struct MembershipApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     forks: Arc<Forks>,
 }
 
 impl MembershipApi {
     /// Creates the service.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
         Self {
-            ledger,
+            store,
             quorum,
             forks: Arc::new(forks),
         }
@@ -41,7 +41,7 @@ impl MembershipApi {
             return Ok(());
         }
         let admit = |draft: &mut store::Draft| leadership::level::admit(draft.state(), known);
-        let admitted = self.ledger.write(admit).await;
+        let admitted = self.store.write(admit).await;
         admitted.map_err(|why| Status::failed_precondition(why.to_string()))
     }
 }
@@ -57,10 +57,10 @@ fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
 pub(crate) fn is_reachable(addr: &str) -> bool {
     let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
-    let nowhere = addr
+    let is_unspecified = addr
         .parse::<SocketAddr>()
         .is_ok_and(|a| a.ip().is_unspecified());
-    port.is_some_and(|port| port != 0) && !nowhere
+    port.is_some_and(|port| port != 0) && !is_unspecified
 }
 
 /// Validates an advertised address. An unspecified host is replaced with the caller's IP address.
@@ -76,7 +76,7 @@ fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status
     Ok(addr)
 }
 
-fn shown(member: &Member) -> api::RaftMember {
+fn to_proto(member: &Member) -> api::RaftMember {
     let reachability = match member.reachable {
         true => api::raft_member_status::Reachability::Reachable,
         false => api::raft_member_status::Reachability::Unreachable,
@@ -102,8 +102,8 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
         let caller = Caller::of(&request)?;
         let node = caller.node_id()?;
         let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
-        check_may_join(&self.ledger.state(), node)?;
-        let known = crate::feature_level::known_to(&request);
+        check_may_join(&self.store.state(), node)?;
+        let known = crate::feature_level::caller_level(&request);
         self.check_level(known).await?;
         let joined = self
             .quorum
@@ -117,11 +117,14 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
         }
         let mut answer = Response::new(api::JoinResponse {
             raft_id: joined,
-            members: self.quorum.members().iter().map(shown).collect(),
+            members: self.quorum.members().iter().map(to_proto).collect(),
             removed_members: Vec::new(),
         });
-        crate::force_new_cluster::hand_on(&self.forks, answer.metadata_mut());
-        crate::services::unlock_key::hand_on(&self.ledger.state(), answer.metadata_mut());
+        crate::force_new_cluster::add_to_join_response(&self.forks, answer.metadata_mut());
+        crate::services::unlock_key::add_to_join_response(
+            &self.store.state(),
+            answer.metadata_mut(),
+        );
         Ok(answer)
     }
 
@@ -208,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_dial_is_refused() {
+    fn rejects_invalid_addresses() {
         for bad in ["", "manager", ":2377", "10.0.0.1:0", "0.0.0.0:2377", "m:x"] {
             let refused = reachable_addr(bad, None).unwrap_err();
             assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{bad:?}");

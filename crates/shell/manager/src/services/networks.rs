@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use control::{ControlError, attachment, data_path};
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::{Cursor, FeedItem, Ledger};
 use overlay::{Receipts, Registry, Told};
 use store::Change;
@@ -23,14 +23,14 @@ use types::{Attachment, NodeId, TaskId};
 use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::{OrRefuse, refusal};
+use crate::services::control_api::status::{OrStatus, error_status};
 
 /// Messages waiting for a slow node.
 const QUEUE: usize = 4;
 
 /// Changes within this interval are sent together, because each update costs every node on the
 /// network a few milliseconds in the kernel.
-const PACE: Duration = Duration::from_millis(20);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call waits for the allocator, which takes milliseconds while there is a leader.
 const ALLOCATION_TIME_MAX: Duration = Duration::from_secs(10);
@@ -44,41 +44,46 @@ const DRAIN_CALL_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct NetworksApi {
     registry: watch::Receiver<Registry>,
     receipts: watch::Sender<Receipts>,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     control: ControlApi,
 }
 
 impl NetworksApi {
-    /// Creates the service. [`follow`] keeps `registry` up to date.
+    /// Creates the service. [`track_registry`] keeps `registry` up to date.
     pub fn new(
         registry: watch::Receiver<Registry>,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         control: ControlApi,
     ) -> Self {
         Self {
             registry,
             receipts: watch::Sender::default(),
-            ledger,
+            store,
             control,
         }
     }
 
     /// Waits until the allocator has assigned an address to an attachment, or has failed.
     async fn outcome(&self, task: TaskId) -> Option<Result<String, ControlError>> {
-        let (mut state, mut cursor) = self.ledger.subscribe();
-        let is_its = |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
+        let (mut state, mut cursor) = self.store.subscribe();
+        let is_this_task =
+            |change: &Change| matches!(change, Change::Task(d) if d.latest().id == task);
         loop {
             if let Some(outcome) = attachment::outcome(&state, task) {
                 return Some(outcome);
             }
-            state = cursor.next_where(is_its).await?;
+            state = cursor.next_where(is_this_task).await?;
         }
     }
 }
 
 /// Updates the network registry from the committed feed, until `stop` is cancelled.
-pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: CancellationToken) {
-    let (state, mut cursor) = ledger.subscribe();
+pub async fn track_registry(
+    store: Arc<Ledger>,
+    out: watch::Sender<Registry>,
+    stop: CancellationToken,
+) {
+    let (state, mut cursor) = store.subscribe();
     let mut registry = Registry::new(&state);
     // Do not retain an old state while waiting.
     drop(state);
@@ -91,31 +96,31 @@ pub async fn follow(ledger: Arc<Ledger>, out: watch::Sender<Registry>, stop: Can
         let Some(news) = news else { return };
         if catch_up(&mut registry, &mut cursor, news) {
             out.send_replace(registry.clone());
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(BATCH_INTERVAL).await;
         }
     }
 }
 
 /// Applies all pending updates, and returns whether the registry changed.
 fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> bool {
-    let mut mattered = false;
+    let mut has_changed = false;
     let mut next = Some(news);
     while let Some(news) = next {
         match news {
             FeedItem::Afresh(state) => {
-                *registry = aside(state.tasks().len(), || Registry::new(&state));
-                mattered = true;
+                *registry = blocking_if_large(state.tasks().len(), || Registry::new(&state));
+                has_changed = true;
             }
             FeedItem::Commits(commits, state) => {
                 let changes = commits.iter().flat_map(|commit| &commit.changes);
-                aside(changes.clone().count(), || {
-                    changes.for_each(|change| mattered |= registry.observe(change, &state));
+                blocking_if_large(changes.clone().count(), || {
+                    changes.for_each(|change| has_changed |= registry.observe(change, &state));
                 });
             }
         }
         next = cursor.try_next();
     }
-    mattered
+    has_changed
 }
 
 /// Records which registry versions were sent to one node.
@@ -126,7 +131,7 @@ struct Listener {
 }
 
 impl Listener {
-    fn told(&self, version: u64, had_news: bool) {
+    fn record_sent(&self, version: u64, had_news: bool) {
         self.receipts.send_modify(|receipts| {
             receipts.told(self.node, version, had_news);
             if !self.confirms {
@@ -136,16 +141,16 @@ impl Listener {
     }
 }
 
-async fn tell(
+async fn stream_updates(
     mut registry: watch::Receiver<Registry>,
-    mut told: Told,
+    mut sent: Told,
     listener: Listener,
     out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
 ) {
     let mut is_first = true;
     loop {
         let known = registry.borrow_and_update().clone();
-        let news = told.news(&known);
+        let news = sent.news(&known);
         let is_new = is_first || !news.is_empty();
         let more = |news| pb::NetworkNews {
             more: true,
@@ -156,18 +161,18 @@ async fn tell(
             version: known.version(),
             ..<_>::default()
         });
-        listener.told(known.version(), is_new);
+        listener.record_sent(known.version(), is_new);
         for message in news.into_iter().map(more).chain(last) {
             if out.send(Ok(message)).await.is_err() {
                 return;
             }
         }
         is_first = false;
-        let goes_on = tokio::select! {
+        let is_open = tokio::select! {
             changed = registry.changed() => changed.is_ok(),
             () = out.closed() => false,
         };
-        if !goes_on {
+        if !is_open {
             return;
         }
     }
@@ -183,18 +188,18 @@ impl pb::networks_server::Networks for NetworksApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
-        let told = match request.get_ref().knows_encryption {
+        let sent = match request.get_ref().knows_encryption {
             true => Told::new(node),
             false => Told::of_older_node(node),
         };
-        let state = self.ledger.state();
+        let state = self.store.state();
         self.receipts.send_modify(|receipts| receipts.prune(&state));
         let listener = Listener {
             node,
             confirms: request.get_ref().confirms,
             receipts: self.receipts.clone(),
         };
-        tokio::spawn(tell(self.registry.clone(), told, listener, out));
+        tokio::spawn(stream_updates(self.registry.clone(), sent, listener, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -213,7 +218,7 @@ impl pb::networks_server::Networks for NetworksApi {
     ) -> Result<Response<pb::AwaitDrainResponse>, Status> {
         let task = request.get_ref().task_id.parse();
         let task = task.map_err(|_| Status::invalid_argument("invalid task ID"))?;
-        let (state, receipts) = (self.ledger.state(), self.receipts.subscribe());
+        let (state, receipts) = (self.store.state(), self.receipts.subscribe());
         let drained = drain::drained(&state, task, self.registry.clone(), receipts);
         let drained = tokio::time::timeout(DRAIN_CALL_TIME_MAX, drained).await;
         let late = || Status::unavailable("a node has not confirmed the change yet");
@@ -226,7 +231,7 @@ impl pb::networks_server::Networks for NetworksApi {
         request: Request<pb::FindNetworkRequest>,
     ) -> Result<Response<pb::FindNetworkResponse>, Status> {
         let state = self.control.read().await?;
-        let found = attachment::find(&state, &request.get_ref().name).or_refuse()?;
+        let found = attachment::find(&state, &request.get_ref().name).or_status()?;
         let network = found.map(|network| network.as_ref().into());
         Ok(Response::new(pb::FindNetworkResponse { network }))
     }
@@ -236,7 +241,8 @@ impl pb::networks_server::Networks for NetworksApi {
         request: Request<pb::AttachContainerRequest>,
     ) -> Result<Response<pb::AttachContainerResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let wanted = Attachment::try_from(request.into_inner()).map_err(|e| refusal(e.into()))?;
+        let wanted =
+            Attachment::try_from(request.into_inner()).map_err(|e| error_status(e.into()))?;
         let attach = |draft: &mut _| attachment::attach(draft, node, &wanted, &mut SystemEntropy);
         let task = self.control.edit(attach).await?.into_inner();
         let outcome = tokio::time::timeout(ALLOCATION_TIME_MAX, self.outcome(task)).await;
@@ -246,7 +252,7 @@ impl pb::networks_server::Networks for NetworksApi {
             let detach = |draft: &mut _| attachment::detach(draft, node, &wanted.endpoint);
             let _or_the_reaper = self.control.edit(detach).await;
         }
-        let (addr, state) = (outcome.or_refuse()?, self.control.read().await?);
+        let (addr, state) = (outcome.or_status()?, self.control.read().await?);
         let dual = state
             .networks()
             .get(wanted.network)
@@ -276,7 +282,7 @@ impl pb::networks_server::Networks for NetworksApi {
     ) -> Result<Response<pb::ReportDataPathResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let reported = types::data_path::DataPathReport::try_from(request.into_inner());
-        let reported = reported.map_err(|e| refusal(e.into()))?;
+        let reported = reported.map_err(|e| error_status(e.into()))?;
         let report =
             |draft: &mut _| data_path::report(draft, node, &reported, manager_store::clock::now());
         self.control.edit(report).await?;
@@ -325,13 +331,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_tables_that_a_manager_starts_with_are_not_kept() {
-        let ledger = Ledger::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
-        let first = Arc::downgrade(&ledger.state());
-        let (out, mut told) = watch::channel(Registry::new(&State::default()));
-        tokio::spawn(follow(ledger.clone(), out, CancellationToken::new()));
-        told.changed().await.unwrap();
-        ledger.restore(State::default());
+    async fn does_not_retain_the_initial_state() {
+        let store = Ledger::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
+        let first = Arc::downgrade(&store.state());
+        let (out, mut sent) = watch::channel(Registry::new(&State::default()));
+        tokio::spawn(track_registry(store.clone(), out, CancellationToken::new()));
+        sent.changed().await.unwrap();
+        store.restore(State::default());
         assert_eq!(first.strong_count(), 0);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use manager_store::Ledger;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 
@@ -22,6 +22,6 @@ impl pb::overview_server::Overview for OverviewApi {
         let state = self.1.visible(state.clone(), principal(&state)?);
         let rows = state.tasks().len() + state.services().len();
         let read = || control::overview::get(&state, request.get_ref());
-        Ok(Response::new(aside(rows, read)))
+        Ok(Response::new(blocking_if_large(rows, read)))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use autoscale::{Controller, Order, Outcomes};
 use manager_store::Ledger;
 use manager_store::clock::{self, Steady};
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use store::State;
 use tokio::sync::Notify;
 use tonic::codegen::BoxStream;
@@ -21,17 +21,17 @@ type Reply<T> = Result<Response<T>, Status>;
 /// The load statistics of the current leadership.
 #[derive(Default)]
 pub struct Scaling {
-    known: Mutex<Known>,
+    inner: Mutex<Inner>,
     /// Notified when a request arrives for a service that is scaled to zero.
-    called: Notify,
+    wake_requested: Notify,
 }
 
-struct Known {
+struct Inner {
     controller: Controller,
     clock: Steady,
 }
 
-impl Default for Known {
+impl Default for Inner {
     fn default() -> Self {
         Self {
             controller: Controller::default(),
@@ -41,45 +41,45 @@ impl Default for Known {
 }
 
 impl Scaling {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The responses of a route in the last minute.
     pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> Outcomes {
-        let known = self.known();
-        known.controller.of_route(service, route, known.clock.now())
+        let inner = self.inner();
+        inner.controller.of_route(service, route, inner.clock.now())
     }
 
     /// Resets the statistics for a new leadership. `clock` must be the clock of task statuses.
     pub(crate) fn begin(&self, clock: Option<Steady>) {
-        let mut known = self.known();
-        *known = Known::default();
-        known.clock = clock.unwrap_or(known.clock);
+        let mut inner = self.inner();
+        *inner = Inner::default();
+        inner.clock = clock.unwrap_or(inner.clock);
     }
 
     /// Returns the changes that are due. `cpu` returns the CPU usage of a task.
     pub(crate) fn plan(&self, state: &State, cpu: &dyn Fn(&Task) -> Option<u64>) -> Vec<Order> {
-        let mut known = self.known();
-        let now = known.clock.now();
-        known.controller.plan(state, now, cpu)
+        let mut inner = self.inner();
+        let now = inner.clock.now();
+        inner.controller.plan(state, now, cpu)
     }
 
     /// Records that a change was applied.
     pub(crate) fn confirm(&self, order: Order) {
-        self.known().controller.confirm(order);
+        self.inner().controller.confirm(order);
     }
 
     /// Completes when a request arrives for a service that is scaled to zero.
-    pub(crate) async fn called(&self) {
-        self.called.notified().await;
+    pub(crate) async fn wake_requested(&self) {
+        self.wake_requested.notified().await;
     }
 }
 
 /// Serves `swarm.v1.Scaling`.
 pub(crate) struct ScalingApi {
     pub(crate) control: ControlApi,
-    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) store: Arc<Ledger>,
     pub(crate) scaling: Arc<Scaling>,
 }
 
@@ -105,8 +105,10 @@ impl pb::scaling_server::Scaling for ScalingApi {
         _: Request<pb::ListAutoscalersRequest>,
     ) -> Reply<Self::ListAutoscalersStream> {
         let state = self.control.read().await?;
-        let list = || control::scaling::list(&state, &self.scaling.known().controller);
-        let all = aside(state.tasks().len(), list).into_iter().map(Ok);
+        let list = || control::scaling::list(&state, &self.scaling.inner().controller);
+        let all = blocking_if_large(state.tasks().len(), list)
+            .into_iter()
+            .map(Ok);
         Ok(Response::new(Box::pin(tokio_stream::iter(all))))
     }
 
@@ -114,12 +116,12 @@ impl pb::scaling_server::Scaling for ScalingApi {
         &self,
         request: Request<pb::TrafficReport>,
     ) -> Reply<pb::ReportTrafficResponse> {
-        let (node, state) = (Caller::of(&request)?.node_id()?, self.ledger.state());
+        let (node, state) = (Caller::of(&request)?.node_id()?, self.store.state());
         let report = control::scaling::report(request.into_inner());
-        let mut known = self.scaling.known();
-        let now = known.clock.now();
-        if known.controller.record(&state, node, now, &report) {
-            self.scaling.called.notify_one();
+        let mut inner = self.scaling.inner();
+        let now = inner.clock.now();
+        if inner.controller.record(&state, node, now, &report) {
+            self.scaling.wake_requested.notify_one();
         }
         Ok(Response::new(pb::ReportTrafficResponse {}))
     }

@@ -14,11 +14,11 @@ use wire::api;
 const PROTECTION_METADATA: &str = "swarm-protection-bin";
 
 /// How long `GetUnlockKey` waits for this manager to store a new key.
-const STORED_MAX: Duration = Duration::from_secs(3);
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adds the settings for encryption at rest to a join response.
-pub(crate) fn hand_on(state: &State, answer: &mut MetadataMap) {
+pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
     if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
         let mut value = MetadataValue::from_bytes(&protection.encode());
         value.set_sensitive(true);
@@ -27,14 +27,14 @@ pub(crate) fn hand_on(state: &State, answer: &mut MetadataMap) {
 }
 
 /// Applies the encryption settings of a join response to the local vault.
-pub(crate) fn take_over(answer: &MetadataMap, vault: &Vault) -> std::io::Result<()> {
-    let told = answer.get_bin(PROTECTION_METADATA);
-    let told = told.and_then(|value| Protection::decode(&value.to_bytes().ok()?));
-    told.map_or(Ok(()), |protection| vault.adopt(&protection))
+pub(crate) fn save_from_join_response(answer: &MetadataMap, vault: &Vault) -> std::io::Result<()> {
+    let protection = answer.get_bin(PROTECTION_METADATA);
+    let protection = protection.and_then(|value| Protection::decode(&value.to_bytes().ok()?));
+    protection.map_or(Ok(()), |protection| vault.adopt(&protection))
 }
 
 /// Returns the unlock key that the client sent with a cluster update, if any.
-pub(crate) fn chosen(request: &MetadataMap) -> Result<Option<Key>, Status> {
+pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status> {
     let read = |value: &MetadataValue<_>| {
         let key = value.to_bytes().ok().and_then(|key| Key::from_slice(&key));
         let invalid = || format!("{CHOSEN_KEY_METADATA}: expected 32 bytes");
@@ -45,12 +45,12 @@ pub(crate) fn chosen(request: &MetadataMap) -> Result<Option<Key>, Status> {
 
 /// Returns the unlock key, or an empty one. Waits briefly until a new key unlocks this manager,
 /// which may be restarted right away. It never withholds the key, which other managers may need.
-pub(crate) async fn shown(state: &State, vault: &Vault) -> Response<api::GetUnlockKeyResponse> {
+pub(crate) async fn get(state: &State, vault: &Vault) -> Response<api::GetUnlockKeyResponse> {
     let protection = state.cluster().and_then(|c| Protection::of(c));
     let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));
-    let deadline = tokio::time::Instant::now() + STORED_MAX;
+    let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
     while vault.unlock_key() != key && tokio::time::Instant::now() < deadline {
-        tokio::time::sleep(LOOK_PERIOD).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let mut answer = Response::new(api::GetUnlockKeyResponse {
         unlock_key: key.map(|key| key.expose().to_vec()).unwrap_or_default(),

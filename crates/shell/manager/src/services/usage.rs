@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::usage::{Reading, Usage};
 use manager_store::Ledger;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use transport::Caller;
@@ -62,6 +62,9 @@ impl pb::usage_server::Usage for UsageApi {
                 .known()
                 .get(self.0.start.elapsed(), request.get_ref())
         };
-        Ok(Response::new(aside(self.1.state().tasks().len(), read)))
+        Ok(Response::new(blocking_if_large(
+            self.1.state().tasks().len(),
+            read,
+        )))
     }
 }

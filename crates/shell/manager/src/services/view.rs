@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authority::Knocks;
+use authority::UnknownNodes;
 use consensus::Role;
 use manager_store::Ledger;
 use replica::{Disk, Status};
@@ -16,27 +16,27 @@ use types::{ClusterId, NodeId};
 /// A manager's view of its cluster.
 pub struct View {
     cluster_id: ClusterId,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     leader: watch::Receiver<Leader>,
-    standings: watch::Receiver<u64>,
-    knocks: Arc<Knocks>,
+    access_changes: watch::Receiver<u64>,
+    unknown_nodes: Arc<UnknownNodes>,
 }
 
 impl View {
-    /// Creates the view. [`follow_leader`] and [`follow_standings`] feed the two receivers.
+    /// Creates the view. [`track_leader`] and [`track_access_changes`] feed the two receivers.
     pub fn new(
         cluster_id: ClusterId,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         leader: watch::Receiver<Leader>,
-        standings: watch::Receiver<u64>,
-        knocks: Arc<Knocks>,
+        access_changes: watch::Receiver<u64>,
+        unknown_nodes: Arc<UnknownNodes>,
     ) -> Self {
         Self {
             cluster_id,
-            ledger,
+            store,
             leader,
-            standings,
-            knocks,
+            access_changes,
+            unknown_nodes,
         }
     }
 }
@@ -47,20 +47,20 @@ impl ClusterView for View {
     }
 
     fn standing(&self, node_id: NodeId) -> Standing {
-        let standing = control::node::standing(&self.ledger.state(), node_id);
+        let standing = control::node::standing(&self.store.state(), node_id);
         if standing == Standing::Unknown && *self.leader.borrow() == Leader::Here {
-            self.knocks.note(node_id);
+            self.unknown_nodes.record(node_id);
         }
         standing
     }
 
     fn role(&self, login: Login) -> Option<types::access::Role> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         Some(state.user_of(login, manager_store::clock::now())?.role)
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        self.standings.clone()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        self.access_changes.clone()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {
@@ -90,7 +90,7 @@ fn leader(status: &Status, ready: bool) -> Leader {
 }
 
 /// Publishes the current leader to `out`, until `stop` is cancelled.
-pub async fn follow_leader(
+pub async fn track_leader(
     mut status: watch::Receiver<Arc<Status>>,
     mut ready: watch::Receiver<bool>,
     out: watch::Sender<Leader>,
@@ -112,15 +112,15 @@ pub async fn follow_leader(
 }
 
 /// Increments `out` whenever a node's or user's access may have changed, until `stop` is cancelled.
-pub async fn follow_standings(
-    ledger: Arc<Ledger>,
+pub async fn track_access_changes(
+    store: Arc<Ledger>,
     out: watch::Sender<u64>,
     stop: CancellationToken,
 ) {
-    let (_, mut cursor) = ledger.subscribe();
+    let (_, mut cursor) = store.subscribe();
     loop {
         let changed = tokio::select! {
-            state = cursor.next_where(changes_standing) => state.is_some(),
+            state = cursor.next_where(affects_access) => state.is_some(),
             () = stop.cancelled() => false,
         };
         if !changed {
@@ -130,7 +130,7 @@ pub async fn follow_standings(
     }
 }
 
-fn changes_standing(change: &Change) -> bool {
+fn affects_access(change: &Change) -> bool {
     let Change::Node(diff) = change else {
         return matches!(change, Change::User(_));
     };

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::api;
 
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
 /// The number of buffered messages per watcher.
 const WATCH_QUEUE: usize = 16;
@@ -22,13 +22,13 @@ const WATCH_QUEUE: usize = 16;
 /// Serves watches.
 #[derive(Clone)]
 pub struct WatchApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
 }
 
 impl WatchApi {
     /// Creates the service.
-    pub fn new(ledger: Arc<Ledger>) -> Self {
-        Self { ledger }
+    pub fn new(store: Arc<Ledger>) -> Self {
+        Self { store }
     }
 }
 
@@ -53,11 +53,11 @@ async fn relay(
                 return;
             }
         }
-        let news = tokio::select! {
-            news = cursor.next() => news,
+        let update = tokio::select! {
+            update = cursor.next() => update,
             () = out.closed() => return,
         };
-        commits = match news {
+        commits = match update {
             Some(FeedItem::Commits(commits, _)) => commits,
             Some(FeedItem::Afresh(_)) => {
                 let text = "the watcher fell behind; list the objects and watch again";
@@ -79,11 +79,11 @@ impl api::watch_server::Watch for WatchApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
         let resume_from = request.resume_from;
-        let interest = Interest::new(request).or_refuse()?;
-        let (_, cursor) = self.ledger.subscribe();
+        let interest = Interest::new(request).or_status()?;
+        let (_, cursor) = self.store.subscribe();
         let start = match resume_from {
             None => Vec::new(),
-            Some(version) => match self.ledger.history(version.index, cursor.seen()) {
+            Some(version) => match self.store.history(version.index, cursor.seen()) {
                 Resume::Commits(commits) => commits,
                 Resume::Compacted => {
                     let text = format!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use control::backup;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::{Cursor, Ledger};
 use store::{Change, State};
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use types::NodeId;
 use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 use crate::volumes::move_relay::{Frames, Transfers};
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -27,7 +27,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(crate) struct BackupsApi {
     pub(crate) control: ControlApi,
-    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) store: Arc<Ledger>,
     pub(crate) transfers: Transfers,
 }
 
@@ -36,12 +36,12 @@ fn stream<T: Send + 'static>(all: Vec<T>) -> Response<BoxStream<T>> {
 }
 
 /// Sends a node all of its orders whenever one may have changed.
-async fn tell(
+async fn stream_orders(
     node: NodeId,
     (mut state, mut cursor): (Arc<State>, Cursor),
     out: mpsc::Sender<Result<pb::OperationOrders, Status>>,
 ) {
-    let is_its =
+    let involves_node =
         |change: &Change| matches!(change, Change::Operation(d) if d.latest().involves(node));
     loop {
         let orders = backup::orders(&state, node);
@@ -51,7 +51,7 @@ async fn tell(
             return;
         }
         let next = tokio::select! {
-            next = cursor.next_where(is_its) => next,
+            next = cursor.next_where(involves_node) => next,
             () = out.closed() => None,
         };
         let Some(next) = next else { return };
@@ -106,7 +106,7 @@ impl pb::backups_server::Backups for BackupsApi {
         request: Request<pb::GetRepositoryRequest>,
     ) -> Reply<pb::Repository> {
         let state = self.control.read().await?;
-        let found = backup::repository(&state, request.get_ref()).or_refuse()?;
+        let found = backup::repository(&state, request.get_ref()).or_status()?;
         Ok(Response::new(found))
     }
 
@@ -131,7 +131,7 @@ impl pb::backups_server::Backups for BackupsApi {
         request: Request<pb::ListOperationsRequest>,
     ) -> Reply<Self::ListOperationsStream> {
         let state = self.control.read().await?;
-        let all = backup::operations(&state, &request.get_ref().id).or_refuse()?;
+        let all = backup::operations(&state, &request.get_ref().id).or_status()?;
         Ok(stream(all))
     }
 
@@ -141,7 +141,9 @@ impl pb::backups_server::Backups for BackupsApi {
     ) -> Reply<Self::ListHealthStream> {
         let state = self.control.read().await?;
         let rows = state.services().len() + state.claims().len();
-        Ok(stream(aside(rows, || backup::health(&state, clock::now()))))
+        Ok(stream(blocking_if_large(rows, || {
+            backup::health(&state, clock::now())
+        })))
     }
 
     async fn watch(
@@ -152,7 +154,7 @@ impl pb::backups_server::Backups for BackupsApi {
         // A node undoes operations that are not listed, so the first list must not be stale.
         self.control.read().await?;
         let (out, stream) = mpsc::channel(1);
-        tokio::spawn(tell(node, self.ledger.subscribe(), out));
+        tokio::spawn(stream_orders(node, self.store.subscribe(), out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -160,7 +162,7 @@ impl pb::backups_server::Backups for BackupsApi {
         let node = Caller::of(&request)?.node_id()?;
         let mut frames = request.into_inner();
         let id = frames.message().await?.unwrap_or_default().operation_id;
-        let party = backup::party(&self.ledger.state(), &id, node).or_refuse()?;
+        let party = backup::party(&self.store.state(), &id, node).or_status()?;
         Ok(Response::new(self.transfers.join(party, frames)))
     }
 

@@ -2,7 +2,7 @@
 
 use control::volume;
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;
@@ -23,7 +23,7 @@ impl pb::volumes_server::Volumes for VolumesApi {
     async fn list(&self, request: Request<pb::ListLocalVolumesRequest>) -> Reply<Self::ListStream> {
         let state = self.0.read().await?;
         let rows = state.tasks().len() + state.services().len() + state.claims().len();
-        let all = aside(rows, || volume::list(&state, request.get_ref()));
+        let all = blocking_if_large(rows, || volume::list(&state, request.get_ref()));
         let stream = tokio_stream::iter(all.into_iter().map(Ok));
         Ok(Response::new(Box::pin(stream)))
     }

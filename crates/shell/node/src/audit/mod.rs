@@ -51,7 +51,7 @@ pub(crate) struct Audit<S> {
 #[derive(Default)]
 struct Refusals {
     since: Option<Instant>,
-    told: u32,
+    logged: u32,
     omitted: u64,
 }
 
@@ -86,7 +86,7 @@ impl<S> Layer<S> for AuditLayer {
 
 impl<S> Audit<S> {
     /// Starts to track a call, unless the manager that forwarded it already does.
-    fn follow(&self, request: &mut Request<Body>) -> Option<Call> {
+    fn track(&self, request: &mut Request<Body>) -> Option<Call> {
         let peer = request.extensions().get::<PeerInfo>()?.clone();
         let is_manager =
             matches!(&peer, PeerInfo::Node { identity, .. } if identity.role == NodeRole::Manager);
@@ -94,12 +94,12 @@ impl<S> Audit<S> {
             return None;
         }
         let row = policy::row(request.uri().path())?;
-        let is_told =
+        let is_logged =
             object::is_change(row) && tracing::enabled!(target: AUDIT_TARGET, tracing::Level::INFO);
         Some(Call {
             method: row.method,
             peer,
-            request: is_told.then(|| tap(request.body_mut())),
+            request: is_logged.then(|| tap(request.body_mut())),
             answer: None,
             refusals: self.refusals.clone(),
         })
@@ -133,7 +133,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let call = self.follow(&mut request);
+        let call = self.track(&mut request);
         let answered = self.inner.call(request);
         Box::pin(async move {
             let answer = answered.await?;
@@ -151,13 +151,13 @@ impl Refusals {
     /// Returns `None` to suppress a refusal, or else the number suppressed since the last one.
     fn admit(&mut self) -> Option<u64> {
         if self.since.is_none_or(|since| since.elapsed() >= WINDOW) {
-            (self.since, self.told) = (Some(Instant::now()), 0);
+            (self.since, self.logged) = (Some(Instant::now()), 0);
         }
-        if self.told == REFUSALS_MAX {
+        if self.logged == REFUSALS_MAX {
             self.omitted += 1;
             return None;
         }
-        self.told += 1;
+        self.logged += 1;
         Some(std::mem::take(&mut self.omitted))
     }
 }
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_beyond_the_rate_are_counted_in_the_next_one_that_is_told() {
+    fn rate_limits_refusals_and_counts_the_suppressed_ones() {
         let mut refusals = Refusals::default();
         assert_eq!((0..100).filter_map(|_| refusals.admit()).count(), 20);
         refusals.since = Instant::now().checked_sub(WINDOW);

@@ -15,10 +15,10 @@ use types::{Cluster, ClusterId, NodeId, NodeRole, SecretBytes, defaults};
 use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE};
 use crate::identity::key_files;
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 
 /// The first node's credentials and the seed of its cluster.
-pub struct Founded {
+pub struct NewCluster {
     /// Credentials of this node.
     pub node: NodeCredentials,
     /// The data from which the first leader creates the cluster.
@@ -33,16 +33,21 @@ fn failed(error: impl std::fmt::Display) -> NodeError {
 ///
 /// # Errors
 /// If key generation fails or the files cannot be written.
-pub fn found(dir: &StateDir, availability: Availability) -> Result<Founded, NodeError> {
-    let founded = generate(availability)?;
-    key_files::write(dir.vault(), ROOT_KEY_FILE, founded.seed.root_key.expose())?;
-    files::store(dir, &founded.node)?;
-    dir.bind_cluster(&founded.seed.cluster_id.to_string())?;
-    Ok(founded)
+// RENAME: create_cluster
+pub fn found(dir: &StateDir, availability: Availability) -> Result<NewCluster, NodeError> {
+    let new_cluster = generate(availability)?;
+    key_files::write(
+        dir.vault(),
+        ROOT_KEY_FILE,
+        new_cluster.seed.root_key.expose(),
+    )?;
+    files::store(dir, &new_cluster.node)?;
+    dir.bind_cluster(&new_cluster.seed.cluster_id.to_string())?;
+    Ok(new_cluster)
 }
 
 /// Creates a new cluster's root CA and a manager certificate.
-pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError> {
+pub(crate) fn generate(availability: Availability) -> Result<NewCluster, NodeError> {
     let now = clock::now();
     let root = RootCa::generate(now, Serial::draw(&mut SystemEntropy)).map_err(failed)?;
     let cluster_id = ClusterId::random(&mut SystemEntropy);
@@ -62,7 +67,7 @@ pub(crate) fn generate(availability: Availability) -> Result<Founded, NodeError>
         data_path_port: 0,
         encrypts_traffic: false,
     };
-    Ok(Founded { node, seed })
+    Ok(NewCluster { node, seed })
 }
 
 /// Issues a manager certificate, and returns it with its key.
@@ -94,11 +99,11 @@ pub(crate) fn certificate(
 ///
 /// # Errors
 /// If the state has no cluster object, or signing fails.
-pub(crate) async fn recertify(
-    tables: &store::State,
+pub(crate) async fn self_issue(
+    state: &store::State,
     node: NodeId,
 ) -> Result<NodeCredentials, NodeError> {
-    let cluster = tables
+    let cluster = state
         .cluster()
         .ok_or_else(|| failed("the replicated log holds no cluster"))?;
     let mut cluster = Cluster::clone(cluster);
@@ -107,7 +112,7 @@ pub(crate) async fn recertify(
     }
     let signing = Signing {
         cluster: &cluster,
-        shown: None,
+        client_credentials: None,
         now: clock::now(),
         serial: Serial::draw(&mut SystemEntropy),
     };
@@ -122,16 +127,16 @@ pub(crate) fn unfinished(
     dir: &StateDir,
     node: &NodeCredentials,
     availability: Availability,
-    memory: &Memory,
+    saved: &SavedState,
 ) -> Result<Option<Seed>, NodeError> {
     let path = dir.certificates().join(ROOT_KEY_FILE);
     if !path.exists() {
         return Ok(None);
     }
-    let pool = memory.address_pool.clone().unwrap_or_default();
+    let pool = saved.address_pool.clone().unwrap_or_default();
     Ok(Some(Seed {
-        data_path_port: memory.data_path_port,
-        encrypts_traffic: memory.encrypts_traffic,
+        data_path_port: saved.data_path_port,
+        encrypts_traffic: saved.encrypts_traffic,
         cluster_id: node.identity.cluster_id,
         root_cert: node.roots.pem().to_vec(),
         root_key: SecretBytes::new(key_files::read(dir.vault(), ROOT_KEY_FILE)?),
@@ -166,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_is_not_there_needs_no_removal() {
+    fn does_not_try_to_remove_a_missing_root_key() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = StateDir::open(temporary.path()).unwrap();
         // As on a read-only file system, every removal now fails with an error other than

@@ -16,14 +16,14 @@ use types::node::MANAGER_TIME_KEY;
 use wire::api::GetRootCaCertificateRequest;
 use wire::api::ca_client::CaClient;
 
-use crate::error::{NodeError, Skew};
+use crate::error::{ClockSkewError, NodeError};
 
 /// The maximum skew. It is half of what certificates tolerate, to leave a margin for later steps.
 pub(crate) const SKEW_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// How long a starting manager waits for the others' time. Unreachable ones must not delay the
 /// start.
-const ASK_MAX: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Simultaneous readings of two clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct Clocks {
 }
 
 /// Formats a time to the second.
-pub(crate) fn shown(at: Timestamp) -> String {
+pub(crate) fn format_time(at: Timestamp) -> String {
     let text = at.to_string();
     text.split('.').next().unwrap_or_default().replace('T', " ") + " UTC"
 }
@@ -50,9 +50,9 @@ impl Clocks {
         })
     }
 
-    fn error(&self, who: &'static str) -> Skew {
-        let (own, other) = (shown(self.own), shown(self.other));
-        Skew { own, other, who }
+    fn error(&self, who: &'static str) -> ClockSkewError {
+        let (own, other) = (format_time(self.own), format_time(self.other));
+        ClockSkewError { own, other, who }
     }
 
     fn is_ahead(&self) -> bool {
@@ -67,7 +67,7 @@ impl Clocks {
     ///
     /// # Errors
     /// If the clocks are too far apart.
-    pub(crate) fn check(self) -> Result<(), Skew> {
+    pub(crate) fn check(self) -> Result<(), ClockSkewError> {
         let who = "the manager";
         match self.is_ahead() || self.is_behind() {
             true => Err(self.error(who)),
@@ -77,7 +77,7 @@ impl Clocks {
 }
 
 /// Fails if the local clock is ahead of most responding managers, or behind most of them.
-fn judge(answers: &[Clocks]) -> Result<(), Skew> {
+fn check_majority(answers: &[Clocks]) -> Result<(), ClockSkewError> {
     let who = "most other managers";
     for off in [Clocks::is_ahead, Clocks::is_behind] {
         let wrong: Vec<_> = answers.iter().filter(|clocks| off(clocks)).collect();
@@ -113,30 +113,30 @@ pub(crate) async fn check_manager(others: Vec<String>) -> Result<(), NodeError> 
         }
     };
     // Late responses are ignored.
-    drop(tokio::time::timeout(ASK_MAX, all).await);
-    judge(&answers).map_err(NodeError::Clock)
+    drop(tokio::time::timeout(REQUEST_TIMEOUT, all).await);
+    check_majority(&answers).map_err(NodeError::Clock)
 }
 
 /// How often the wall clock is checked for jumps.
-pub(crate) const LOOK_PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Smaller jumps are routine NTP corrections, and are ignored.
 const STEP_MIN: Duration = Duration::from_secs(60);
 
 /// Detects jumps of the wall clock.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct JumpDetector {
     expected: Steady,
 }
 
-impl Watch {
+impl JumpDetector {
     pub(crate) fn start() -> Self {
         let expected = Steady::at(clock::now());
         Self { expected }
     }
 
     /// Returns the expected and the actual time if the clock has jumped since the last check.
-    pub(crate) fn look(&mut self) -> Option<(Timestamp, Timestamp)> {
+    pub(crate) fn detect(&mut self) -> Option<(Timestamp, Timestamp)> {
         let (expected, found) = (self.expected.now(), clock::now());
         let step = expected.since(found).max(found.since(expected));
         if step < STEP_MIN {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_hours_apart_are_named_both() {
+    fn skew_error_shows_both_times() {
         assert_eq!(clocks(1, 1).check(), Ok(()));
         let text = clocks(6, 1).check().unwrap_err().to_string();
         assert!(text.contains("2023-11-15 04:13:20 UTC"), "{text}");
@@ -171,10 +171,16 @@ mod tests {
     #[test]
     fn a_manager_is_wrong_only_if_most_others_agree_on_it() {
         let (right, wrong) = (clocks(1, 1), clocks(6, 1));
-        assert!(judge(&[]).is_ok());
-        assert!(judge(&[wrong]).is_err());
-        assert!(judge(&[wrong, right]).is_ok(), "one word against another");
-        assert!(judge(&[wrong, wrong, right]).is_err());
-        assert!(judge(&[wrong, clocks(1, 6)]).is_ok(), "they do not agree");
+        assert!(check_majority(&[]).is_ok());
+        assert!(check_majority(&[wrong]).is_err());
+        assert!(
+            check_majority(&[wrong, right]).is_ok(),
+            "one word against another"
+        );
+        assert!(check_majority(&[wrong, wrong, right]).is_err());
+        assert!(
+            check_majority(&[wrong, clocks(1, 6)]).is_ok(),
+            "they do not agree"
+        );
     }
 }

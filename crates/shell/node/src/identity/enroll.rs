@@ -23,19 +23,19 @@ use crate::error::NodeError;
 use crate::identity::clock_skew::Clocks;
 
 /// The timeout of each RPC, as in SwarmKit.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the certificate's status is polled. It is nearly always issued at once.
 const STATUS_ROUNDS_MAX: u32 = 6;
 
 /// How long a join is retried while the cluster is busy or has no leader.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long it is retried before the address is known to be a manager's.
-const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long it is retried while the port is closed. The manager may be restarting.
-const LISTENER_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSED_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delays between attempts. The jitter spreads out machines that join at the same time.
 const JOIN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
@@ -59,34 +59,34 @@ fn refused(addr: &str, status: &tonic::Status) -> NodeError {
     }
 }
 
-async fn timely<T>(
+async fn with_timeout<T>(
     addr: &str,
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<tonic::Response<T>, NodeError> {
-    match tokio::time::timeout(CALL_MAX, call).await {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(status)) => Err(refused(addr, &status)),
         Err(_) => Err(NodeError::Refused {
             addr: addr.to_owned(),
             text: format!(
                 "no answer within {} s; is it a manager?",
-                CALL_MAX.as_secs()
+                CALL_TIMEOUT.as_secs()
             ),
             transient: true,
         }),
     }
 }
 
-/// Retries an operation after transient errors. `passes` selects the transient dial errors.
+/// Retries an operation after transient errors. `is_retryable` selects the transient dial errors.
 async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
-    patience: Duration,
-    passes: fn(&DialError) -> bool,
+    timeout: Duration,
+    is_retryable: fn(&DialError) -> bool,
     attempt: impl Fn() -> F,
 ) -> Result<T, NodeError> {
-    let (deadline, mut backoff) = (Instant::now() + patience, JOIN_BACKOFF);
+    let (deadline, mut backoff) = (Instant::now() + timeout, JOIN_BACKOFF);
     let is_transient = |error: &NodeError| match error {
         NodeError::Refused { transient, .. } => *transient,
-        NodeError::Dial { source, .. } => passes(source),
+        NodeError::Dial { source, .. } => is_retryable(source),
         _ => false,
     };
     loop {
@@ -101,7 +101,7 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
 }
 
 /// Returns whether a previously reachable manager appears overloaded or restarting.
-fn is_away(error: &DialError) -> bool {
+fn is_temporarily_down(error: &DialError) -> bool {
     use DialError::{NotAManager, Other, Refused, Slow, Unreachable};
     matches!(
         error,
@@ -120,7 +120,7 @@ async fn download_root(
     let channel = dial(&dialer, addr).await?;
     let mut client = CaClient::new(channel);
     let request = api::GetRootCaCertificateRequest {};
-    let reply = timely(addr, client.get_root_ca_certificate(request)).await?;
+    let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
     let root = reply.into_inner().certificate;
     token
@@ -157,8 +157,8 @@ pub async fn first(
     let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
-    let contact = || retry(CONTACT_PATIENCE, is_slow, download);
-    let roots = Box::pin(retry(LISTENER_PATIENCE, is_closed, contact)).await?;
+    let contact = || retry(CONTACT_TIMEOUT, is_slow, download);
+    let roots = Box::pin(retry(CLOSED_PORT_TIMEOUT, is_closed, contact)).await?;
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
     let availability = api::node_spec::Availability::from(availability).into();
     let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
@@ -171,7 +171,7 @@ pub async fn first(
     let keys = Csr::generate().map_err(identity)?;
     let attempt =
         || async { obtain(addr, dial(&dialer, addr).await?, &roots, &keys, request).await };
-    retry(JOIN_PATIENCE, is_away, attempt).await
+    retry(JOIN_TIMEOUT, is_temporarily_down, attempt).await
 }
 
 /// Renews the certificate through a manager. `dialer` must present the current certificate.
@@ -217,13 +217,13 @@ async fn obtain(
     let mut asked = tonic::Request::new(request(csr.clone()));
     let version = MetadataValue::from_static(env!("CARGO_PKG_VERSION"));
     asked.metadata_mut().insert(OWN_AGENT_LABEL, version);
-    let issued = timely(addr, client.issue_node_certificate(asked)).await?;
+    let issued = with_timeout(addr, client.issue_node_certificate(asked)).await?;
     let issued = issued.into_inner();
     for _ in 0..STATUS_ROUNDS_MAX {
         let asked = api::NodeCertificateStatusRequest {
             node_id: issued.node_id.clone(),
         };
-        let reply = timely(addr, client.node_certificate_status(asked)).await?;
+        let reply = with_timeout(addr, client.node_certificate_status(asked)).await?;
         if let Some(chain) = signed(addr, reply.into_inner(), &csr)? {
             return checked(roots, &chain, key.clone());
         }

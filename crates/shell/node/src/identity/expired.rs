@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use manager::clock;
-use manager::offline::Replayed;
+use manager::offline::ReplayedLog;
 use pki::files::NodeCredentials;
 use storage::StateDir;
 use tokio::task::JoinSet;
@@ -18,7 +18,7 @@ use crate::error::NodeError;
 use crate::identity::{bootstrap, clock_skew};
 
 /// The request timeout. A manager without a leader reports that after five seconds.
-const ASK_MAX: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Returns whether a certificate has expired according to the local clock.
 pub(crate) fn has_expired(own: &pki::Identity) -> bool {
@@ -29,13 +29,13 @@ pub(crate) fn has_expired(own: &pki::Identity) -> bool {
 ///
 /// # Errors
 /// If the cluster rejects this node, or the local clock disagrees with the managers'.
-pub(crate) async fn ask(
+pub(crate) async fn request_from_leader(
     own: &NodeCredentials,
     managers: Vec<String>,
 ) -> Result<Option<NodeCredentials>, NodeError> {
     let (end, now) = (
-        clock_skew::shown(own.identity.not_after),
-        clock_skew::shown(clock::now()),
+        clock_skew::format_time(own.identity.not_after),
+        clock_skew::format_time(clock::now()),
     );
     if clock_skew::check_manager(managers.clone()).await.is_err() {
         return Err(NodeError::Expired { end, now });
@@ -50,7 +50,7 @@ pub(crate) async fn ask(
     let mut asked = JoinSet::new();
     for addr in managers {
         let (dialer, request) = (dialer.clone(), request.clone());
-        asked.spawn(tokio::time::timeout(ASK_MAX, async move {
+        asked.spawn(tokio::time::timeout(REQUEST_TIMEOUT, async move {
             let channel = dialer.connect(&addr).await;
             let channel = channel.map_err(|e| tonic::Status::unavailable(e.to_string()))?;
             AuthorityClient::new(channel).come_back(request).await
@@ -69,7 +69,7 @@ pub(crate) async fn ask(
                 if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
             {
                 let (end, why) = (end.clone(), status.message().to_owned());
-                outcome = Err(NodeError::NotTakenBack { end, why });
+                outcome = Err(NodeError::ReadmissionDenied { end, why });
             }
             Err(status) => tracing::info!(why = status.message(), "no new certificate yet"),
         }
@@ -81,13 +81,13 @@ pub(crate) async fn ask(
 /// expired one and keeps retrying, because the managers may start later.
 ///
 /// # Errors
-/// As [`ask`], or if a manager cannot sign for itself.
+/// As [`request_from_leader`], or if a manager cannot sign for itself.
 pub(crate) async fn at_start(
     dir: &StateDir,
     own: NodeCredentials,
     managers: Vec<String>,
 ) -> Result<NodeCredentials, NodeError> {
-    if let Some(renewed) = ask(&own, managers).await? {
+    if let Some(renewed) = request_from_leader(&own, managers).await? {
         tracing::warn!("the certificate had expired; the cluster has taken this node back");
         return Ok(renewed);
     }
@@ -109,7 +109,7 @@ pub(crate) async fn from_log(
     if !has_expired(&own.identity) || !dir.raft_log().exists() {
         return Ok(own);
     }
-    let log = Replayed::read(dir)?;
+    let log = ReplayedLog::read(dir)?;
     tracing::warn!("the certificate has expired; this manager renews its own");
-    bootstrap::recertify(&log.tables, own.identity.node_id).await
+    bootstrap::self_issue(&log.state, own.identity.node_id).await
 }

@@ -86,8 +86,8 @@ fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
 /// # Errors
 /// If a file cannot be written.
 pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeError> {
-    settle(dir)?;
-    if read_with(dir, CHAIN_FILE).is_ok_and(|files| files.hold(node)) {
+    finish_interrupted_store(dir)?;
+    if read_with(dir, CHAIN_FILE).is_ok_and(|files| files.matches(node)) {
         return Ok(());
     }
     let at = |name: &str| dir.certificates().join(name);
@@ -99,7 +99,7 @@ pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeEr
 }
 
 /// Completes a [`store`] that was interrupted after it replaced the key.
-fn settle(dir: &StateDir) -> Result<(), NodeError> {
+fn finish_interrupted_store(dir: &StateDir) -> Result<(), NodeError> {
     let staged = dir.certificates().join(STAGED_CHAIN_FILE);
     match read_with(dir, STAGED_CHAIN_FILE) {
         Ok(files) if files.is_pair() => rename(&staged, &dir.certificates().join(CHAIN_FILE)),
@@ -170,12 +170,12 @@ pub(crate) struct StoredFiles {
 /// # Errors
 /// If one is missing or cannot be read.
 pub(crate) fn load(dir: &StateDir) -> Result<StoredFiles, NodeError> {
-    settle(dir)?;
+    finish_interrupted_store(dir)?;
     read_with(dir, CHAIN_FILE)
 }
 
 /// Returns the unverified identity in the stored chain, even if the other files are lost.
-pub(crate) fn claimed(dir: &StateDir) -> Option<Identity> {
+pub(crate) fn unverified_identity(dir: &StateDir) -> Option<Identity> {
     [CHAIN_FILE, STAGED_CHAIN_FILE]
         .into_iter()
         .find_map(|name| {
@@ -200,11 +200,11 @@ impl StoredFiles {
     /// # Errors
     /// If they do not match, or the certificate is outside its validity period.
     pub(crate) fn check(self, now: Timestamp) -> Result<NodeCredentials, NodeError> {
-        let claimed = self.claimed();
+        let claimed = self.unverified_identity();
         let checked = NodeCredentials::check(&self.roots, &self.chain, self.key, now);
         checked.map_err(|error| match (error, claimed) {
             (CredentialsError::Refused(ChainError::Clock(_)), Some(claimed)) => {
-                out_of_time(&claimed, now)
+                validity_error(&claimed, now)
             }
             (error, _) => NodeError::Credentials(error),
         })
@@ -214,15 +214,17 @@ impl StoredFiles {
     ///
     /// # Errors
     /// If the files do not match, or the certificate is not valid yet.
-    pub(crate) fn check_but_clock(self) -> Result<NodeCredentials, NodeError> {
-        let end = self.claimed().map(|identity| identity.not_after);
+    pub(crate) fn check_ignoring_expiry(self) -> Result<NodeCredentials, NodeError> {
+        let end = self
+            .unverified_identity()
+            .map(|identity| identity.not_after);
         let now = manager::clock::now();
         self.check(end.map_or(now, |end| end.min(now)))
     }
 
     /// Returns whether the key matches the chain, ignoring the validity period.
     fn is_pair(&self) -> bool {
-        let Some(claimed) = self.claimed() else {
+        let Some(claimed) = self.unverified_identity() else {
             return false;
         };
         let now = manager::clock::now();
@@ -231,29 +233,29 @@ impl StoredFiles {
     }
 
     /// Returns whether the files contain these credentials.
-    fn hold(&self, node: &NodeCredentials) -> bool {
+    fn matches(&self, node: &NodeCredentials) -> bool {
         self.roots == node.roots.pem()
             && self.chain == node.chain.pem()
             && self.key.expose() == node.key.expose()
     }
 
     /// Returns the unverified identity in the chain.
-    pub(crate) fn claimed(&self) -> Option<Identity> {
+    pub(crate) fn unverified_identity(&self) -> Option<Identity> {
         NodeChain::parse(&self.chain).ok()?.claimed_identity().ok()
     }
 }
 
 /// Returns the error for a certificate that is outside its validity period.
-fn out_of_time(claimed: &Identity, now: Timestamp) -> NodeError {
-    let shown = crate::identity::clock_skew::shown;
+fn validity_error(claimed: &Identity, now: Timestamp) -> NodeError {
+    let format_time = crate::identity::clock_skew::format_time;
     match now < claimed.not_before {
         true => NodeError::NotYetValid {
-            begin: shown(claimed.not_before),
-            now: shown(now),
+            begin: format_time(claimed.not_before),
+            now: format_time(now),
         },
         false => NodeError::Expired {
-            end: shown(claimed.not_after),
-            now: shown(now),
+            end: format_time(claimed.not_after),
+            now: format_time(now),
         },
     }
 }
@@ -288,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_is_cut_short_leaves_a_key_with_its_chain() {
+    fn interrupted_renewal_leaves_a_matching_key_and_chain() {
         let (_temporary, dir, [first, second, third]) = renewals();
         let at = |name: &str| dir.certificates().join(name);
         // Interrupt the renewal before the key is written.

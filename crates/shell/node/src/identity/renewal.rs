@@ -63,7 +63,7 @@ impl Renewal {
 
     /// Reschedules after the wall clock has jumped. A failed renewal is retried at once, since the
     /// clock may have been the cause.
-    pub(crate) fn clock_turned(&mut self, identity: &Identity) {
+    pub(crate) fn clock_jumped(&mut self, identity: &Identity) {
         *self = match self.failures {
             0 => Self::plan(identity),
             _ => Self {
@@ -94,18 +94,18 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_failed_is_tried_at_once_when_the_clock_was_turned() {
+    fn clock_jump_retries_a_failed_renewal_at_once() {
         let identity = fresh();
         let mut renewal = Renewal::plan(&identity);
         assert!(renewal.is_due(true) && !renewal.is_due(false));
         renewal.failed(&identity);
         assert!(!renewal.is_due(true), "there is a pause after a failure");
-        renewal.clock_turned(&identity);
+        renewal.clock_jumped(&identity);
         assert!(renewal.is_due(false));
     }
 
     #[test]
-    fn what_the_cluster_wants_waits_for_a_minute_after_failures_and_not_for_the_long_pause() {
+    fn requested_renewal_has_a_shorter_backoff() {
         let identity = fresh();
         let mut renewal = Renewal::plan(&identity);
         for _ in 0..12 {
@@ -118,10 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn a_good_certificate_is_not_renewed_because_the_clock_was_turned() {
+    fn clock_jump_does_not_renew_a_valid_certificate() {
         let identity = fresh();
         let mut renewal = Renewal::plan(&identity);
-        renewal.clock_turned(&identity);
+        renewal.clock_jumped(&identity);
         assert!(renewal.is_due(true) && !renewal.is_due(false));
     }
 }

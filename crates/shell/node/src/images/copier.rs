@@ -25,9 +25,9 @@ const RETRY_BACKOFF: Backoff = Backoff::new(CHECK_PERIOD, Duration::from_secs(60
 const CHUNKS_MAX: usize = 4;
 
 /// Keeps copies while the cluster's settings ask for them.
-pub(crate) struct Copier {
-    store: ImageStore,
-    ledger: Arc<Ledger>,
+pub(crate) struct ImageCopier {
+    images: ImageStore,
+    store: Arc<Ledger>,
     executor: Arc<dyn Executor>,
     failures: BTreeMap<String, Failure>,
 }
@@ -38,11 +38,11 @@ struct Failure {
     retries: u32,
 }
 
-impl Copier {
+impl ImageCopier {
     pub(crate) fn new(manager: &Manager, executor: Arc<dyn Executor>) -> Self {
         Self {
-            store: manager.images(),
-            ledger: manager.ledger().clone(),
+            images: manager.images(),
+            store: manager.ledger().clone(),
             executor,
             failures: BTreeMap::new(),
         }
@@ -50,7 +50,7 @@ impl Copier {
 
     /// Runs as long as the manager does.
     pub(crate) async fn run(mut self) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         loop {
             let changed =
                 cursor.next_where(|c| matches!(c, Change::Service(_) | Change::Cluster(_)));
@@ -62,14 +62,14 @@ impl Copier {
     }
 
     async fn pass(&mut self) {
-        let state = self.ledger.state();
+        let state = self.store.state();
         let due = control::image::copies_due(&state);
         self.failures
             .retain(|image, _| due.contains_key(image.as_str()));
         for (image, spec) in due {
             let last = self.failures.get(image);
             let is_backing_off = |f: &Failure| f.at.elapsed() < RETRY_BACKOFF.delay(f.retries);
-            if self.ledger.leadership().is_none() || last.is_some_and(is_backing_off) {
+            if self.store.leadership().is_none() || last.is_some_and(is_backing_off) {
                 continue;
             }
             let retries = last.map_or(0, |last| last.retries.saturating_add(1));
@@ -81,7 +81,7 @@ impl Copier {
             }
             let errors = self.failures.iter();
             let errors = errors.map(|(image, failure)| (image.clone(), failure.why.clone()));
-            self.store.set_copy_errors(errors.collect());
+            self.images.set_copy_errors(errors.collect());
         }
     }
 
@@ -92,7 +92,7 @@ impl Copier {
             exported.map_err(|why| why.to_string())
         };
         let import = async {
-            let imported = transport::as_manager(self.store.import(&spec.image, chunks)).await;
+            let imported = transport::as_manager(self.images.import(&spec.image, chunks)).await;
             imported.map_err(|status| status.message().to_owned())
         };
         try_join(export, import).await.map(drop)

@@ -20,7 +20,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 type Client = ImageStoreClient<Channel>;
 
 /// Fetches images from the managers. Each call uses its own connection, to not delay heartbeats.
-pub(crate) struct Managers {
+pub(crate) struct ManagerImageSource {
     node: NodeId,
     connect: Arc<dyn Connect>,
     facts: watch::Receiver<Option<SessionFacts>>,
@@ -28,7 +28,7 @@ pub(crate) struct Managers {
     last: watch::Sender<Option<String>>,
 }
 
-impl fmt::Debug for Managers {
+impl fmt::Debug for ManagerImageSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("managers")
     }
@@ -45,7 +45,7 @@ fn retry(why: &str) -> ExecError {
     ))
 }
 
-impl Managers {
+impl ManagerImageSource {
     pub(crate) fn new(
         node: NodeId,
         connect: Arc<dyn Connect>,
@@ -125,7 +125,7 @@ async fn forward(
     }
 }
 
-impl ImageSource for Managers {
+impl ImageSource for ManagerImageSource {
     fn describe<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Result<Manifest, ExecError>> {
         Box::pin(async move {
             let ask = |mut client: Client| async move {

@@ -23,11 +23,11 @@ pub(crate) struct Tasks {
     /// The traffic statistics of the proxies.
     pub(crate) traffic: Arc<super::Traffic>,
     are_containers: bool,
-    known: Mutex<Known>,
+    inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Inner {
     addresses: BTreeMap<String, IpAddr>,
     /// Tasks that are stopping, which the leader's table may still list.
     draining: BTreeSet<String>,
@@ -39,12 +39,12 @@ impl Tasks {
             dir: super::dir(worker_dir),
             traffic: Arc::default(),
             are_containers: executor.name() == "docker",
-            known: Mutex::default(),
+            inner: Mutex::default(),
         })
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether `pid` still belongs to the container. PIDs and IP addresses may be reused.
@@ -67,8 +67,8 @@ impl Tasks {
     pub(super) async fn addresses(&self, table: &Table) -> BTreeMap<String, IpAddr> {
         let mut found = BTreeMap::new();
         for (id, task) in &table.tasks {
-            let known = self.known().addresses.get(id).copied();
-            let address = match known {
+            let inner = self.inner().addresses.get(id).copied();
+            let address = match inner {
                 // The proxy reaches it without an address.
                 _ if routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
                 _ if !self.runs(&task.container, task.pid) => None,
@@ -77,10 +77,10 @@ impl Tasks {
             };
             found.extend(address.map(|address| (id.clone(), address)));
         }
-        let mut known = self.known();
-        known.draining.retain(|id| table.tasks.contains_key(id));
-        found.retain(|id, _| !known.draining.contains(id));
-        known.addresses.clone_from(&found);
+        let mut inner = self.inner();
+        inner.draining.retain(|id| table.tasks.contains_key(id));
+        found.retain(|id, _| !inner.draining.contains(id));
+        inner.addresses.clone_from(&found);
         found
     }
 }
@@ -107,7 +107,7 @@ impl agent::Traffic for Tasks {
         Box::pin(async move {
             // Without this directory, the node has never run a proxy.
             while self.dir.exists() {
-                self.known().draining.insert(task.to_string());
+                self.inner().draining.insert(task.to_string());
                 let dir = self.dir.clone();
                 let count = move || proxy::open_requests(&dir, &task.to_string());
                 if tokio::task::spawn_blocking(count).await.unwrap_or(0) == 0 {

@@ -16,12 +16,12 @@ use tonic::transport::Channel;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::scaling_client::ScalingClient;
 
-use super::{Told, access_log};
+use super::{ProxyConfig, access_log};
 
-const TAKE_PERIOD: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval while a service is scaled to zero or the access log is enabled.
-const QUICK_TAKE_PERIOD: Duration = Duration::from_millis(250);
+const FAST_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 const REPORT_PERIOD: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,9 +35,9 @@ type Key = (String, String);
 /// The traffic of this node.
 #[derive(Default)]
 pub(crate) struct Traffic {
-    known: Mutex<Known>,
+    inner: Mutex<Inner>,
     /// Notified when a request arrives for a service that is scaled to zero.
-    called: Notify,
+    wake_requested: Notify,
 }
 
 /// The totals of one route since the daemon started.
@@ -51,7 +51,7 @@ pub(crate) struct Total {
 }
 
 #[derive(Default)]
-struct Known {
+struct Inner {
     /// Empty unless this is an entry node.
     totals: BTreeMap<Key, Total>,
     log_dropped: u64,
@@ -64,13 +64,13 @@ struct Unsent {
     /// The counts of each route, and the sum of its mean open requests in thousandths.
     routes: BTreeMap<Key, (Counts, u64)>,
     /// The number of samples.
-    takes: u64,
+    samples: u64,
     tasks: BTreeMap<String, (u64, u64)>,
 }
 
-impl Known {
+impl Inner {
     /// Keeps a total for each route, and one for the requests that match none.
-    fn follow(&mut self, entry: &Entry) {
+    fn sync_routes(&mut self, entry: &Entry) {
         let routes = entry.routes.iter();
         let routes = routes.map(|route| (route.address(), route.owner.clone()));
         let mut before = std::mem::take(&mut self.totals);
@@ -92,7 +92,7 @@ impl Known {
         if unsent.tasks.len().max(unsent.routes.len()) > UNSENT_MAX {
             *unsent = Unsent::default();
         }
-        unsent.takes += 1;
+        unsent.samples += 1;
         for figures in all {
             self.log_dropped = self.log_dropped.saturating_add(figures.log_dropped);
             for one in figures.routes {
@@ -117,7 +117,7 @@ impl Known {
         }
     }
 
-    fn is_called(&self, route: &routes::Route) -> bool {
+    fn has_requests(&self, route: &routes::Route) -> bool {
         let key = (route.address(), route.owner.id.clone());
         let unsent = self.unsent.as_ref().and_then(|all| all.routes.get(&key));
         unsent.is_some_and(|(counts, _)| counts.begun > 0)
@@ -130,7 +130,7 @@ impl From<Unsent> for pb::TrafficReport {
             |((route, service_id), (counts, means)): (Key, (Counts, u64))| pb::RouteTraffic {
                 route,
                 service_id,
-                open_milli: means / unsent.takes.max(1),
+                open_milli: means / unsent.samples.max(1),
                 active: counts.begun > 0 || counts.open_micros > 0,
                 responses: counts.responses(),
                 errors: counts.errors(),
@@ -159,26 +159,30 @@ fn take(dir: &Path) -> Vec<Figures> {
 }
 
 impl Traffic {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The totals of all routes, and the lines that the access log has lost.
     pub(crate) fn totals(&self) -> (Vec<Total>, u64) {
-        let known = self.known();
-        (known.totals.values().cloned().collect(), known.log_dropped)
+        let inner = self.inner();
+        (inner.totals.values().cloned().collect(), inner.log_dropped)
     }
 
     /// Collects statistics while this is an entry node.
-    pub(super) async fn collect(&self, dir: &Path, mut told: watch::Receiver<Told>) -> Infallible {
+    pub(super) async fn collect(
+        &self,
+        dir: &Path,
+        mut config: watch::Receiver<ProxyConfig>,
+    ) -> Infallible {
         loop {
-            let table = match &*told.borrow_and_update() {
-                Told::Table(table) => Some(table.clone()),
-                Told::Nothing | Told::Disabled => None,
+            let table = match &*config.borrow_and_update() {
+                ProxyConfig::Table(table) => Some(table.clone()),
+                ProxyConfig::Unknown | ProxyConfig::Disabled => None,
             };
             let Some(entry) = table.as_ref().and_then(|table| table.entry.as_ref()) else {
-                *self.known() = Known::default();
-                let _the_sender_outlives_this = told.changed().await;
+                *self.inner() = Inner::default();
+                let _the_sender_outlives_this = config.changed().await;
                 continue;
             };
             let dir = dir.to_owned();
@@ -186,24 +190,24 @@ impl Traffic {
             self.record(entry, taken.unwrap_or_default());
             let is_quick = entry.has_access_log || entry.routes.iter().any(|r| r.is_asleep());
             sleep(if is_quick {
-                QUICK_TAKE_PERIOD
+                FAST_SAMPLE_INTERVAL
             } else {
-                TAKE_PERIOD
+                SAMPLE_INTERVAL
             })
             .await;
         }
     }
 
     fn record(&self, entry: &Entry, figures: Vec<Figures>) {
-        let mut known = self.known();
-        known.follow(entry);
-        known.add(figures);
+        let mut inner = self.inner();
+        inner.sync_routes(entry);
+        inner.add(figures);
         if entry
             .routes
             .iter()
-            .any(|route| route.is_asleep() && known.is_called(route))
+            .any(|route| route.is_asleep() && inner.has_requests(route))
         {
-            self.called.notify_one();
+            self.wake_requested.notify_one();
         }
     }
 
@@ -211,8 +215,8 @@ impl Traffic {
     pub(super) async fn report(&self, channel: Channel) -> Result<(), Status> {
         let mut client = ScalingClient::new(channel);
         loop {
-            let _either_way = timeout(REPORT_PERIOD, self.called.notified()).await;
-            let unsent = self.known().unsent.take();
+            let _either_way = timeout(REPORT_PERIOD, self.wake_requested.notified()).await;
+            let unsent = self.inner().unsent.take();
             if let Some(unsent) = unsent {
                 let sent = client.report_traffic(pb::TrafficReport::from(unsent));
                 let sent = timeout(REPORT_TIMEOUT, sent).await;

@@ -33,7 +33,7 @@ const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
 pub(crate) struct Doctor {
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) credentials: Arc<Credentials>,
-    pub(crate) ledger: watch::Receiver<Option<Arc<Ledger>>>,
+    pub(crate) store: watch::Receiver<Option<Arc<Ledger>>>,
     pub(crate) managers: watch::Receiver<Vec<String>>,
     /// The advertised address, if it was chosen and no data path address was.
     pub(crate) advertised: Option<std::net::IpAddr>,
@@ -145,7 +145,7 @@ impl pb::doctor_server::Doctor for Doctor {
         &self,
         request: Request<pb::SurveyRequest>,
     ) -> Result<Response<pb::SurveyResponse>, Status> {
-        let state = self.ledger.borrow().as_ref().map(|ledger| ledger.state());
+        let state = self.store.borrow().as_ref().map(|store| store.state());
         let with_tasks = request.get_ref().with_tasks;
         let known = state.map(|state| survey::of_manager(&state, with_tasks));
         Ok(Response::new(pb::SurveyResponse {

@@ -35,17 +35,17 @@ pub(crate) struct Subject {
     pub node: NodeId,
 }
 
-type Tables = watch::Receiver<Option<Arc<Ledger>>>;
-type ManagerWatch = watch::Receiver<Option<crate::handle::Bearing>>;
+type StoreWatch = watch::Receiver<Option<Arc<Ledger>>>;
+type ManagerWatch = watch::Receiver<Option<crate::handle::RunningManager>>;
 
 /// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
 /// The most concurrent connections. They are unauthenticated, so the oldest is evicted.
-const READERS_MAX: usize = 16;
+const CONNECTIONS_MAX: usize = 16;
 
 /// The time limit of a connection, which serves one request.
-const READER_LIFE: Duration = Duration::from_secs(10);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Binds the metrics address, if one is configured.
 ///
@@ -66,8 +66,8 @@ pub(crate) async fn bind(addr: Option<SocketAddr>) -> Result<Option<TcpListener>
 pub(crate) async fn serve(
     listener: Option<TcpListener>,
     subject: Subject,
-    tables: Tables,
-    bearing: ManagerWatch,
+    store_watch: StoreWatch,
+    running_manager: ManagerWatch,
     traffic: Arc<Traffic>,
 ) -> Infallible {
     let Some(listener) = listener else {
@@ -84,7 +84,7 @@ pub(crate) async fn serve(
             }
         };
         readers.retain(|reader| !reader.is_finished());
-        if readers.len() >= READERS_MAX
+        if readers.len() >= CONNECTIONS_MAX
             && let Some(oldest) = readers.pop_front()
         {
             oldest.abort();
@@ -94,8 +94,8 @@ pub(crate) async fn serve(
         let reader = answer(
             stream,
             subject,
-            tables.clone(),
-            bearing.clone(),
+            store_watch.clone(),
+            running_manager.clone(),
             traffic.clone(),
         );
         readers.push_back(tokio::spawn(reader));
@@ -105,17 +105,23 @@ pub(crate) async fn serve(
 async fn answer(
     stream: TcpStream,
     subject: Subject,
-    tables: Tables,
-    bearing: ManagerWatch,
+    store_watch: StoreWatch,
+    running_manager: ManagerWatch,
     traffic: Arc<Traffic>,
 ) {
     let service = service_fn(move |request| {
-        std::future::ready(respond(&request, subject, &tables, &bearing, &traffic))
+        std::future::ready(respond(
+            &request,
+            subject,
+            &store_watch,
+            &running_manager,
+            &traffic,
+        ))
     });
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = tokio::time::timeout(READER_LIFE, served).await {
+    if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, served).await {
         tracing::debug!(%error, "a reader of metrics went away");
     }
 }
@@ -123,17 +129,17 @@ async fn answer(
 fn respond<B>(
     request: &Request<B>,
     subject: Subject,
-    tables: &Tables,
-    bearing: &ManagerWatch,
+    store_watch: &StoreWatch,
+    running_manager: &ManagerWatch,
     traffic: &Traffic,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match request.uri().path() {
         "/metrics" => {
-            let ledger = tables.borrow().clone();
-            let mut text = render(subject, ledger.as_deref());
-            if let (Some(ledger), Some(bearing)) = (ledger, &*bearing.borrow()) {
-                health(&mut text, &ledger, bearing.voter_progress.problems());
-                alerts::render(&mut text, &ledger.state(), &bearing.local.alerts);
+            let store = store_watch.borrow().clone();
+            let mut text = render(subject, store.as_deref());
+            if let (Some(store), Some(running_manager)) = (store, &*running_manager.borrow()) {
+                health(&mut text, &store, running_manager.voter_progress.problems());
+                alerts::render(&mut text, &store.state(), &running_manager.local.alerts);
             }
             crate::ingress::metrics::render(&mut text, traffic);
             (200, text)
@@ -150,7 +156,7 @@ fn respond<B>(
 }
 
 /// The metrics as text (Prometheus exposition format 0.0.4).
-fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
+fn render(subject: Subject, store: Option<&Ledger>) -> String {
     let mut out = String::new();
     let Subject { cluster, node } = subject;
     gauge(
@@ -159,22 +165,22 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
         "Constant 1.",
         [(format!("{{swarm_id=\"{cluster}\",node_id=\"{node}\"}}"), 1)],
     );
-    let is_manager = usize::from(ledger.is_some());
+    let is_manager = usize::from(store.is_some());
     gauge(
         &mut out,
         "swarm_node_manager",
         "1 on managers.",
         [(String::new(), is_manager)],
     );
-    let Some(ledger) = ledger else { return out };
-    let leads = usize::from(ledger.leadership().is_some());
+    let Some(store) = store else { return out };
+    let leads = usize::from(store.leadership().is_some());
     gauge(
         &mut out,
         "swarm_manager_leader",
         "1 on the leader.",
         [(String::new(), leads)],
     );
-    let state = ledger.state();
+    let state = store.state();
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
     crate::volumes::metrics::render(&mut out, &state);
@@ -189,14 +195,14 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
     out
 }
 
-fn health(out: &mut String, ledger: &Ledger, mut problems: Vec<Problem>) {
-    problems.extend(ledger.differ_since().map(Problem::TablesDiffer));
+fn health(out: &mut String, store: &Ledger, mut problems: Vec<Problem>) {
+    problems.extend(store.diverged_since().map(Problem::StateDiverged));
     let kinds = problems
         .iter()
         .map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
     let help = "1 for each problem that this manager has; `swarmctl cluster status` explains it.";
     gauge(out, "swarm_manager_problem", help, kinds);
-    let level = [(String::new(), ledger.state().feature_level() as usize)];
+    let level = [(String::new(), store.state().feature_level() as usize)];
     gauge(
         out,
         "swarm_manager_feature_level",
@@ -223,13 +229,13 @@ fn nodes_and_tasks(out: &mut String, state: &State) {
         .nodes()
         .iter()
         .filter(|n| n.status.state != NodeState::Down);
-    let troubled = up.filter_map(|n| types::network_status::trouble(n)).count();
+    let unhealthy = up.filter_map(|n| types::network_status::trouble(n)).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
     gauge(
         out,
         "swarm_manager_nodes_network_trouble",
         help,
-        [(String::new(), troubled)],
+        [(String::new(), unhealthy)],
     );
     let tasks = ALL_STATES.map(|s| (format!("{{state=\"{s}\"}}"), state.tasks().count(s)));
     let help = "Tasks by observed state.";
@@ -253,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_says_that_it_is_no_manager() {
+    fn worker_reports_that_it_is_not_a_manager() {
         let subject = Subject {
             cluster: ClusterId::MIN,
             node: NodeId::MIN,

@@ -8,13 +8,13 @@ use storage::{StateDir, Vault};
 
 use crate::error::NodeError;
 use crate::recovery::repair;
-use crate::serve::{self, Serving};
+use crate::serve::{self, ServerHandle};
 use crate::unlocker::Unlocker;
 
 /// A locked state directory, held by this process, and the control socket that takes its key.
 pub struct Locked {
     _dir: StateDir,
-    control: Serving,
+    control: ServerHandle,
     unlocker: Unlocker,
 }
 

@@ -9,23 +9,23 @@
 
 use std::net::SocketAddr;
 
-use manager::offline::{MEMBER_FILE, Replayed, member_of};
+use manager::offline::{MEMBER_FILE, ReplayedLog, member_of};
 use pki::files::{KEY_FILE, NodeCredentials};
 use storage::{StateDir, StateDirError};
 use types::NodeId;
 
-use crate::error::{LEAVING_DELETES, NodeError, RESTORE};
+use crate::error::{LEAVE_WARNING, NodeError, RESTORE_HINT};
 use crate::identity::{bootstrap, files};
-use crate::saved_state::{MEMORY_FILE, Memory};
+use crate::saved_state::{STATE_FILE, SavedState};
 
 /// Exists from the first change of a restore to its last. It holds the ids of the cluster and of
 /// the node whose identity is kept, since their files are moved away; otherwise it is empty.
 pub(super) const MARKER_FILE: &str = "restore-in-progress";
 
-fn replay(dir: &StateDir) -> Result<Option<Replayed>, manager::StartError> {
+fn replay(dir: &StateDir) -> Result<Option<ReplayedLog>, manager::StartError> {
     dir.raft_log()
         .exists()
-        .then(|| Replayed::read(dir))
+        .then(|| ReplayedLog::read(dir))
         .transpose()
 }
 
@@ -49,8 +49,8 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
         lost @ (Ok(None) | Err(StateDirError::Damaged { .. })) => lost,
         read => return Ok(read?),
     };
-    let of_log = || Some(replay(dir).ok()??.tables.cluster()?.id);
-    if let Some(id) = files::claimed(dir)
+    let of_log = || Some(replay(dir).ok()??.state.cluster()?.id);
+    if let Some(id) = files::unverified_identity(dir)
         .map(|own| own.cluster_id)
         .or_else(of_log)
     {
@@ -59,9 +59,9 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
         tracing::warn!(cluster = %id, "the file `cluster` was missing or damaged and is rebuilt");
         return Ok(Some(id.to_string()));
     }
-    let knows_managers = !Memory::load(dir)?.managers.is_empty();
+    let knows_managers = !SavedState::load(dir)?.managers.is_empty();
     if knows_managers || files::has_raft_state(dir) || dir.certificates().join(KEY_FILE).exists() {
-        return Err(NodeError::Remains {
+        return Err(NodeError::UnidentifiedCluster {
             dir: dir.root().display().to_string(),
         });
     }
@@ -70,8 +70,8 @@ pub(crate) fn cluster(dir: &StateDir) -> Result<Option<String>, NodeError> {
 
 /// Returns the directory's node ID, without reading the log.
 pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
-    let remembered = || Memory::load(dir).ok()?.node_id.parse().ok();
-    files::claimed(dir)
+    let remembered = || SavedState::load(dir).ok()?.node_id.parse().ok();
+    files::unverified_identity(dir)
         .map(|own| own.node_id)
         .or_else(remembered)
 }
@@ -80,29 +80,29 @@ pub(crate) fn node(dir: &StateDir) -> Option<NodeId> {
 ///
 /// # Errors
 /// If the directory belongs to no cluster or cannot be read.
-pub(crate) fn memory(dir: &StateDir) -> Result<Memory, NodeError> {
+pub(crate) fn saved(dir: &StateDir) -> Result<SavedState, NodeError> {
     if cluster(dir)?.is_none() {
         return Err(NodeError::NotMember {
             dir: dir.root().display().to_string(),
         });
     }
-    let mut memory = Memory::load(dir)?;
-    if memory != Memory::default() {
-        return Ok(memory);
+    let mut saved = SavedState::load(dir)?;
+    if saved != SavedState::default() {
+        return Ok(saved);
     }
     tracing::warn!(
-        "{MEMORY_FILE} is missing or damaged: addresses and executor that were given to this node \
+        "{STATE_FILE} is missing or damaged: addresses and executor that were given to this node \
          before count only if they are given again"
     );
     // A log that cannot be read is reported when the manager starts.
     if let Ok(Some(log)) = replay(dir) {
-        memory.managers = log.managers().collect();
+        saved.managers = log.managers().collect();
     }
-    let own = node(dir).and_then(|own| memory.managers.get(&own.to_string()));
+    let own = node(dir).and_then(|own| saved.managers.get(&own.to_string()));
     if let Some(port) = own.and_then(|addr| addr.rsplit_once(':')?.1.parse().ok()) {
-        memory.listen_addr = SocketAddr::from(([0, 0, 0, 0], port)).to_string();
+        saved.listen_addr = SocketAddr::from(([0, 0, 0, 0], port)).to_string();
     }
-    Ok(memory)
+    Ok(saved)
 }
 
 /// Issues new credentials for a manager whose files failed to load with `error`.
@@ -125,7 +125,7 @@ pub(crate) async fn credentials(
     let own = log
         .node_of(&dir.raft())
         .or_else(|| node(dir).filter(is_member));
-    let credentials = bootstrap::recertify(&log.tables, own.ok_or(error)?).await?;
+    let credentials = bootstrap::self_issue(&log.state, own.ok_or(error)?).await?;
     tracing::warn!("{lost}; this manager has made new certificate files from its log");
     Ok(credentials)
 }
@@ -146,7 +146,7 @@ pub(crate) fn member(dir: &StateDir, own: NodeId) -> Result<(), NodeError> {
         source,
     };
     if let Some(log) = replay(dir)?
-        && log.name_member(&raft, own).map_err(failed)?
+        && log.write_member_file(&raft, own).map_err(failed)?
     {
         tracing::warn!("{} was missing or damaged and is rebuilt", path.display());
     } else if path.exists() {
@@ -175,7 +175,7 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
             aside.display()
         );
     }
-    remedy += &format!("{RESTORE}, or ");
+    remedy += &format!("{RESTORE_HINT}, or ");
     remedy += &match source.end_mark() {
         Some(mark) => format!(
             "continue without what is missing: `rm {}` and `swarmd run{}`",
@@ -188,7 +188,7 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
         ),
         None => {
             let give_up = "give the cluster up: `swarmd leave --force` and `swarmd init`";
-            format!("{give_up} ({LEAVING_DELETES})")
+            format!("{give_up} ({LEAVE_WARNING})")
         }
     };
     NodeError::DamagedLog { damage, remedy }

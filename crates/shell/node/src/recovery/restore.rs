@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use manager::entropy::SystemEntropy;
 use manager::force_new_cluster;
-use manager::offline::{Replayed, last_entry};
+use manager::offline::{ReplayedLog, last_entry};
 use manager::peer_status;
 use pki::files::NodeCredentials;
 use seal::{Key, Protection};
@@ -24,7 +24,7 @@ use crate::config::{NodeConfig, RestoreOptions};
 use crate::error::NodeError;
 use crate::identity::{bootstrap, clock_skew, files, key_files};
 use crate::recovery::locked;
-use crate::saved_state::Memory;
+use crate::saved_state::SavedState;
 
 /// The summary of a restore, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,12 +40,12 @@ pub struct Restored {
 }
 
 /// A verified backup of the cluster state.
-pub struct Backup {
+pub struct StateBackup {
     header: Header,
-    tables: State,
+    state: State,
 }
 
-impl Backup {
+impl StateBackup {
     /// Reads and verifies a backup file.
     ///
     /// # Errors
@@ -55,8 +55,8 @@ impl Backup {
             .map_err(Into::into)
             .and_then(|file| wire::backup::read(file, key));
         let file = path.display().to_string();
-        let (header, tables) = read.map_err(|why| NodeError::Backup { file, why })?;
-        Ok(Self { header, tables })
+        let (header, state) = read.map_err(|why| NodeError::Backup { file, why })?;
+        Ok(Self { header, state })
     }
 
     /// Returns a human-readable summary.
@@ -67,9 +67,9 @@ impl Backup {
             managers,
             ..
         } = &self.header;
-        let (taken_at, managers) = (clock_skew::shown(*taken_at), managers.join(", "));
-        let tables = describe(&self.tables);
-        format!("Taken:     {taken_at} by version {version}\n{tables}\nManagers:  {managers}")
+        let (taken_at, managers) = (clock_skew::format_time(*taken_at), managers.join(", "));
+        let state = describe(&self.state);
+        format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}")
     }
 
     /// Restores the backup into `dir`, with this node as the only manager. A failed check changes
@@ -78,45 +78,50 @@ impl Backup {
         &self,
         dir: &StateDir,
         config: &NodeConfig,
-        memory: &mut Memory,
+        saved: &mut SavedState,
         options: RestoreOptions,
     ) -> Result<(NodeCredentials, Restored), NodeError> {
-        let cluster = self.tables.cluster().map(|cluster| cluster.id);
+        let cluster = self.state.cluster().map(|cluster| cluster.id);
         let cluster = cluster.filter(|_| !options.drill);
         let before = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
         let mut former = BTreeSet::new();
         let (own, seed, availability, kept) = if options.drill {
             // Drain the node, because the restored tasks would contact production systems.
-            let founded = bootstrap::generate(Availability::Drain)?;
-            (founded.node, Some(founded.seed), Availability::Drain, None)
+            let new_cluster = bootstrap::generate(Availability::Drain)?;
+            (
+                new_cluster.node,
+                Some(new_cluster.seed),
+                Availability::Drain,
+                None,
+            )
         } else {
             former.extend(self.header.managers.iter().cloned());
-            former.extend(memory.peers().map(|peer| peer.addr));
-            former.remove(&memory.advertise_addr);
+            former.extend(saved.peers().map(|peer| peer.addr));
+            former.remove(&saved.advertise_addr);
             if !options.allow_second_cluster {
                 self.require_lost(&former).await?;
             }
             let remembered = before
                 .remembered
-                .filter(|id| self.tables.nodes().contains(*id));
+                .filter(|id| self.state.nodes().contains(*id));
             let stated = before.node.or(remembered);
-            let kept = identity::of_machine(&self.tables, stated, config).await?;
+            let kept = identity::of_machine(&self.state, stated, config).await?;
             let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
-            let own = bootstrap::recertify(&self.tables, id).await?;
+            let own = bootstrap::self_issue(&self.state, id).await?;
             (own, None, config.availability, kept)
         };
-        let tables =
-            manager::state_backup::adopted(&self.tables, seed.as_ref(), &own, availability);
-        let tables = tables.map_err(|why| NodeError::Identity(why.to_string()))?;
+        let state =
+            manager::state_backup::restored_state(&self.state, seed.as_ref(), &own, availability);
+        let state = state.map_err(|why| NodeError::Identity(why.to_string()))?;
         let replaced = directory::begin(dir, cluster.zip(kept))?;
-        (memory.managers, memory.joined_through) = Default::default();
-        if let Err(error) = self.write(dir, memory, &own, tables, &former) {
+        (saved.managers, saved.joined_through) = Default::default();
+        if let Err(error) = self.write(dir, saved, &own, state, &former) {
             directory::abandon(dir, before.is_empty)?;
             return Err(error);
         }
         directory::finish(dir)?;
         let restored = Restored {
-            taken_at: clock_skew::shown(self.header.taken_at),
+            taken_at: clock_skew::format_time(self.header.taken_at),
             is_drill: options.drill,
             kept_node: kept,
             replaced,
@@ -127,20 +132,19 @@ impl Backup {
     fn write(
         &self,
         dir: &StateDir,
-        memory: &Memory,
+        saved: &SavedState,
         own: &NodeCredentials,
-        tables: State,
+        state: State,
         former: &BTreeSet<String>,
     ) -> Result<(), NodeError> {
-        memory.store(dir)?;
-        if let Some(protection) = tables.cluster().and_then(|c| Protection::of(c)) {
+        saved.store(dir)?;
+        if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
         }
-        let (id, addr) = (own.identity.node_id, memory.advertise_addr.clone());
-        manager::state_backup::write_log(dir, &self.header, tables, id, addr)?;
-        manager::former_managers::remember(&dir.raft(), former)
-            .map_err(manager::StartError::from)?;
+        let (id, addr) = (own.identity.node_id, saved.advertise_addr.clone());
+        manager::state_backup::write_log(dir, &self.header, state, id, addr)?;
+        manager::former_managers::save(&dir.raft(), former).map_err(manager::StartError::from)?;
         files::store(dir, own)?;
         Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
@@ -148,13 +152,13 @@ impl Backup {
     /// Checks that the former managers run no cluster. Uses the ID of one, since they reject other
     /// nodes.
     async fn require_lost(&self, addrs: &BTreeSet<String>) -> Result<(), NodeError> {
-        let mut nodes = self.tables.nodes().iter();
+        let mut nodes = self.state.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager);
         let Some(former) = former.map(|node| node.id) else {
             return Ok(());
         };
         let dialer = Dialer::member(Credentials::new(
-            bootstrap::recertify(&self.tables, former).await?,
+            bootstrap::self_issue(&self.state, former).await?,
         )?);
         match force_new_cluster::objection(&dialer, addrs, former).await {
             None => Ok(()),
@@ -171,11 +175,11 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
     files::must_exist(state_dir)?;
     let dir = StateDir::open(state_dir)?;
     locked::unlock(&dir, key)?;
-    let (last, log) = (last_entry(&dir)?, Replayed::read(&dir)?);
+    let (last, log) = (last_entry(&dir)?, ReplayedLog::read(&dir)?);
     let named = |(id, addr): (String, String)| {
         let name = id
             .parse()
-            .map_or(id, |id| peer_status::name(&log.tables, id));
+            .map_or(id, |id| peer_status::name(&log.state, id));
         format!("{name} ({addr})").escape_debug().to_string()
     };
     let managers: Vec<_> = log.managers().map(named).collect();
@@ -183,26 +187,26 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
         "Log:       term {}, index {}, last change {}\n{}\nManagers:  {}",
         last.term,
         last.index,
-        clock_skew::shown(log.tables.time()),
-        describe(&log.tables),
+        clock_skew::format_time(log.state.time()),
+        describe(&log.state),
         managers.join(", ")
     ))
 }
 
-fn describe(tables: &State) -> String {
+fn describe(state: &State) -> String {
     format!(
         "Cluster:   {}, feature level {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} networks, {} secrets, {} configs",
-        tables
+        state
             .cluster()
             .map(|cluster| cluster.id.to_string())
             .unwrap_or_default(),
-        tables.feature_level(),
-        tables.nodes().len(),
-        tables.services().len(),
-        tables.tasks().len(),
-        tables.networks().len(),
-        tables.secrets().len(),
-        tables.configs().len(),
+        state.feature_level(),
+        state.nodes().len(),
+        state.services().len(),
+        state.tasks().len(),
+        state.networks().len(),
+        state.secrets().len(),
+        state.configs().len(),
     )
 }

@@ -9,7 +9,7 @@ use crate::addresses::Addresses;
 
 impl Supervisor {
     /// Begins a round of discovery, if this node's manager knows no leader.
-    pub(super) fn look_for_managers(&mut self) {
+    pub(super) fn discover_managers(&mut self) {
         let leader = self.managing.as_ref().map(|m| m.manager.leader());
         if leader.is_none_or(|leader| *leader.borrow() != Leader::Unknown) {
             return;
@@ -24,18 +24,18 @@ impl Supervisor {
             .config
             .managers
             .iter()
-            .chain(self.memory.managers.values())
+            .chain(self.saved.managers.values())
             .chain(members.iter().map(|member| &member.addr))
             .collect();
         for addr in addrs {
             self.discovery
-                .ask(Dialer::member(self.credentials.clone()), own, addr.clone());
+                .probe(Dialer::member(self.credentials.clone()), own, addr.clone());
         }
     }
 
     /// Switches to the machine's new address if it has lost the advertised one, and returns whether
     /// it did. This stops the manager, which announces the new address when it restarts.
-    pub(super) async fn follow_address(&mut self) -> bool {
+    pub(super) async fn update_address(&mut self) -> bool {
         let had_address = std::mem::replace(&mut self.has_address, !self.addresses.is_foreign());
         if self.has_address {
             return false;
@@ -50,8 +50,8 @@ impl Supervisor {
             }
             return false;
         }
-        let settled = Addresses::settle(&self.config, &self.memory).ok();
-        let Some(new) = settled.filter(|new| new.advertise != *old) else {
+        let resolved = Addresses::resolve(&self.config, &self.saved).ok();
+        let Some(new) = resolved.filter(|new| new.advertise != *old) else {
             return false;
         };
         tracing::warn!(
@@ -59,9 +59,9 @@ impl Supervisor {
             new = new.advertise,
             "the address of this machine has changed"
         );
-        new.remember(&mut self.memory);
+        new.save_to(&mut self.saved);
         self.addresses = new;
-        self.keep();
+        self.save();
         self.stop_manager().await;
         true
     }

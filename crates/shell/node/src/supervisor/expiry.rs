@@ -10,19 +10,21 @@ use crate::identity::{bootstrap, clock_skew, expired};
 impl Supervisor {
     /// Returns whether the certificate is invalid according to the local clock. On a manager, this
     /// includes one that is not valid yet, which it may have signed before its clock was corrected.
-    pub(super) fn has_lapsed(&self) -> bool {
+    pub(super) fn has_invalid_certificate(&self) -> bool {
         let own = self.credentials.identity();
         let is_early = self.managing.is_some() && clock::now() < own.not_before;
         is_early || expired::has_expired(&own)
     }
 
     /// Obtains credentials to replace the invalid ones.
-    pub(super) async fn come_back(&self) -> Result<NodeCredentials, NodeError> {
+    pub(super) async fn replace_invalid_certificate(&self) -> Result<NodeCredentials, NodeError> {
         let own = self.credentials.current();
         let own = own.node();
         if !expired::has_expired(&own.identity) {
             clock_skew::check_manager(self.other_managers()).await?;
-        } else if let Some(renewed) = expired::ask(own, self.other_managers()).await? {
+        } else if let Some(renewed) =
+            expired::request_from_leader(own, self.other_managers()).await?
+        {
             return Ok(renewed);
         }
         let Some(managing) = &self.managing else {
@@ -31,6 +33,6 @@ impl Supervisor {
                 why: "it has expired, and no leader gives another yet".to_owned(),
             });
         };
-        bootstrap::recertify(&managing.manager.ledger().state(), own.identity.node_id).await
+        bootstrap::self_issue(&managing.manager.ledger().state(), own.identity.node_id).await
     }
 }

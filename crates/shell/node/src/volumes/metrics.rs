@@ -23,8 +23,8 @@ pub(crate) fn render(out: &mut String, state: &State) {
         help,
         times,
     );
-    let troubled = all.iter().filter(|health| !health.problem.is_empty());
-    let problems = troubled.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
+    let unhealthy = all.iter().filter(|health| !health.problem.is_empty());
+    let problems = unhealthy.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
     let help = "1 for each backup that has failed, is overdue or cannot run.";
     gauge(out, "swarm_backup_problem", help, problems);
 }

@@ -11,12 +11,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::config::NodeConfig;
 
 /// The runner of operations on volumes.
-pub(crate) struct Backups {
+pub(crate) struct VolumeRunner {
     task: JoinHandle<()>,
     stop: DropGuard,
 }
 
-impl Backups {
+impl VolumeRunner {
     /// Starts the runner, which keeps its journals below the agent's directory.
     pub(crate) fn start(
         config: &NodeConfig,

@@ -7,11 +7,11 @@ use types::NodeRole;
 use wire::api;
 use wire::swarm::v1 as pb;
 
-use crate::support::{self, Cluster, annotations, container, create, refused, spec, update};
+use crate::support::{self, Cluster, annotations, assert_refused, container, create, spec, update};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bad_service_is_refused_with_the_reason_and_nothing_is_made() {
-    let cluster = Cluster::found().await;
+async fn rejects_invalid_services_without_creating_them() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let changed = |change: fn(&mut api::ServiceSpec)| {
         let mut spec = spec("web", 1);
@@ -48,10 +48,10 @@ async fn a_bad_service_is_refused_with_the_reason_and_nothing_is_made() {
     ];
     for (field, change) in cases {
         let result = create(&mut control, changed(change)).await;
-        refused(result, Code::InvalidArgument, field);
+        assert_refused(result, Code::InvalidArgument, field);
     }
     let request = api::CreateServiceRequest { spec: None };
-    refused(
+    assert_refused(
         control.create_service(request).await,
         Code::InvalidArgument,
         "spec",
@@ -61,35 +61,35 @@ async fn a_bad_service_is_refused_with_the_reason_and_nothing_is_made() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_unique_updates_are_in_sequence_and_some_things_never_change() {
-    let cluster = Cluster::found().await;
+async fn enforces_unique_names_versions_and_immutable_fields() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let first = create(&mut control, spec("web", 0)).await.unwrap();
     let taken = create(&mut control, spec("WEB", 0)).await;
-    refused(
+    assert_refused(
         taken,
         Code::AlreadyExists,
         "name conflicts with an existing object",
     );
-    let no_way_back = rollback(&mut control, &first).await;
-    refused(
-        no_way_back,
+    let no_previous_spec = rollback(&mut control, &first).await;
+    assert_refused(
+        no_previous_spec,
         Code::FailedPrecondition,
         "does not have a previous spec",
     );
     let second = update(&mut control, &first, spec("web", 1)).await.unwrap();
     let stale = update(&mut control, &first, spec("web", 2)).await;
-    refused(stale, Code::FailedPrecondition, "update out of sequence");
+    assert_refused(stale, Code::FailedPrecondition, "update out of sequence");
     let renamed = update(&mut control, &second, spec("api", 1)).await;
-    refused(renamed, Code::Unimplemented, "renamed");
+    assert_refused(renamed, Code::Unimplemented, "renamed");
     let mut global = spec("web", 1);
     global.mode = Some(api::service_spec::Mode::Global(api::GlobalService {}));
     let other_mode = update(&mut control, &second, global).await;
-    refused(other_mode, Code::Unimplemented, "mode");
+    assert_refused(other_mode, Code::Unimplemented, "mode");
     let mut unknown = second.clone();
     unknown.id = types::ServiceId::MIN.to_string();
     let unknown = update(&mut control, &unknown, spec("web", 1)).await;
-    refused(unknown, Code::NotFound, "not found");
+    assert_refused(unknown, Code::NotFound, "not found");
     let second = support::service(&mut control, &second.id).await;
     let third = rollback(&mut control, &second).await.unwrap();
     assert_eq!(third.spec.and_then(|s| s.mode), spec("web", 0).mode);
@@ -112,8 +112,8 @@ async fn rollback(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_never_come_back_and_stay_while_they_are_used() {
-    let cluster = Cluster::found().await;
+async fn secret_data_is_never_returned_and_used_secrets_cannot_be_removed() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let secret_spec = api::SecretSpec {
         annotations: Some(annotations("key")),
@@ -158,7 +158,7 @@ async fn secrets_never_come_back_and_stay_while_they_are_used() {
         spec: Some(other_data),
     };
     let changed = control.update_secret(changed).await;
-    refused(
+    assert_refused(
         changed,
         Code::InvalidArgument,
         "only updates to Labels are allowed",
@@ -167,7 +167,7 @@ async fn secrets_never_come_back_and_stay_while_they_are_used() {
         secret_id: secret.id,
     };
     let in_use = control.remove_secret(remove.clone()).await;
-    refused(
+    assert_refused(
         in_use,
         Code::InvalidArgument,
         "secret 'key' is in use by the following service: web",
@@ -180,8 +180,8 @@ async fn secrets_never_come_back_and_stay_while_they_are_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_object_shows_tokens_and_never_keys_and_keeps_its_rules() {
-    let cluster = Cluster::found().await;
+async fn cluster_object_hides_keys_and_validates_updates() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let list = control.list_clusters(api::ListClustersRequest::default());
     let found = list.await.unwrap().into_inner().clusters.remove(0);
@@ -210,13 +210,13 @@ async fn the_cluster_object_shows_tokens_and_never_keys_and_keeps_its_rules() {
             spec: Some(spec),
             rotation: None,
         };
-        refused(control.update_cluster(request).await, code, text);
+        assert_refused(control.update_cluster(request).await, code, text);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_does_not_fit_the_log_costs_nobody_the_leader() {
-    let cluster = Cluster::found().await;
+async fn oversized_change_does_not_cause_an_election() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let term = async || {
         let mut cluster = cluster.first.cluster().await;
@@ -226,7 +226,7 @@ async fn a_change_that_does_not_fit_the_log_costs_nobody_the_leader() {
     let before = term().await;
     let mut huge = spec("web", 1);
     container(&mut huge).env = vec![format!("A={}", "x".repeat(3 << 20))];
-    refused(
+    assert_refused(
         create(&mut control, huge).await,
         Code::InvalidArgument,
         "in the log",
@@ -237,7 +237,7 @@ async fn a_change_that_does_not_fit_the_log_costs_nobody_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_runs_is_removed_only_by_force_and_the_last_manager_stays() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let id = ready.node_id.to_string();
@@ -246,16 +246,16 @@ async fn a_node_that_runs_is_removed_only_by_force_and_the_last_manager_stays() 
         force: false,
     };
     let running = control.remove_node(request).await;
-    refused(
+    assert_refused(
         running,
         Code::FailedPrecondition,
         "is not down and can't be removed",
     );
     let own = cluster.ready.node_id.to_string();
     let last = support::set_role(&mut control, &own, NodeRole::Worker).await;
-    refused(last, Code::FailedPrecondition, "last manager");
+    assert_refused(last, Code::FailedPrecondition, "last manager");
     let member = support::remove_node(&mut control, &own).await;
-    refused(member, Code::FailedPrecondition, "must be demoted");
+    assert_refused(member, Code::FailedPrecondition, "must be demoted");
     let web = create(&mut control, spec("web", 4)).await.unwrap();
     support::running(&mut control, &web.id, 4).await;
     support::remove_node(&mut control, &id).await.unwrap();

@@ -9,7 +9,9 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ExecCommand, ExecInput};
 
-use crate::support::{Cluster, Machine, create, eventually, refused, running, soon, spec};
+use crate::support::{
+    Cluster, Machine, assert_refused, create, eventually, running, spec, with_timeout,
+};
 
 /// Runs a command with the input `read`, and returns its output and its last message.
 async fn run(
@@ -24,20 +26,20 @@ async fn run(
         takes_input: true,
         ..ExecCommand::default()
     };
-    let (told, inputs) = mpsc::channel(16);
+    let (sender, inputs) = mpsc::channel(16);
     let data = read
         .iter()
         .map(|text| Input::Data((*text).to_owned().into()));
     let inputs_of_it = std::iter::once(Input::Command(command)).chain(data);
     for input in inputs_of_it.chain([Input::End(true)]) {
-        let told = told.try_send(ExecInput { input: Some(input) });
-        told.expect("there is room for a few");
+        let sender = sender.try_send(ExecInput { input: Some(input) });
+        sender.expect("there is room for a few");
     }
     let mut exec = ExecClient::new(through.channel().await);
-    let said = exec.run(ReceiverStream::new(inputs)).await?;
-    let (mut said, mut text) = (said.into_inner(), String::new());
+    let output = exec.run(ReceiverStream::new(inputs)).await?;
+    let (mut output, mut text) = (output.into_inner(), String::new());
     loop {
-        let message = soon("what the command says", said.message()).await?;
+        let message = with_timeout("what the command says", output.message()).await?;
         match message.and_then(|message| message.output) {
             Some(Output::Stdout(data)) => text += &String::from_utf8_lossy(&data),
             Some(Output::Taken(_)) => {}
@@ -47,8 +49,8 @@ async fn run(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
-    let cluster = Cluster::found().await;
+async fn exec_works_through_any_manager() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
@@ -57,14 +59,14 @@ async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
     for task in &tasks {
         // A node may start its tasks before it connects to the exec broker.
         eventually("its node takes commands", async || {
-            let said = run(&cluster.first, &task.id, &["say"], &[]).await;
-            let is_early = said.is_err_and(|status| status.code() == Code::FailedPrecondition);
+            let output = run(&cluster.first, &task.id, &["say"], &[]).await;
+            let is_early = output.is_err_and(|status| status.code() == Code::FailedPrecondition);
             (!is_early).then_some(())
         })
         .await;
         for through in [&cluster.first, &second] {
-            let said = run(through, &task.id, &["say", "it"], &["a", "b"]).await;
-            let (text, end) = said.unwrap();
+            let output = run(through, &task.id, &["say", "it"], &["a", "b"]).await;
+            let (text, end) = output.unwrap();
             assert_eq!((&*text, end), ("say it\nab", Some(Output::ExitCode(0))));
         }
     }
@@ -83,9 +85,9 @@ async fn a_command_runs_where_its_task_is_whichever_manager_is_asked() {
         (!asked.as_ref().is_err_and(is_offered)).then_some(asked)
     })
     .await;
-    refused(asked, Code::FailedPrecondition, "node w1 takes no commands");
+    assert_refused(asked, Code::FailedPrecondition, "node w1 takes no commands");
     let asked = run(&second, "nobody", &["say"], &[]).await;
-    refused(asked, Code::NotFound, "task nobody not found");
+    assert_refused(asked, Code::NotFound, "task nobody not found");
     let asked = run(&second, &away.id, &[], &[]).await;
-    refused(asked, Code::InvalidArgument, "name a command");
+    assert_refused(asked, Code::InvalidArgument, "name a command");
 }

@@ -7,12 +7,12 @@ use wire::api::dispatcher_client::DispatcherClient;
 use wire::api::node_ca_client::NodeCaClient;
 use wire::api::raft_membership_client::RaftMembershipClient;
 
-use crate::support::{Cluster, Machine, join, refused, remove_node, set_role};
+use crate::support::{Cluster, Machine, assert_refused, join, remove_node, set_role};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_tokens_and_addresses_are_refused_in_one_sentence() {
-    let cluster = Cluster::found().await;
-    let other = Cluster::found().await;
+    let cluster = Cluster::init().await;
+    let other = Cluster::init().await;
     let mut machine = Machine::new("w1");
     let (token, first) = (&cluster.worker_token, &cluster.first);
     let cut = &token[..token.len() - 3];
@@ -37,8 +37,8 @@ async fn wrong_tokens_and_addresses_are_refused_in_one_sentence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotated_token_counts_from_then_on_and_the_other_one_stays() {
-    let cluster = Cluster::found().await;
+async fn rotation_replaces_only_the_selected_token() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let list = control.list_clusters(api::ListClustersRequest::default());
     let found = list.await.unwrap().into_inner().clusters.remove(0);
@@ -78,7 +78,7 @@ fn request(csr: &pki::Csr) -> tonic::Request<api::IssueNodeCertificateRequest> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_renews_by_itself_until_its_node_is_removed() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
@@ -99,14 +99,14 @@ async fn a_certificate_renews_by_itself_until_its_node_is_removed() {
     assert_eq!(status.certificate.unwrap().csr, csr.pem().as_bytes());
     remove_node(&mut control, &id).await.unwrap();
     let again = ca.issue_node_certificate(request(&csr)).await;
-    refused(
+    assert_refused(
         again,
         Code::PermissionDenied,
         "was removed from the cluster",
     );
     let mut dispatcher = DispatcherClient::new(channel);
     let session = dispatcher.session(api::SessionRequest::default()).await;
-    refused(
+    assert_refused(
         session,
         Code::PermissionDenied,
         "was removed from the cluster",
@@ -114,8 +114,8 @@ async fn a_certificate_renews_by_itself_until_its_node_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_demoted_manager_cannot_come_back_by_its_old_certificate() {
-    let cluster = Cluster::found().await;
+async fn demoted_manager_cannot_rejoin_with_its_old_certificate() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, ready) = cluster.join("m2", NodeRole::Manager).await;
     cluster.voters(&cluster.first, 2).await;
@@ -130,29 +130,29 @@ async fn a_demoted_manager_cannot_come_back_by_its_old_certificate() {
     let status = back.await.expect_err("it must not come back");
     // The message depends on whether the role manager has updated the role yet.
     assert_eq!(status.code(), Code::PermissionDenied);
-    let said = status.message();
+    let output = status.message();
     let known = ["is a worker", "is not a manager any more"];
-    assert!(known.iter().any(|k| said.contains(k)), "{said}");
+    assert!(known.iter().any(|k| output.contains(k)), "{output}");
     second.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_that_nobody_can_dial_does_not_join_the_log() {
-    let cluster = Cluster::found().await;
+async fn raft_join_rejects_an_invalid_address() {
+    let cluster = Cluster::init().await;
     let own = cluster.first.credentials();
     let mut members = RaftMembershipClient::new(cluster.dial(own).await);
     let addr = String::from("nonsense");
     let joined = members.join(api::JoinRequest { addr }).await;
-    refused(joined, Code::InvalidArgument, "not an address");
+    assert_refused(joined, Code::InvalidArgument, "not an address");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_may_not_call_what_managers_call() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     let channel = cluster.dial(worker.credentials()).await;
     let mut control = api::control_client::ControlClient::new(channel);
     let listed = control.list_nodes(api::ListNodesRequest::default()).await;
-    refused(listed, Code::PermissionDenied, "may not call");
+    assert_refused(listed, Code::PermissionDenied, "may not call");
 }

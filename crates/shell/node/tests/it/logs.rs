@@ -8,7 +8,8 @@ use wire::api::log_broker_client::LogBrokerClient;
 use wire::api::logs_client::LogsClient;
 
 use crate::support::{
-    Cluster, create, eventually, refused, remove_node, running, service, soon, spec, update,
+    Cluster, assert_refused, create, eventually, remove_node, running, service, spec, update,
+    with_timeout,
 };
 
 fn chatty(name: &str, replicas: u64) -> api::ServiceSpec {
@@ -45,7 +46,7 @@ async fn subscribe(
 async fn read(mut stream: Streaming<api::SubscribeLogsMessage>) -> (Vec<String>, Option<Status>) {
     let mut tasks = Vec::new();
     loop {
-        match soon("a line or the end", stream.message()).await {
+        match with_timeout("a line or the end", stream.message()).await {
             Ok(Some(message)) => {
                 let of = message.messages.into_iter().filter_map(|m| m.context);
                 tasks.extend(of.map(|context| context.task_id));
@@ -63,8 +64,8 @@ fn sorted(mut ids: Vec<String>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_task_of_a_service_is_read_once_and_a_node_that_is_gone_costs_its_own_lines() {
-    let cluster = Cluster::found().await;
+async fn reads_all_tasks_and_warns_of_an_unavailable_node() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let web = create(&mut control, chatty("web", 4)).await.unwrap();
@@ -87,12 +88,12 @@ async fn every_task_of_a_service_is_read_once_and_a_node_that_is_gone_costs_its_
     })
     .await;
     let unknown = subscribe(&cluster, &types::ServiceId::MIN.to_string(), false).await;
-    refused(unknown, Code::NotFound, "not found");
+    assert_refused(unknown, Code::NotFound, "not found");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     cluster.voters(&cluster.first, 2).await;
@@ -102,7 +103,10 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
     let mut seen = Vec::new();
     let mut lines = async |count: usize| {
         while seen.len() < count {
-            let message = soon("a line", stream.message()).await.unwrap().unwrap();
+            let message = with_timeout("a line", stream.message())
+                .await
+                .unwrap()
+                .unwrap();
             let of = message.messages.into_iter().filter_map(|m| m.context);
             seen.extend(of.map(|context| context.task_id));
             seen = sorted(std::mem::take(&mut seen));
@@ -126,7 +130,7 @@ async fn following_shows_tasks_that_come_later_and_ends_with_leadership() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
@@ -151,7 +155,7 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
         };
         logs.subscribe_logs(request).await.unwrap().into_inner()
     };
-    let subscription = soon("a subscription", listening.message()).await;
+    let subscription = with_timeout("a subscription", listening.message()).await;
     let subscription_id = subscription.unwrap().unwrap().id;
     let line = |node_id: &str, task_id: &str| api::PublishLogsMessage {
         subscription_id: subscription_id.clone(),
@@ -169,18 +173,18 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
     let other = cluster.ready.node_id.to_string();
     for foreign in [line(&other, ""), line(&own, &task.id)] {
         let published = broker.publish_logs(tokio_stream::once(foreign)).await;
-        refused(published, Code::PermissionDenied, "only its own logs");
+        assert_refused(published, Code::PermissionDenied, "only its own logs");
     }
     let mut guessed = line(&own, "");
     guessed.subscription_id = "sub0000000000000001".into();
     let published = broker.publish_logs(tokio_stream::once(guessed)).await;
-    refused(published, Code::NotFound, "no log subscription");
+    assert_refused(published, Code::NotFound, "no log subscription");
     let (lines, stream) = tokio::sync::mpsc::channel(1);
     lines.send(line(&own, "")).await.unwrap();
     let stream = tokio_stream::wrappers::ReceiverStream::new(stream);
     let open = tokio::spawn(async move { broker.publish_logs(stream).await });
     remove_node(&mut control, &own).await.unwrap();
-    let cut = soon("the end of the lines", open).await.unwrap();
+    let cut = with_timeout("the end of the lines", open).await.unwrap();
     // Either the authorization layer or the broker ends the stream.
     let cut = cut.expect_err("the lines of a removed node must be refused");
     assert!(
@@ -188,9 +192,9 @@ async fn a_node_publishes_its_own_lines_only_and_is_cut_off_when_it_is_removed()
         "{cut}"
     );
     assert!(cut.message().contains("removed"), "{cut}");
-    match soon("the end of the subscriptions", listening.message()).await {
+    match with_timeout("the end of the subscriptions", listening.message()).await {
         Ok(None) => {}
-        other => drop(refused(other, Code::PermissionDenied, "removed")),
+        other => drop(assert_refused(other, Code::PermissionDenied, "removed")),
     }
     drop(reader);
 }

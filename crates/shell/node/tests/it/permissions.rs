@@ -12,7 +12,8 @@ use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::{api, swarm::v1 as pb};
 
 use crate::support::{
-    Cluster, Machine, create, eventually, node, refused, remove_node, running, set_role, soon, spec,
+    Cluster, Machine, assert_refused, create, eventually, node, remove_node, running, set_role,
+    spec, with_timeout,
 };
 
 /// Drains a stream and returns its final status.
@@ -26,13 +27,13 @@ async fn end_of<T: Send + 'static>(mut stream: Streaming<T>) -> Status {
             }
         }
     };
-    soon("the end of the stream", end).await
+    with_timeout("the end of the stream", end).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_old_certificate_of_a_demoted_manager_opens_nothing_and_what_it_had_open_ends() {
+async fn demotion_denies_manager_calls_and_ends_open_streams() {
     const GONE: &str = "is not a manager any more";
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let web = create(&mut control, spec("web", 1)).await.unwrap();
     let (second, ready) = cluster.join("m2", NodeRole::Manager).await;
@@ -67,13 +68,13 @@ async fn the_old_certificate_of_a_demoted_manager_opens_nothing_and_what_it_had_
     set_role(&mut control, &id, NodeRole::Worker).await.unwrap();
     let ended = tokio::join!(end_of(watch), end_of(lines), end_of(progress));
     for status in [ended.0, ended.1, ended.2] {
-        refused::<()>(Err(status), Code::PermissionDenied, GONE);
+        assert_refused::<()>(Err(status), Code::PermissionDenied, GONE);
     }
     let mut stolen = ControlClient::new(channel.clone());
     let listed = stolen.list_nodes(api::ListNodesRequest::default()).await;
-    refused(listed, Code::PermissionDenied, GONE);
+    assert_refused(listed, Code::PermissionDenied, GONE);
     let watch = watching.watch(api::WatchRequest::default()).await;
-    refused(watch, Code::PermissionDenied, GONE);
+    assert_refused(watch, Code::PermissionDenied, GONE);
     // Worker calls remain allowed with the old certificate.
     let mut dispatcher = DispatcherClient::new(channel);
     let session = dispatcher.session(api::SessionRequest::default()).await;
@@ -81,8 +82,8 @@ async fn the_old_certificate_of_a_demoted_manager_opens_nothing_and_what_it_had_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_removed_node_had_open_ends() {
-    let cluster = Cluster::found().await;
+async fn removal_ends_the_nodes_open_streams() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let id = ready.node_id.to_string();
@@ -92,9 +93,9 @@ async fn what_a_removed_node_had_open_ends() {
     let session = session.await.unwrap().into_inner();
     remove_node(&mut control, &id).await.unwrap();
     let end = end_of(session).await;
-    let said = end.message();
+    let output = end.message();
     assert!(
-        said.contains("removed") || said.contains("not part of the cluster"),
+        output.contains("removed") || output.contains("not part of the cluster"),
         "{end}"
     );
 }
@@ -128,8 +129,8 @@ async fn rotate(manager: &Machine, id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_asked_to_has_a_new_certificate_soon_and_its_tasks_do_not_notice() {
-    let cluster = Cluster::found().await;
+async fn certificate_rotation_does_not_restart_tasks() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let web = create(&mut control, spec("web", 4)).await.unwrap();
@@ -155,12 +156,12 @@ async fn a_node_that_is_asked_to_has_a_new_certificate_soon_and_its_tasks_do_not
     let request = pb::RotateCertificateRequest { node_id: id };
     let mut client = cluster.first.cluster().await;
     let unknown = client.rotate_certificate(request).await;
-    refused(unknown, Code::NotFound, "not found");
+    assert_refused(unknown, Code::NotFound, "not found");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_that_cannot_be_stored_is_used_and_is_stored_when_that_is_possible() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     let id = ready.node_id.to_string();
@@ -185,8 +186,8 @@ async fn a_certificate_that_cannot_be_stored_is_used_and_is_stored_when_that_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_store_what_it_is_told_goes_on_and_stores_it_when_that_is_possible() {
-    let cluster = Cluster::found().await;
+async fn node_runs_while_saving_fails_and_retries() {
+    let cluster = Cluster::init().await;
     let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     // The file cannot be replaced, as on a full disk.
@@ -195,30 +196,30 @@ async fn a_node_that_cannot_store_what_it_is_told_goes_on_and_stores_it_when_tha
     worker.listen = Machine::new("elsewhere").listen;
     worker.resume().await;
     std::fs::remove_dir(&obstacle).unwrap();
-    let told = worker.listen.to_string();
+    let new_addr = worker.listen.to_string();
     eventually("it is stored", async || {
         let stored = storage::read_small_file(&worker.state_dir().join("state.json"));
         let text = String::from_utf8(stored.ok()??).ok()?;
-        text.contains(&told).then_some(())
+        text.contains(&new_addr).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sole_manager_renews_its_certificate_although_nobody_listens_where_it_advertises() {
+async fn sole_manager_renews_despite_an_unreachable_advertise_address() {
     let mut machine = Machine::new("m1");
     let config = NodeConfig {
         advertise_addr: Some("127.7.7.7:9".to_owned()),
         ..machine.config(Start::Init)
     };
-    let ready = soon("a ready node", machine.try_start_as(config)).await;
+    let ready = with_timeout("a ready node", machine.try_start_as(config)).await;
     let id = ready.expect("it starts").node_id.to_string();
     rotate(&machine, &id).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_of_tasks_leaves_out_what_was_not_asked_for() {
-    let cluster = Cluster::found().await;
+async fn task_summary_omits_the_spec() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let web = create(&mut control, spec("web", 3)).await.unwrap();
     running(&mut control, &web.id, 3).await;

@@ -7,7 +7,7 @@ use wire::api;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
-use crate::support::{Cluster, create, eventually, service, soon, spec, update};
+use crate::support::{Cluster, create, eventually, service, spec, update, with_timeout};
 
 fn placed(name: &str, replicas: u64, constraint: &str) -> api::ServiceSpec {
     let mut spec = spec(name, replicas);
@@ -28,7 +28,7 @@ async fn last_of(mut stream: tonic::Streaming<pb::ServiceProgress>) -> pb::Servi
         }
         last
     };
-    soon("the end of the stream", settled).await
+    with_timeout("the end of the stream", settled).await
 }
 
 /// Waits until a service settles, and returns its progress.
@@ -44,7 +44,7 @@ async fn settled(watcher: &mut ClusterClient<Channel>, id: &str) -> pb::ServiceP
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
     let nowhere = placed("web", 2, "node.hostname == nowhere");
@@ -63,7 +63,7 @@ async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
             }
         }
     };
-    let blocked = soon("a reason", blocked).await;
+    let blocked = with_timeout("a reason", blocked).await;
     assert!(
         blocked.blocked_by.contains("constraint"),
         "{}",
@@ -97,7 +97,7 @@ async fn a_task_that_fits_nowhere_says_why_until_it_fits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_whose_tasks_may_stay_under_another_placement_has_converged() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
     let web = create(&mut control, spec("web", 1)).await.unwrap();
@@ -111,8 +111,8 @@ async fn a_service_whose_tasks_may_stay_under_another_placement_has_converged() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_on_every_node_has_not_converged_before_it_runs() {
-    let cluster = Cluster::found().await;
+async fn global_service_converges_only_when_it_runs() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
     let mut everywhere = spec("agent", 0);
@@ -124,7 +124,7 @@ async fn a_service_on_every_node_has_not_converged_before_it_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut watcher = cluster.first.cluster().await;
     let mut failing = spec("job", 1);
@@ -147,7 +147,7 @@ async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
             }
         }
     };
-    let last = soon("the last attempt to end", not_converged).await;
+    let last = with_timeout("the last attempt to end", not_converged).await;
     assert_eq!(
         last.phase(),
         pb::service_progress::Phase::Failed,
@@ -158,7 +158,7 @@ async fn a_service_has_failed_when_its_last_attempt_has_and_not_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_are_read_in_pages_without_gaps() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let web = create(&mut control, spec("web", 25)).await.unwrap();
     let tasks = crate::support::running(&mut control, &web.id, 25).await;

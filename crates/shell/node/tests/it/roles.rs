@@ -9,8 +9,8 @@ use wire::api;
 use wire::swarm::v1 as pb;
 
 use crate::support::{
-    Cluster, Machine, create, eventually, node, refused, run, running, service, set_role, soon,
-    spec,
+    Cluster, Machine, assert_refused, create, eventually, node, run, running, service, set_role,
+    spec, with_timeout,
 };
 
 async fn no_log_is_left(worker: &Machine) {
@@ -27,7 +27,7 @@ async fn no_log_is_left(worker: &Machine) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_lost() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let web = create(&mut control, spec("web", 6)).await.unwrap();
     let (mut second, two) = cluster.join("w2", NodeRole::Worker).await;
@@ -42,7 +42,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
         .await
         .list_nodes(api::ListNodesRequest::default())
         .await;
-    refused(
+    assert_refused(
         refusal,
         Code::FailedPrecondition,
         "this node is not a manager",
@@ -94,7 +94,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_was_killed_while_it_was_demoted_removes_the_log_when_it_is_back() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     for name in ["raft/log", "raft.retired-1/log"] {
@@ -109,7 +109,7 @@ async fn a_worker_that_was_killed_while_it_was_demoted_removes_the_log_when_it_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_leaders_keeps_everything() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (second, two) = cluster.join("m2", NodeRole::Manager).await;
     let (_third, _) = cluster.join("m3", NodeRole::Manager).await;
@@ -145,12 +145,12 @@ async fn a_change_of_leaders_keeps_everything() {
         node_id: types::NodeId::MIN.to_string(),
     };
     let unknown = client.transfer_leadership(unknown).await;
-    refused(unknown, Code::NotFound, "not a voting manager");
+    assert_refused(unknown, Code::NotFound, "not a voting manager");
 }
 
 /// Demotes a stopped manager, and checks that it restarts as a worker.
 async fn demoted_while_down(keeps_its_log: bool) {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (_second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
@@ -192,7 +192,7 @@ async fn a_manager_that_was_demoted_while_it_was_down_is_ready_as_a_worker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (_second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
     let id = three.node_id.to_string();
@@ -230,7 +230,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_again() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, _) = cluster.join("m3", NodeRole::Manager).await;
@@ -250,7 +250,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
         Err(error) => error,
         Ok(_) => {
             let ended = third.node.as_mut().unwrap().ended();
-            soon("its end", ended).await.unwrap_err()
+            with_timeout("its end", ended).await.unwrap_err()
         }
     };
     assert!(matches!(error, NodeError::OldCopy(_)), "{error:?}");
@@ -258,8 +258,8 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_more_failure_than_the_managers_bear_is_prevented() {
-    let cluster = Cluster::found().await;
+async fn rejects_a_demotion_that_would_lose_the_quorum() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
@@ -274,13 +274,13 @@ async fn one_more_failure_than_the_managers_bear_is_prevented() {
     .await;
     let id = three.node_id.to_string();
     let demoted = set_role(&mut control, &id, NodeRole::Worker).await;
-    refused(demoted, Code::FailedPrecondition, "loss of quorum");
+    assert_refused(demoted, Code::FailedPrecondition, "loss of quorum");
     third.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_switched_off_comes_back_with_everything() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, _) = cluster.join("m3", NodeRole::Manager).await;

@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 use wire::api;
 use wire::api::control_client::ControlClient;
 
-use crate::support::{Cluster, annotations, create, eventually, refused, running, spec};
+use crate::support::{Cluster, annotations, assert_refused, create, eventually, running, spec};
 
 type Control = ControlClient<Channel>;
 
@@ -32,13 +32,13 @@ fn raft(spec: &mut api::ClusterSpec) -> &mut api::RaftConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_timing_of_the_log_is_refused_by_name_and_may_be_left_out() {
-    let cluster = Cluster::found().await;
+async fn raft_ticks_cannot_be_changed_but_may_be_omitted() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let changed = change(&mut control, |spec| raft(spec).election_tick += 1).await;
-    refused(changed, Code::Unimplemented, "spec.raft.election_tick");
+    assert_refused(changed, Code::Unimplemented, "spec.raft.election_tick");
     let changed = change(&mut control, |spec| raft(spec).heartbeat_tick += 1).await;
-    refused(changed, Code::Unimplemented, "spec.raft.heartbeat_tick");
+    assert_refused(changed, Code::Unimplemented, "spec.raft.heartbeat_tick");
     let kept = change(&mut control, |spec| {
         raft(spec).election_tick = 0;
         raft(spec).heartbeat_tick = 0;
@@ -50,7 +50,7 @@ async fn the_timing_of_the_log_is_refused_by_name_and_may_be_left_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tasks_that_name_no_log_driver_get_that_of_the_cluster() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let driver = api::Driver {
         name: "json-file".to_owned(),
@@ -76,7 +76,7 @@ async fn tasks_that_name_no_log_driver_get_that_of_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_are_made_as_often_and_kept_as_long_as_the_settings_say() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let set = change(&mut control, |spec| {
         raft(spec).snapshot_interval = 10;

@@ -3,13 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
-use node::{Memory, Start};
+use node::{SavedState, Start};
 use pki::files::{CHAIN_FILE, KEY_FILE, ROOT_FILE};
 use types::NodeRole;
 
 use crate::support::{Cluster, Machine, join, run, set_role};
 
-fn assert_says(error: &str, parts: &[&str]) {
+fn assert_message(error: &str, parts: &[&str]) {
     for part in parts {
         assert!(error.contains(part), "{part:?} is missing in {error:?}");
     }
@@ -18,47 +18,47 @@ fn assert_says(error: &str, parts: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_belongs_to_one_cluster_and_one_process() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let first = &mut cluster.first;
     let mut again = first.config(run(false));
     again.control_socket = first.dir.path().join("other.sock");
     let Err(second) = node::Node::start(again).await else {
         panic!("a second process on one directory");
     };
-    assert_says(&second.to_string(), &["in use by process", "--state-dir"]);
+    assert_message(&second.to_string(), &["in use by process", "--state-dir"]);
     first.node.take().unwrap().stop().await.unwrap();
     let id = cluster.ready.cluster_id.to_string();
     let error = first.fails(Start::Init).await;
-    assert_says(&error, &["cannot init", &id, "swarmd run", "swarmd leave"]);
+    assert_message(&error, &["cannot init", &id, "swarmd run", "swarmd leave"]);
     let token = cluster.worker_token.clone();
     let to_itself = Start::Join {
         token,
         addr: first.listen.to_string(),
     };
-    assert_says(&first.fails(to_itself).await, &["cannot join", &id]);
+    assert_message(&first.fails(to_itself).await, &["cannot join", &id]);
     let error = Machine::new("new").fails(run(false)).await;
-    assert_says(
+    assert_message(
         &error,
         &["belongs to no cluster", "swarmd init", "swarmd join"],
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_taken_is_found_out_before_anything_is_made() {
+async fn detects_address_conflicts_before_creating_state() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut machine = Machine::new("m1");
     let free = std::mem::replace(&mut machine.listen, taken.local_addr().unwrap());
     let error = machine.fails(Start::Init).await;
-    assert_says(&error, &["the port is in use by another process"]);
+    assert_message(&error, &["the port is in use by another process"]);
     machine.listen = free;
     let mut metrics = machine.config(Start::Init);
     metrics.metrics_addr = Some(taken.local_addr().unwrap());
     let Err(error) = node::Node::start(metrics).await else {
         panic!("two on one port");
     };
-    assert_says(&error.to_string(), &["--metrics-addr"]);
+    assert_message(&error.to_string(), &["--metrics-addr"]);
     let socket = tokio::net::UnixListener::bind(machine.socket()).unwrap();
-    assert_says(
+    assert_message(
         &machine.fails(Start::Init).await,
         &["another process answers there"],
     );
@@ -84,7 +84,7 @@ async fn a_node_that_has_stopped_holds_none_of_its_ports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_files_are_named() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let (mut machine, _) = cluster.join("w1", NodeRole::Worker).await;
     machine.stop().await;
     let certificates = machine.state_dir().join("certificates");
@@ -93,9 +93,9 @@ async fn damaged_files_are_named() {
         let whole = fs::read(&path).unwrap();
         fs::write(&path, "garbage").unwrap();
         let error = machine.fails(run(false)).await;
-        assert_says(&error, &["restore the file", "swarmd leave"]);
+        assert_message(&error, &["restore the file", "swarmd leave"]);
         fs::remove_file(&path).unwrap();
-        assert_says(&machine.fails(run(false)).await, &[name, "is missing"]);
+        assert_message(&machine.fails(run(false)).await, &[name, "is missing"]);
         fs::write(&path, whole).unwrap();
     }
     machine.resume().await;
@@ -106,7 +106,7 @@ async fn damaged_files_are_named() {
         machine.state_dir().join("raft/elsewhere"),
     )
     .unwrap();
-    assert_says(
+    assert_message(
         &machine.fails(run(false)).await,
         &["its log is gone", "from a backup"],
     );
@@ -121,8 +121,8 @@ async fn damaged_files_are_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_identity_of_another_cluster_is_refused() {
-    let mut cluster = Cluster::found().await;
-    let mut other = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
+    let mut other = Cluster::init().await;
     cluster.first.stop().await;
     other.first.stop().await;
     for name in [ROOT_FILE, CHAIN_FILE, KEY_FILE] {
@@ -131,12 +131,12 @@ async fn the_identity_of_another_cluster_is_refused() {
     }
     let error = cluster.first.fails(run(false)).await;
     let (own, foreign) = (cluster.ready.cluster_id, other.ready.cluster_id);
-    assert_says(&error, &[&own.to_string(), &foreign.to_string()]);
+    assert_message(&error, &[&own.to_string(), &foreign.to_string()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_node_remembers_can_be_lost() {
-    let mut cluster = Cluster::found().await;
+async fn resumes_with_a_damaged_state_file() {
+    let mut cluster = Cluster::init().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     cluster.first.stop().await;
@@ -149,16 +149,16 @@ async fn what_a_node_remembers_can_be_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stopped_right_after_it_had_joined_finds_the_managers_again() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     cluster.voters(&cluster.first, 2).await;
     second.stop().await;
     let dir = storage::StateDir::open(&second.state_dir()).unwrap();
-    let memory = Memory::load(&dir).unwrap();
-    assert_eq!(memory.joined_through, cluster.first.listen.to_string());
-    let early = Memory {
+    let saved = SavedState::load(&dir).unwrap();
+    assert_eq!(saved.joined_through, cluster.first.listen.to_string());
+    let early = SavedState {
         managers: Default::default(),
-        ..memory
+        ..saved
     };
     early.store(&dir).unwrap();
     drop(dir);
@@ -166,8 +166,8 @@ async fn a_node_that_stopped_right_after_it_had_joined_finds_the_managers_again(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_join_that_is_cut_short_leaves_no_cluster_and_no_key_of_another_root() {
-    let cluster = Cluster::found().await;
+async fn interrupted_join_leaves_no_cluster_and_no_root_key() {
+    let cluster = Cluster::init().await;
     let mut machine = Machine::new("w1");
     let dir = storage::StateDir::open(&machine.state_dir()).unwrap();
     // Simulate the leftovers of an interrupted `init`.
@@ -189,13 +189,13 @@ async fn a_join_that_is_cut_short_leaves_no_cluster_and_no_key_of_another_root()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_leaves_by_force_only_and_anyone_can_join_again() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut worker, ready) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     worker.leave(false).await.unwrap();
     let none = worker.leave(false).await.unwrap_err();
-    assert_says(&none.to_string(), &["belongs to no cluster"]);
+    assert_message(&none.to_string(), &["belongs to no cluster"]);
     let again = worker
         .start(join(&cluster.worker_token, &cluster.first))
         .await;
@@ -207,7 +207,7 @@ async fn a_manager_leaves_by_force_only_and_anyone_can_join_again() {
     cluster.voters(&cluster.first, 2).await;
     worker.stop().await;
     let error = worker.leave(false).await.unwrap_err();
-    assert_says(&error.to_string(), &["manager", "demote", "--force"]);
+    assert_message(&error.to_string(), &["manager", "demote", "--force"]);
     worker.leave(true).await.unwrap();
     cluster.first.stop().await;
 }
@@ -241,11 +241,17 @@ fn expire(machine: &Machine, cluster: &Cluster, root_key: &[u8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_manager_signs_its_own_certificate_whether_it_is_forced_or_not() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let root_key = {
-        let tables = cluster.first.node.as_ref().unwrap().tables();
-        let tables = tables.borrow().clone().unwrap().state();
-        tables.cluster().unwrap().root_ca.ca_key.expose().to_vec()
+        let store_watch = cluster.first.node.as_ref().unwrap().store_watch();
+        let store_watch = store_watch.borrow().clone().unwrap().state();
+        store_watch
+            .cluster()
+            .unwrap()
+            .root_ca
+            .ca_key
+            .expose()
+            .to_vec()
     };
     cluster.first.stop().await;
     for is_forced in [false, true] {

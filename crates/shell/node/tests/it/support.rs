@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
-use node::{Node, NodeConfig, NodeError, Ready, Runner, Start};
+use node::{ExecutorSettings, Node, NodeConfig, NodeError, Ready, Start};
 use pki::PrivateKeyPem;
 use pki::files::{CHAIN_FILE, KEY_FILE, NodeCredentials, ROOT_FILE};
 use tonic::transport::Channel;
@@ -23,16 +23,16 @@ use wire::{api, swarm::v1 as pb};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The polling interval.
-const LOOK_PERIOD: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Polls until the closure returns a value.
-pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let found = async {
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
-            tokio::time::sleep(LOOK_PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let found = tokio::time::timeout(DEADLINE, found).await;
@@ -40,14 +40,14 @@ pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Opt
 }
 
 /// Awaits a future, and panics after `DEADLINE`.
-pub(crate) async fn soon<T>(what: &str, coming: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(what: &str, coming: impl Future<Output = T>) -> T {
     let came = tokio::time::timeout(DEADLINE, coming).await;
     came.unwrap_or_else(|_| panic!("{what} never came"))
 }
 
 /// Asserts that a call failed with `code` and a message that contains `text`.
 #[track_caller]
-pub(crate) fn refused<T: std::fmt::Debug>(
+pub(crate) fn assert_refused<T: std::fmt::Debug>(
     result: Result<T, Status>,
     code: Code,
     text: &str,
@@ -107,7 +107,7 @@ impl Machine {
             control_socket: self.socket(),
             executor: Arc::new(SimExecutor::attach(self.engine.clone())),
             plane: Arc::default(),
-            runner: Runner::default(),
+            runner: ExecutorSettings::default(),
             hostname: Some(self.name.clone()),
             labels: Default::default(),
             availability: Availability::Active,
@@ -138,7 +138,7 @@ impl Machine {
     }
 
     pub(crate) async fn start(&mut self, start: Start) -> Ready {
-        let ready = soon("a ready node", self.try_start(start)).await;
+        let ready = with_timeout("a ready node", self.try_start(start)).await;
         ready.unwrap_or_else(|e| panic!("{} does not start: {e}", self.name))
     }
 
@@ -154,7 +154,7 @@ impl Machine {
 
     /// The error of a start that must fail.
     pub(crate) async fn fails(&mut self, start: Start) -> String {
-        let error = soon("a refusal", self.try_start(start)).await;
+        let error = with_timeout("a refusal", self.try_start(start)).await;
         error.expect_err("the start must fail").to_string()
     }
 
@@ -208,7 +208,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn found() -> Self {
+    pub(crate) async fn init() -> Self {
         let mut first = Machine::new("m1");
         let ready = first.start(Start::Init).await;
         let (worker_token, manager_token) = ready.join_tokens.clone().expect("join tokens");

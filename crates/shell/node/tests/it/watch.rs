@@ -5,7 +5,7 @@ use tonic::{Code, Streaming};
 use wire::api;
 use wire::api::watch_client::WatchClient;
 
-use crate::support::{Cluster, Machine, create, refused, soon, spec, update};
+use crate::support::{Cluster, Machine, assert_refused, create, spec, update, with_timeout};
 
 fn services() -> api::WatchRequest {
     api::WatchRequest {
@@ -30,12 +30,12 @@ async fn watch(machine: &Machine, request: api::WatchRequest) -> Streaming<api::
 }
 
 async fn next(stream: &mut Streaming<api::WatchMessage>) -> api::WatchMessage {
-    let message = soon("a message", stream.message()).await;
+    let message = with_timeout("a message", stream.message()).await;
     message.expect("no error").expect("not the end")
 }
 
 /// The name of the one service in a message, what happened to it, and the version.
-fn told(message: &api::WatchMessage) -> (String, i32, u64) {
+fn event_of(message: &api::WatchMessage) -> (String, i32, u64) {
     let [event] = &message.events[..] else {
         panic!("one event: {message:?}");
     };
@@ -49,9 +49,9 @@ fn told(message: &api::WatchMessage) -> (String, i32, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_come_in_order_and_again_from_a_version() {
+async fn delivers_changes_in_order_and_resumes_from_a_version() {
     use api::WatchActionKind as Action;
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let mut stream = watch(&cluster.first, services()).await;
     let first = create(&mut control, spec("a", 0)).await.unwrap();
@@ -66,7 +66,7 @@ async fn changes_come_in_order_and_again_from_a_version() {
     update(&mut control, &first, changed).await.unwrap();
     let mut seen = Vec::new();
     for _ in 0..3 {
-        seen.push(told(&next(&mut stream).await));
+        seen.push(event_of(&next(&mut stream).await));
     }
     let order: Vec<_> = seen.iter().map(|(n, a, _)| (n.as_str(), *a)).collect();
     let (create, update) = (
@@ -77,13 +77,13 @@ async fn changes_come_in_order_and_again_from_a_version() {
     let mut request = services();
     request.resume_from = Some(api::Version { index: seen[0].2 });
     let mut again = watch(&cluster.first, request).await;
-    assert_eq!(told(&next(&mut again).await), seen[1]);
-    assert_eq!(told(&next(&mut again).await), seen[2]);
+    assert_eq!(event_of(&next(&mut again).await), seen[1]);
+    assert_eq!(event_of(&next(&mut again).await), seen[2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_is_not_kept_any_more_is_out_of_range() {
-    let mut cluster = Cluster::found().await;
+async fn compacted_version_is_out_of_range() {
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     create(&mut control, spec("a", 0)).await.unwrap();
     cluster.first.stop().await;
@@ -101,7 +101,7 @@ async fn a_version_that_is_not_kept_any_more_is_out_of_range() {
     }
     let mut unknown = services();
     unknown.entries[0].kind = "daemon".into();
-    refused(
+    assert_refused(
         client.watch(unknown).await,
         Code::InvalidArgument,
         "unknown kind",

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{
-    CLUSTER, GET_ROOT, HEALTH, HEARTBEAT, HOUR, ISSUE, LIST_NODES, Wanted, authority, call,
-    credentials, eventually, manager, node, now, request, send, serve, shared, worker,
+    CLUSTER, CertificateSpec, GET_ROOT, HEALTH, HEARTBEAT, HOUR, ISSUE, LIST_NODES, authority,
+    call, credentials, eventually, manager, node, now, request, send, serve, shared, worker,
 };
 use pki::RootCa;
 use pki::chain::NodeChain;
@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::Code;
 use tonic::body::Body;
-use transport::{Credentials, DialError, Dialer, Leader, RefusedBecause, Standing};
+use transport::{Credentials, DialError, Dialer, Leader, RejectionReason, Standing};
 
 /// Dials a server of `ca` with other credentials that trust it.
 async fn dial_with(
@@ -34,7 +34,7 @@ async fn dial_with(
     dialled
 }
 
-fn refused(result: Result<tonic::transport::Channel, DialError>) -> RefusedBecause {
+fn refused(result: Result<tonic::transport::Channel, DialError>) -> RejectionReason {
     match result.expect_err("refused") {
         DialError::CertificateRefused { because, .. } => because,
         other => panic!("unexpected: {other}"),
@@ -62,7 +62,7 @@ async fn without_a_certificate_only_the_joining_rpcs_answer() {
 }
 
 #[tokio::test]
-async fn a_worker_may_report_and_may_not_command() {
+async fn worker_may_call_the_dispatcher_but_not_the_control_api() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let dialer = Dialer::member(shared(&ca, worker(7)));
@@ -96,28 +96,28 @@ async fn an_unknown_method_is_unimplemented() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_root_is_refused_at_the_door() {
+async fn handshake_rejects_a_different_root() {
     let shown = credentials(&authority(), worker(7));
     assert_eq!(
         refused(dial_with(&authority(), shown).await),
-        RefusedBecause::UnknownAuthority
+        RejectionReason::UnknownAuthority
     );
 }
 
 #[tokio::test]
-async fn expired_and_future_certificates_are_refused_at_the_door() {
+async fn handshake_rejects_expired_and_future_certificates() {
     let ca = authority();
-    let expired = Wanted {
+    let expired = CertificateSpec {
         from: now().minus(HOUR * 3),
         ..worker(7)
     };
-    let future = Wanted {
+    let future = CertificateSpec {
         from: now().plus(HOUR * 3),
         ..worker(7)
     };
     for wanted in [expired, future] {
         let because = refused(dial_with(&ca, credentials(&ca, wanted)).await);
-        assert_eq!(because, RefusedBecause::NotValidNow);
+        assert_eq!(because, RejectionReason::NotValidNow);
     }
     dial_with(&ca, credentials(&ca, worker(7)))
         .await
@@ -125,7 +125,7 @@ async fn expired_and_future_certificates_are_refused_at_the_door() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_no_nodes_is_refused_at_the_door() {
+async fn handshake_rejects_a_certificate_without_a_node_identity() {
     let ca = authority();
     let key = KeyPair::generate().expect("key");
     let root_key = KeyPair::from_pem(ca.key_pem().expose()).expect("key");
@@ -145,7 +145,7 @@ async fn a_certificate_that_is_no_nodes_is_refused_at_the_door() {
     shown.key = pki::PrivateKeyPem::new(key.serialize_pem());
     assert_eq!(
         refused(dial_with(&ca, shown).await),
-        RefusedBecause::NotANode
+        RejectionReason::NotANode
     );
 }
 
@@ -153,14 +153,14 @@ async fn a_certificate_that_is_no_nodes_is_refused_at_the_door() {
 async fn a_node_of_another_cluster_under_the_same_root_is_refused() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
-    let stranger = shared(
+    let anonymous = shared(
         &ca,
-        Wanted {
+        CertificateSpec {
             cluster: CLUSTER + 1,
             ..manager(7)
         },
     );
-    let channel = Dialer::member(stranger)
+    let channel = Dialer::member(anonymous)
         .connect(&server.addr.to_string())
         .await
         .expect("TLS");
@@ -186,7 +186,7 @@ async fn a_removed_node_is_refused_on_the_connection_it_has() {
 }
 
 #[tokio::test]
-async fn a_worker_cannot_speak_for_a_manager() {
+async fn worker_cannot_forge_forwarding_metadata() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let dialer = Dialer::member(shared(&ca, worker(7)));
@@ -225,10 +225,10 @@ async fn a_worker_cannot_speak_for_a_manager() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_expires_during_a_connection_stops_counting() {
+async fn rejects_calls_after_the_connections_certificate_expires() {
     let ca = authority();
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
-    let short = Wanted {
+    let short = CertificateSpec {
         // Longer than the handshake timeout, even after certificates truncate to whole seconds.
         validity: Duration::from_secs(6),
         ..worker(7)
@@ -260,10 +260,10 @@ async fn a_manager_of_another_cluster_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_manager_whose_certificate_is_not_valid_now_is_not_trusted_and_the_span_is_told() {
+async fn reports_by_how_much_a_managers_certificate_is_invalid() {
     let ca = authority();
     let dialer = Dialer::member(shared(&ca, worker(7)));
-    let future = Wanted {
+    let future = CertificateSpec {
         from: now().plus(HOUR * 4),
         ..manager(1)
     };
@@ -278,7 +278,7 @@ async fn a_manager_whose_certificate_is_not_valid_now_is_not_trusted_and_the_spa
         text.contains("in 3 h 0 min") || text.contains("in 2 h 59 min"),
         "{text}"
     );
-    let past = Wanted {
+    let past = CertificateSpec {
         from: now().minus(HOUR * 4),
         ..manager(1)
     };
@@ -294,11 +294,11 @@ async fn a_manager_whose_certificate_is_not_valid_now_is_not_trusted_and_the_spa
 }
 
 #[tokio::test]
-async fn a_worker_does_not_pass_for_a_manager() {
+async fn dialer_rejects_a_worker_as_the_server() {
     let ca = authority();
     let server = serve(shared(&ca, worker(1)), Leader::Here).await;
     let addr = server.addr.to_string();
-    let expected = DialError::NotInThatRole { addr: addr.clone() };
+    let expected = DialError::WorkerCertificate { addr: addr.clone() };
     let member = Dialer::member(shared(&ca, worker(7)));
     assert_eq!(member.connect(&addr).await.expect_err("worker"), expected);
     let joining = Dialer::first_certificate(ca.bundle().clone()).expect("dialer");
@@ -341,7 +341,7 @@ async fn the_root_can_be_downloaded_before_anything_is_trusted() {
 }
 
 #[tokio::test]
-async fn addresses_where_no_manager_is_are_told_apart() {
+async fn distinguishes_dial_errors() {
     let dialer = Dialer::member(shared(&authority(), worker(7)));
     let dial = |addr: String| {
         let dialer = dialer.clone();

@@ -57,7 +57,7 @@ pub(crate) fn cluster(number: u128) -> ClusterId {
 
 /// The parameters of a test certificate.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct CertificateSpec {
     pub node: u128,
     pub role: NodeRole,
     pub cluster: u128,
@@ -65,9 +65,9 @@ pub(crate) struct Wanted {
     pub validity: Duration,
 }
 
-pub(crate) fn worker(number: u128) -> Wanted {
+pub(crate) fn worker(number: u128) -> CertificateSpec {
     let role = NodeRole::Worker;
-    Wanted {
+    CertificateSpec {
         node: number,
         role,
         cluster: CLUSTER,
@@ -76,8 +76,8 @@ pub(crate) fn worker(number: u128) -> Wanted {
     }
 }
 
-pub(crate) fn manager(number: u128) -> Wanted {
-    Wanted {
+pub(crate) fn manager(number: u128) -> CertificateSpec {
+    CertificateSpec {
         role: NodeRole::Manager,
         ..worker(number)
     }
@@ -88,7 +88,7 @@ pub(crate) fn authority() -> RootCa {
 }
 
 /// Returns unverified credentials that trust their own CA.
-pub(crate) fn credentials(ca: &RootCa, wanted: Wanted) -> NodeCredentials {
+pub(crate) fn credentials(ca: &RootCa, wanted: CertificateSpec) -> NodeCredentials {
     let (csr, key) = Csr::generate().expect("request");
     let csr = CheckedCsr::parse(csr.pem().as_bytes()).expect("own request");
     let order = CertificateOrder {
@@ -110,13 +110,13 @@ pub(crate) fn credentials(ca: &RootCa, wanted: Wanted) -> NodeCredentials {
     }
 }
 
-pub(crate) fn shared(ca: &RootCa, wanted: Wanted) -> Arc<Credentials> {
+pub(crate) fn shared(ca: &RootCa, wanted: CertificateSpec) -> Arc<Credentials> {
     Credentials::new(credentials(ca, wanted)).expect("usable for TLS")
 }
 
 /// A cluster view that the test controls.
 pub(crate) struct View {
-    standings: watch::Sender<u64>,
+    access_changes: watch::Sender<u64>,
     known: Mutex<BTreeMap<NodeId, Standing>>,
     pub leader: watch::Sender<Leader>,
 }
@@ -124,7 +124,7 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn new(leader: Leader) -> Arc<Self> {
         Arc::new(Self {
-            standings: watch::Sender::default(),
+            access_changes: watch::Sender::default(),
             known: Mutex::default(),
             leader: watch::Sender::new(leader),
         })
@@ -143,7 +143,7 @@ impl View {
     pub(crate) fn set_standing(&self, node_number: u128, standing: Standing) {
         let mut known = self.known.lock().expect("no panic");
         known.insert(node(node_number), standing);
-        self.standings.send_modify(|version| *version += 1);
+        self.access_changes.send_modify(|version| *version += 1);
     }
 }
 
@@ -155,12 +155,12 @@ impl ClusterView for View {
     /// By default, only a node's certificate limits its role.
     fn standing(&self, node_id: NodeId) -> Standing {
         let known = self.known.lock().expect("no panic");
-        let said = known.get(&node_id).copied();
-        said.unwrap_or(Standing::Known(NodeRole::Manager))
+        let expected = known.get(&node_id).copied();
+        expected.unwrap_or(Standing::Known(NodeRole::Manager))
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        self.standings.subscribe()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        self.access_changes.subscribe()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {
@@ -260,10 +260,12 @@ where
         .expect("bind");
     let addr = listener.local_addr();
     let view = View::new(leader);
-    let gate = GateLayer::new(credentials.clone(), view.clone());
+    let authorization = GateLayer::new(credentials.clone(), view.clone());
     let incoming = listener.of_cluster(view.clone()).incoming();
     let closer = incoming.closer();
-    let served = server.layer(gate).serve_with_incoming(service, incoming);
+    let served = server
+        .layer(authorization)
+        .serve_with_incoming(service, incoming);
     let serving = tokio::spawn(served).abort_handle();
     Running {
         addr,
@@ -386,11 +388,11 @@ pub(crate) async fn call(channel: &Channel, method: &str) -> Result<Answer, Stat
 }
 
 /// The timeout of every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Awaits a future, and panics after the timeout.
-pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
-    let came = tokio::time::timeout(PATIENCE, coming).await;
+pub(crate) async fn with_timeout<T>(coming: impl Future<Output = T>) -> T {
+    let came = tokio::time::timeout(TIMEOUT, coming).await;
     came.expect("it never came")
 }
 
@@ -399,7 +401,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut probe: impl FnMut() -> F,
 ) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = probe().await {
             return found;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::common::{
     CREATE_CONFIG, GET_ROOT, HEALTH, HEARTBEAT, ISSUE, LIST_NODES, PUBLISH_LOGS, Running,
     SUBSCRIBE_LOGS, View, authority, call, eventually, manager, node, request, send, serve,
-    serve_few, serve_silently, serve_without_reading_logs, shared, soon, streamed, worker,
+    serve_few, serve_silently, serve_without_reading_logs, shared, streamed, with_timeout, worker,
 };
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -34,7 +34,7 @@ async fn pair(ca: &RootCa) -> (Running, Running) {
     (leader, follower)
 }
 
-async fn dial(ca: &RootCa, wanted: crate::common::Wanted, to: &Running) -> Channel {
+async fn dial(ca: &RootCa, wanted: crate::common::CertificateSpec, to: &Running) -> Channel {
     Dialer::member(shared(ca, wanted))
         .connect(&to.addr.to_string())
         .await
@@ -64,7 +64,7 @@ async fn a_call_reaches_the_leader_with_its_callers_identity_and_comes_back_whol
 }
 
 #[tokio::test]
-async fn what_every_manager_answers_is_not_passed_on() {
+async fn local_methods_are_not_forwarded() {
     let ca = authority();
     let (_leader, follower) = pair(&ca).await;
     let channel = dial(&ca, manager(7), &follower).await;
@@ -90,7 +90,7 @@ async fn a_joiner_without_a_certificate_reaches_the_leader_as_anonymous() {
 }
 
 #[tokio::test]
-async fn the_follower_refuses_before_it_passes_on() {
+async fn follower_authorizes_before_forwarding() {
     let ca = authority();
     let (_leader, follower) = pair(&ca).await;
     let channel = dial(&ca, worker(7), &follower).await;
@@ -140,7 +140,7 @@ async fn a_stream_flows_both_ways_while_it_is_open() {
 }
 
 #[tokio::test]
-async fn what_tasks_print_and_nobody_reads_holds_up_no_heartbeat() {
+async fn unread_logs_do_not_block_heartbeats() {
     let ca = authority();
     let leader = serve_without_reading_logs(shared(&ca, manager(LEADER)), Leader::Here).await;
     let follows = View::follows(LEADER, leader.addr);
@@ -170,36 +170,36 @@ async fn what_tasks_print_and_nobody_reads_holds_up_no_heartbeat() {
     let channel = dial(&ca, worker(7), &follower).await;
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"alive")));
     let beat = send(&channel, request(HEARTBEAT, body));
-    assert_eq!(soon(beat).await.expect("answered").body, "alive");
+    assert_eq!(with_timeout(beat).await.expect("answered").body, "alive");
 }
 
 #[tokio::test]
-async fn calls_that_a_stranger_does_not_finish_hold_up_no_heartbeat_and_are_ended() {
+async fn unfinished_anonymous_calls_time_out_without_blocking_heartbeats() {
     const LEADER_TAKES: u32 = 100;
     let ca = authority();
     let leader = serve_few(shared(&ca, manager(LEADER)), Leader::Here, LEADER_TAKES).await;
     let follows = View::follows(LEADER, leader.addr);
     let follower = serve(shared(&ca, manager(FOLLOWER)), follows).await;
     let worker = dial(&ca, worker(7), &follower).await;
-    let stranger = Dialer::first_certificate(ca.bundle().clone()).expect("dialer");
+    let anonymous = Dialer::first_certificate(ca.bundle().clone()).expect("dialer");
     let addr = follower.addr.to_string();
-    let stranger = stranger.connect(&addr).await.expect("connect");
+    let anonymous = anonymous.connect(&addr).await.expect("connect");
     let begun = Arc::new(AtomicUsize::new(0));
     let mut unfinished = tokio::task::JoinSet::new();
     for _ in 0..2 * LEADER_TAKES {
-        let (stranger, begun) = (stranger.clone(), begun.clone());
+        let (anonymous, begun) = (anonymous.clone(), begun.clone());
         let first = futures_util::stream::once(async move {
             begun.fetch_add(1, Ordering::Relaxed);
             Bytes::from_static(b"and")
         });
         let body = streamed(first.chain(futures_util::stream::pending()));
-        unfinished.spawn(async move { send(&stranger, request(ISSUE, body)).await });
+        unfinished.spawn(async move { send(&anonymous, request(ISSUE, body)).await });
     }
     let all = 2 * LEADER_TAKES as usize;
     let sent = || std::future::ready((begun.load(Ordering::Relaxed) == all).then_some(()));
     eventually("every call has begun", sent).await;
     // This call follows the others on their connection, so its response proves that they arrived.
-    let status = call(&stranger, HEARTBEAT).await.expect_err("a stranger");
+    let status = call(&anonymous, HEARTBEAT).await.expect_err("a stranger");
     assert_eq!(status.code(), Code::Unauthenticated);
 
     let beat = tokio::time::timeout(Duration::from_secs(5), call(&worker, HEARTBEAT));
@@ -226,7 +226,7 @@ async fn a_large_body_passes_in_both_directions() {
 
 /// Unit tests of the authorization layer check the timing, with a simulated clock.
 async fn given_up(channel: &Channel) -> Status {
-    let answer = soon(call(channel, HEARTBEAT)).await;
+    let answer = with_timeout(call(channel, HEARTBEAT)).await;
     answer.expect_err("no leader")
 }
 
@@ -256,7 +256,7 @@ async fn with_an_unreachable_leader_a_call_is_answered_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_call_made_during_a_vote_is_answered_by_the_new_leader() {
+async fn call_during_an_election_reaches_the_new_leader() {
     let ca = authority();
     let leader = serve(shared(&ca, manager(LEADER)), Leader::Here).await;
     let follower = serve(shared(&ca, manager(FOLLOWER)), Leader::Unknown).await;
@@ -309,7 +309,7 @@ async fn silent_pair(ca: &RootCa) -> (Running, tokio::sync::watch::Receiver<u32>
 }
 
 #[tokio::test]
-async fn a_question_to_a_leader_that_fell_silent_is_answered_by_the_next_one() {
+async fn read_is_retried_on_the_next_leader() {
     const NEXT: u128 = 3;
     let ca = authority();
     let (_silent, mut taken, follower) = silent_pair(&ca).await;
@@ -323,14 +323,14 @@ async fn a_question_to_a_leader_that_fell_silent_is_answered_by_the_next_one() {
     let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"question")));
     let asked = send(&channel, request(LIST_NODES, body));
     // Without a retry, this call would hang forever.
-    let (answer, ()) = tokio::join!(soon(asked), elected);
+    let (answer, ()) = tokio::join!(with_timeout(asked), elected);
     let answer = answer.expect("answered");
     assert_eq!(answer.header("x-served-by"), node(NEXT).to_string());
     assert_eq!(answer.body, "question");
 }
 
 #[tokio::test]
-async fn a_change_sent_to_a_leader_that_fell_silent_is_given_up_at_once_and_never_repeated() {
+async fn write_to_a_lost_leader_fails_without_a_retry() {
     const NEXT: u128 = 3;
     let ca = authority();
     let (_silent, mut taken, follower) = silent_pair(&ca).await;
@@ -341,7 +341,7 @@ async fn a_change_sent_to_a_leader_that_fell_silent_is_given_up_at_once_and_neve
         let follows = View::follows(NEXT, next.addr);
         follower.view.leader.send_replace(follows);
     };
-    let (answer, ()) = tokio::join!(soon(call(&channel, CREATE_CONFIG)), elected);
+    let (answer, ()) = tokio::join!(with_timeout(call(&channel, CREATE_CONFIG)), elected);
     let status = answer.expect_err("nobody knows whether it was done");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(status.message().contains("may or may not"), "{status}");
@@ -349,7 +349,7 @@ async fn a_change_sent_to_a_leader_that_fell_silent_is_given_up_at_once_and_neve
 }
 
 #[tokio::test]
-async fn a_change_that_a_leader_took_before_its_connection_broke_is_not_said_to_be_undone() {
+async fn broken_connection_reports_an_unknown_write_outcome() {
     let ca = authority();
     let (dying, mut taken, follower) = silent_pair(&ca).await;
     let channel = dial(&ca, manager(7), &follower).await;
@@ -378,7 +378,7 @@ async fn a_leader_that_steps_down_still_answers_what_it_was_sent() {
 }
 
 #[tokio::test]
-async fn a_leader_of_a_newer_term_is_asked_anew_although_it_is_the_same_node() {
+async fn newer_term_of_the_same_leader_triggers_a_retry() {
     let ca = authority();
     let (_silent, mut taken, follower) = silent_pair(&ca).await;
     let again = serve(shared(&ca, manager(LEADER)), Leader::Here).await;
@@ -402,7 +402,7 @@ async fn a_leader_of_a_newer_term_is_asked_anew_although_it_is_the_same_node() {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_machine_without_power_to_be_dialled() {
+async fn leader_change_aborts_a_hanging_dial() {
     const NEXT: u128 = 3;
     let ca = authority();
     // This listener accepts connections and never responds, so handshakes time out.
@@ -430,7 +430,7 @@ async fn nobody_waits_for_a_machine_without_power_to_be_dialled() {
 }
 
 #[tokio::test]
-async fn a_call_passed_to_a_manager_that_has_won_and_does_not_serve_yet_waits_for_it() {
+async fn forwarded_call_waits_until_the_new_leader_is_ready() {
     let ca = authority();
     let (winner, follower) = pair(&ca).await;
     winner.view.leader.send_replace(Leader::Unknown);
@@ -455,7 +455,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
     for via in [&leader, &follower] {
-        for (method, gone, said) in [
+        for (method, gone, expected) in [
             (
                 SUBSCRIBE_LOGS,
                 Standing::Known(NodeRole::Worker),
@@ -470,7 +470,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
             leader.view.set_standing(7, gone);
             let status = end_of(body).await;
             assert_eq!(status.code(), Code::PermissionDenied);
-            assert!(status.message().contains(said), "{status}");
+            assert!(status.message().contains(expected), "{status}");
             leader
                 .view
                 .set_standing(7, Standing::Known(NodeRole::Manager));
@@ -479,7 +479,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
 }
 
 #[tokio::test]
-async fn a_demoted_manager_keeps_what_a_worker_may_and_nothing_else() {
+async fn demoted_manager_keeps_only_worker_permissions() {
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
     leader
@@ -501,7 +501,7 @@ async fn a_demoted_manager_keeps_what_a_worker_may_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_manager_that_wins_the_vote_answers_itself() {
+async fn newly_elected_manager_serves_a_waiting_call() {
     let ca = authority();
     let winner = serve(shared(&ca, manager(FOLLOWER)), Leader::Unknown).await;
     let channel = dial(&ca, worker(7), &winner).await;
@@ -608,7 +608,7 @@ async fn a_listeners_connections_can_all_be_closed() {
 }
 
 #[tokio::test]
-async fn a_follower_takes_its_renewed_certificate_to_the_leader() {
+async fn follower_forwards_with_its_renewed_certificate() {
     let ca = authority();
     let (_leader, follower) = pair(&ca).await;
     let channel = dial(&ca, worker(7), &follower).await;
@@ -620,17 +620,17 @@ async fn a_follower_takes_its_renewed_certificate_to_the_leader() {
 }
 
 #[tokio::test]
-async fn a_call_on_the_local_socket_is_the_nodes_own_wherever_it_is_answered() {
+async fn local_call_has_the_nodes_identity_even_when_forwarded() {
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
     let directory = tempfile::tempdir().expect("directory");
     for (running, kind) in [(&leader, "LocalSocket"), (&follower, "Manager")] {
         let path = directory.path().join(format!("{kind}.sock"));
         let listener = LocalListener::bind(&path).await.expect("bind");
-        let gate = GateLayer::new(running.credentials.clone(), running.view.clone());
+        let authorization = GateLayer::new(running.credentials.clone(), running.view.clone());
         let service = crate::common::echo(node(LEADER).to_string());
         let served = server_builder()
-            .layer(gate)
+            .layer(authorization)
             .serve_with_incoming(service, listener.incoming());
         let serving = tokio::spawn(served);
         let channel = connect_local(&path).await.expect("connect");

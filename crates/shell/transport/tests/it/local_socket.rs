@@ -23,7 +23,7 @@ async fn only_the_owner_can_open_a_new_socket() {
 }
 
 #[tokio::test]
-async fn a_socket_that_nobody_answers_is_replaced() {
+async fn replaces_a_stale_socket() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("s.sock");
     drop(std::os::unix::net::UnixListener::bind(&path).expect("bind"));
@@ -32,7 +32,7 @@ async fn a_socket_that_nobody_answers_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_socket_that_somebody_answers_is_left_alone() {
+async fn does_not_replace_a_live_socket() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("s.sock");
     let _first = LocalListener::bind(&path).await.expect("bind");
@@ -41,7 +41,7 @@ async fn a_socket_that_somebody_answers_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_no_socket_is_never_removed() {
+async fn never_removes_a_regular_file() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("precious");
     std::fs::write(&path, "data").expect("write");
@@ -50,7 +50,7 @@ async fn a_file_that_is_no_socket_is_never_removed() {
 }
 
 #[tokio::test]
-async fn the_file_goes_with_the_listener_unless_it_is_another_ones() {
+async fn drop_removes_only_the_listeners_own_file() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("s.sock");
     drop(LocalListener::bind(&path).await.expect("bind"));
@@ -63,7 +63,7 @@ async fn the_file_goes_with_the_listener_unless_it_is_another_ones() {
 }
 
 #[tokio::test]
-async fn a_missing_or_silent_socket_is_told_with_what_to_do() {
+async fn missing_and_stale_sockets_have_hints() {
     let directory = tempfile::tempdir().expect("directory");
     let path = directory.path().join("s.sock");
     let error = connect_local(&path).await.expect_err("missing");

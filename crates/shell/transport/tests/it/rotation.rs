@@ -44,7 +44,7 @@ async fn a_listener_shows_its_new_certificate_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_root_rotation_never_closes_the_door() {
+async fn nodes_can_connect_throughout_a_root_rotation() {
     let (old, new) = (authority(), authority());
     let crossed = old
         .cross_sign(new.certificate_pem(), Serial::new([6; 16]))
@@ -97,7 +97,7 @@ async fn a_root_rotation_never_closes_the_door() {
 }
 
 #[tokio::test]
-async fn roots_that_would_lock_the_node_out_are_not_taken() {
+async fn rejects_roots_that_would_lock_the_node_out() {
     let own = shared(&authority(), worker(7));
     let error = own
         .replace_roots(authority().certificate_pem())

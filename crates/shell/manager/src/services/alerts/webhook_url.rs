@@ -9,7 +9,7 @@ use http::{Request, StatusCode};
 use https_client::Client;
 
 /// Shorter than the timeout of `swarmctl` for a webhook test.
-const POST_MAX: Duration = Duration::from_secs(8);
+const POST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// An HTTP or HTTPS URL. No error quotes its path, which may be secret.
 pub(super) struct Url {
@@ -50,7 +50,7 @@ impl Url {
     /// Fails unless the receiver answers with success in time.
     pub(super) async fn post(&self, json: String) -> Result<(), String> {
         let origin = self.origin();
-        match tokio::time::timeout(POST_MAX, Box::pin(self.send(json))).await {
+        match tokio::time::timeout(POST_TIMEOUT, Box::pin(self.send(json))).await {
             Ok(Ok(status)) if status.is_success() => Ok(()),
             Ok(Ok(status)) => Err(format!("{origin} answered {status}")),
             Ok(Err(error)) => Err(format!("cannot reach {origin}: {error}")),

@@ -5,24 +5,24 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use control::ControlError;
 use control::access::{self, Masked, Outcome, Principal, Replay};
 use manager_store::clock;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
 use tonic::Status;
 use types::access::Login;
 
-use super::status::OrRefuse;
+use super::status::OrStatus;
 
 /// The size of the cache of masked states, which has one entry for each set of stacks.
 const MASKED_MAX: usize = 8;
 
 /// Returns the principal of the current call. Fails outside a call.
 pub(crate) fn principal(state: &State) -> Result<Principal, Status> {
-    Principal::of(state, transport::current_login()?, clock::now()).or_refuse()
+    Principal::of(state, transport::current_login()?, clock::now()).or_status()
 }
 
 /// Runs an edit as a user. If its result could reveal hidden objects, the edit is rejected and
 /// stored in `replay`, to be repeated on the masked state.
-pub(super) fn judged<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
+pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
     draft: &mut Draft,
     (login, edit): (Option<Login>, F),
     replay: &mut Option<Box<Replay<F>>>,
@@ -61,7 +61,7 @@ impl Masks {
         if let Some(entry) = earlier.as_ref().filter(|e| e.source.ptr_eq(&source)) {
             return entry.masked.state().clone();
         }
-        aside(state.tasks().len(), || {
+        blocking_if_large(state.tasks().len(), || {
             let nothing = Masked::default();
             let base = earlier.as_ref().map_or(&nothing, |entry| &entry.masked);
             let masked = base.follow(&state, &principal);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use control::{ANSWER_BYTES_MAX, ControlError};
 use manager_store::entropy::SystemEntropy;
-use manager_store::offload::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
 use manager_store::{Leadership, Ledger, ProposeFailure, WriteError};
 use prost::Message;
@@ -23,22 +23,23 @@ use store::{Draft, State};
 use tonic::{Response, Status};
 use types::cluster::{ClusterSpec, RootCa};
 
-use status::{refusal, write_status};
+use status::{error_status, write_status};
 
 /// The response metadata key for the version of the state that was read.
 pub const VERSION_KEY: &str = "swarm-version";
 
 /// How long a write waits for free disk space before it returns an error.
-const STUCK_AFTER: Duration = Duration::from_secs(2);
+const DISK_PROBLEM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A call that takes this long fails with the managers' problems, if any. `swarmctl` times out at
 /// 10 s.
-const HELD_UP_AFTER: Duration = Duration::from_secs(8);
+const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-const DOUBT: &str = "the change was under way and may take effect then: look before trying again";
+const UNKNOWN_OUTCOME_HINT: &str =
+    "the change was under way and may take effect then: look before trying again";
 
 /// Rejects a response that exceeds the clients' size limit.
-fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
+fn check_size<R: Message>(answer: R) -> Result<R, ControlError> {
     if answer.encoded_len() <= ANSWER_BYTES_MAX {
         return Ok(answer);
     }
@@ -49,7 +50,7 @@ fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
 /// Serves the control API of a leader.
 #[derive(Clone)]
 pub struct ControlApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
     /// The client certificate for testing external CAs.
@@ -60,9 +61,9 @@ pub struct ControlApi {
 
 impl ControlApi {
     /// Creates the service.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
         Self {
-            ledger,
+            store,
             quorum,
             masks: access::Masks::default(),
             credentials: None,
@@ -81,10 +82,10 @@ impl ControlApi {
     pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
         let read = tokio::select! {
             read = self.quorum.read_barrier() => read,
-            problems = self.held_up() => Err(problems),
+            problems = self.read_stalled() => Err(problems),
         };
-        read.map_err(|why| refusal(ControlError::Read(why)))?;
-        Ok(self.ledger.state())
+        read.map_err(|why| error_status(ControlError::Read(why)))?;
+        Ok(self.store.state())
     }
 
     /// Reads the newest state.
@@ -104,8 +105,8 @@ impl ControlApi {
     ) -> Result<Response<R>, Status> {
         let state = self.read().await?;
         let rows = rows_max.min(state.tasks().len() + state.services().len());
-        let answer = aside(rows, || read(&state));
-        let mut answer = Response::new(answer.map_err(refusal)?);
+        let answer = blocking_if_large(rows, || read(&state));
+        let mut answer = Response::new(answer.map_err(error_status)?);
         answer
             .metadata_mut()
             .insert(VERSION_KEY, state.version().into());
@@ -118,18 +119,18 @@ impl ControlApi {
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Clone,
     ) -> Result<Response<R>, Status> {
         let (login, mut replay) = (transport::current_login()?, None);
-        let edit = |draft: &mut Draft| access::judged(draft, (login, edit), &mut replay);
+        let edit = |draft: &mut Draft| access::authorized_edit(draft, (login, edit), &mut replay);
         let written = tokio::select! {
             biased;
-            written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
-            trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
+            written = self.store.write_confirmed(edit, |led| self.still_leads(led)) => written,
+            problem = self.write_stalled() => return Err(Status::unknown(format!("{problem}; {UNKNOWN_OUTCOME_HINT}"))),
         };
         // Replay only now, because masking is too expensive to run under the store's lock.
         if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
-            let answer = aside(self.ledger.state().tasks().len(), || replay.answer());
-            return answer.map(Response::new).map_err(refusal);
+            let answer = blocking_if_large(self.store.state().tasks().len(), || replay.answer());
+            return answer.map(Response::new).map_err(error_status);
         }
-        let failed = |error| match (error, self.quorum.standing().disk_trouble) {
+        let failed = |error| match (error, self.quorum.raft_status().disk_problem) {
             (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
             (error, _) => error,
         };
@@ -139,51 +140,52 @@ impl ControlApi {
 
     /// Returns the root CA that results from a new cluster spec, if the spec affects it.
     async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
-        let (state, now) = (self.ledger.state(), manager_store::clock::now());
+        let (state, now) = (self.store.state(), manager_store::clock::now());
         let own = self.credentials.as_ref().map(|own| own.current());
-        let shown = own.as_ref().map(|own| own.node());
-        let roots = Box::pin(authority::prepare(
+        let client_credentials = own.as_ref().map(|own| own.node());
+        let roots = Box::pin(authority::prepare_root_change(
             &state,
             change,
-            shown,
+            client_credentials,
             now,
             &mut SystemEntropy,
         ))
         .await;
-        roots.map_err(refusal)
+        roots.map_err(error_status)
     }
 
     /// Returns whether a quorum confirms that this manager still leads in the same term.
     async fn still_leads(&self, leadership: Leadership) -> bool {
-        self.quorum.read_barrier().await.is_ok() && self.quorum.standing().term == leadership.term
+        self.quorum.read_barrier().await.is_ok()
+            && self.quorum.raft_status().term == leadership.term
     }
 
     /// Waits until a call is overdue and a manager reports a problem. Returns the problems.
-    async fn held_up(&self) -> String {
+    async fn read_stalled(&self) -> String {
         loop {
-            tokio::time::sleep(HELD_UP_AFTER).await;
+            tokio::time::sleep(STALL_TIMEOUT).await;
             if let Some(problems) =
-                manager_store::peer_status::problems(&self.ledger.state(), &*self.quorum)
+                manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }
         }
     }
 
-    /// Like `held_up`, but also returns if a disk problem persists, which blocks writes in flight.
+    /// Like `read_stalled`, but also returns if a disk problem persists, which blocks writes in flight.
     /// Both checks share one timer, because every write starts it.
-    async fn stuck(&self) -> String {
+    async fn write_stalled(&self) -> String {
         let (mut waited, mut was_full) = (Duration::ZERO, false);
         loop {
-            tokio::time::sleep(STUCK_AFTER / 2).await;
-            waited += STUCK_AFTER / 2;
-            match self.quorum.standing().disk_trouble {
-                Some(trouble) if was_full => return trouble,
-                trouble => was_full = trouble.is_some(),
+            tokio::time::sleep(DISK_PROBLEM_TIMEOUT / 2).await;
+            waited += DISK_PROBLEM_TIMEOUT / 2;
+            match self.quorum.raft_status().disk_problem {
+                Some(problem) if was_full => return problem,
+                problem => was_full = problem.is_some(),
             }
-            if waited >= HELD_UP_AFTER
+            if waited >= STALL_TIMEOUT
                 && let Some(problems) =
-                    manager_store::peer_status::problems(&self.ledger.state(), &*self.quorum)
+                    manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }

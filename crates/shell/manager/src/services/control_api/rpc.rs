@@ -13,8 +13,8 @@ use wire::api::control_server::Control;
 use control::filter::Common;
 use control::{ControlError, cluster, crud, node, objects, service, task};
 
-use super::status::{OrRefuse, refusal};
-use super::{ControlApi, fitting};
+use super::status::{OrStatus, error_status};
+use super::{ControlApi, check_size};
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -31,10 +31,10 @@ macro_rules! common {
 
 fn volumes_unsupported<T>() -> Reply<T> {
     let text = "cluster volumes (CSI) are not offered by this version";
-    Err(refusal(ControlError::Unsupported(text.into())))
+    Err(error_status(ControlError::Unsupported(text.into())))
 }
 
-fn shown_secret(secret: &Secret) -> api::Secret {
+fn redacted_secret(secret: &Secret) -> api::Secret {
     wire::convert::secret_without_data(secret)
 }
 
@@ -60,7 +60,7 @@ impl Control for ControlApi {
         let members = self.quorum.members();
         self.view(|state| {
             let nodes = node::list(state, &filters);
-            fitting(api::ListNodesResponse {
+            check_size(api::ListNodesResponse {
                 nodes: nodes
                     .into_iter()
                     .map(|n| node::shown(n, &members))
@@ -76,12 +76,12 @@ impl Control for ControlApi {
     ) -> Reply<api::UpdateNodeResponse> {
         let request = request.into_inner();
         let members = self.quorum.members();
-        let version = crud::version(request.node_version).or_refuse()?;
-        let spec: types::NodeSpec = crud::spec(request.spec).or_refuse()?;
+        let version = crud::version(request.node_version).or_status()?;
+        let spec: types::NodeSpec = crud::spec(request.spec).or_status()?;
         if let (Some(images), Ok(id)) = (&self.images, request.node_id.parse())
             && spec.desired_role == types::NodeRole::Worker
         {
-            images.check_demotion(&self.ledger.state(), id).await?;
+            images.check_demotion(&self.store.state(), id).await?;
         }
         self.edit(|draft| {
             let updated = node::update(draft, &request.node_id, version, spec, &members)?;
@@ -161,7 +161,7 @@ impl Control for ControlApi {
         let filters = request.into_inner().filters.unwrap_or_default();
         let named = Some(filters.names.len()).filter(|names| *names > 0);
         self.view_of(named.unwrap_or(usize::MAX), |state| {
-            fitting(api::ListServicesResponse {
+            check_size(api::ListServicesResponse {
                 services: service::list(state, &filters),
             })
         })
@@ -172,7 +172,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::CreateServiceRequest>,
     ) -> Reply<api::CreateServiceResponse> {
-        let spec = service::spec(request.into_inner().spec).or_refuse()?;
+        let spec = service::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let now = draft.state().time();
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
@@ -188,9 +188,9 @@ impl Control for ControlApi {
         request: Request<api::UpdateServiceRequest>,
     ) -> Reply<api::UpdateServiceResponse> {
         let request = request.into_inner();
-        let version = crud::version(request.service_version).or_refuse()?;
+        let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
-        let (id, spec) = (request.service_id, service::spec(request.spec).or_refuse()?);
+        let (id, spec) = (request.service_id, service::spec(request.spec).or_status()?);
         self.edit(|draft| {
             let update = service::Update {
                 id,
@@ -253,7 +253,7 @@ impl Control for ControlApi {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
             let found = common!(filters).select(state.networks()).into_iter();
-            fitting(api::ListNetworksResponse {
+            check_size(api::ListNetworksResponse {
                 networks: found.map(|n| n.as_ref().into()).collect(),
             })
         })
@@ -264,7 +264,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::CreateNetworkRequest>,
     ) -> Reply<api::CreateNetworkResponse> {
-        let spec = crud::spec(request.into_inner().spec).or_refuse()?;
+        let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = objects::create_network(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateNetworkResponse {
@@ -317,15 +317,15 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateClusterRequest>,
     ) -> Reply<api::UpdateClusterResponse> {
-        let chosen = crate::services::unlock_key::chosen(request.metadata())?;
+        let chosen = crate::services::unlock_key::from_metadata(request.metadata())?;
         let request = request.into_inner();
-        let version = crud::version(request.cluster_version).or_refuse()?;
+        let version = crud::version(request.cluster_version).or_status()?;
         let rotation = request.rotation.unwrap_or_default();
         let mut spec = request
             .spec
             .map(|spec| crud::spec(Some(spec)))
             .transpose()
-            .or_refuse()?;
+            .or_status()?;
         let roots = match &mut spec {
             Some(spec) => self.roots((version, spec)).await?,
             None => None,
@@ -361,7 +361,7 @@ impl Control for ControlApi {
         self.view_of(1, |state| {
             let found = crud::find(state.secrets(), &request.secret_id)?;
             Ok(api::GetSecretResponse {
-                secret: Some(shown_secret(found)),
+                secret: Some(redacted_secret(found)),
             })
         })
         .await
@@ -372,12 +372,12 @@ impl Control for ControlApi {
         request: Request<api::UpdateSecretRequest>,
     ) -> Reply<api::UpdateSecretResponse> {
         let request = request.into_inner();
-        let version = crud::version(request.secret_version).or_refuse()?;
-        let spec = crud::spec(request.spec).or_refuse()?;
+        let version = crud::version(request.secret_version).or_status()?;
+        let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
             let updated = objects::update_secret(draft, &request.secret_id, version, spec)?;
             Ok(api::UpdateSecretResponse {
-                secret: Some(shown_secret(&updated)),
+                secret: Some(redacted_secret(&updated)),
             })
         })
         .await
@@ -391,8 +391,8 @@ impl Control for ControlApi {
         self.view(|state| {
             let rows = common!(filters).select(state.secrets());
             let found = rows.into_iter().filter(|s| !s.internal);
-            fitting(api::ListSecretsResponse {
-                secrets: found.map(|row| shown_secret(row)).collect(),
+            check_size(api::ListSecretsResponse {
+                secrets: found.map(|row| redacted_secret(row)).collect(),
             })
         })
         .await
@@ -402,11 +402,11 @@ impl Control for ControlApi {
         &self,
         request: Request<api::CreateSecretRequest>,
     ) -> Reply<api::CreateSecretResponse> {
-        let spec = crud::spec(request.into_inner().spec).or_refuse()?;
+        let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = objects::create_secret(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateSecretResponse {
-                secret: Some(shown_secret(&created)),
+                secret: Some(redacted_secret(&created)),
             })
         })
         .await
@@ -443,8 +443,8 @@ impl Control for ControlApi {
         request: Request<api::UpdateConfigRequest>,
     ) -> Reply<api::UpdateConfigResponse> {
         let request = request.into_inner();
-        let version = crud::version(request.config_version).or_refuse()?;
-        let spec = crud::spec(request.spec).or_refuse()?;
+        let version = crud::version(request.config_version).or_status()?;
+        let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
             let updated = objects::update_config(draft, &request.config_id, version, spec)?;
             Ok(api::UpdateConfigResponse {
@@ -461,7 +461,7 @@ impl Control for ControlApi {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
             let found = objects::configs(state, &filters).into_iter();
-            fitting(api::ListConfigsResponse {
+            check_size(api::ListConfigsResponse {
                 configs: found.map(|row| row.as_ref().into()).collect(),
             })
         })
@@ -472,7 +472,7 @@ impl Control for ControlApi {
         &self,
         request: Request<api::CreateConfigRequest>,
     ) -> Reply<api::CreateConfigResponse> {
-        let spec = crud::spec(request.into_inner().spec).or_refuse()?;
+        let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
             let created = objects::create_config(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateConfigResponse {
@@ -579,7 +579,7 @@ impl Control for ControlApi {
             };
             let rows = common!(filters).select(state.resources());
             let found = rows.into_iter().filter(of_kind);
-            fitting(api::ListResourcesResponse {
+            check_size(api::ListResourcesResponse {
                 resources: found.map(|r| r.as_ref().into()).collect(),
             })
         })

@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 use wire::Refusal;
 
 /// Converts an error to a gRPC status.
-pub fn refusal(e: ControlError) -> Status {
+pub fn error_status(e: ControlError) -> Status {
     let code = match &e {
         ControlError::Field(_) | ControlError::Invalid(_) | ControlError::Argument(_) => {
             Code::InvalidArgument
@@ -62,7 +62,7 @@ fn store_status(dropped: &Dropped) -> Status {
 pub fn write_status(error: WriteError<ControlError>) -> Status {
     match error {
         WriteError::NotLeader => Status::unavailable("this manager is not the leader; try again"),
-        WriteError::Refused(e) => refusal(e),
+        WriteError::Refused(e) => error_status(e),
         WriteError::TooLarge { .. } => Status::invalid_argument(error.to_string()),
         WriteError::Log(ProposeFailure::Refused(why)) => {
             Status::unavailable(format!("the write was not accepted: {why}"))
@@ -72,16 +72,16 @@ pub fn write_status(error: WriteError<ControlError>) -> Status {
 }
 
 /// Converts the error of a result to a gRPC status.
-pub trait OrRefuse<T> {
-    /// Maps the error with [`refusal`].
+pub trait OrStatus<T> {
+    /// Maps the error with [`error_status`].
     ///
     /// # Errors
     /// If `self` is an error.
-    fn or_refuse(self) -> Result<T, Status>;
+    fn or_status(self) -> Result<T, Status>;
 }
 
-impl<T> OrRefuse<T> for Result<T, ControlError> {
-    fn or_refuse(self) -> Result<T, Status> {
-        self.map_err(refusal)
+impl<T> OrStatus<T> for Result<T, ControlError> {
+    fn or_status(self) -> Result<T, Status> {
+        self.map_err(error_status)
     }
 }

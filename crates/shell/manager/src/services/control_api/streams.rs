@@ -11,7 +11,7 @@ use types::Config;
 use wire::{api, swarm::v1 as pb};
 
 use super::ControlApi;
-use super::status::OrRefuse;
+use super::status::OrStatus;
 
 impl ControlApi {
     /// Validates changes as they arrive, on a copy of the state and without the store's lock.
@@ -20,10 +20,10 @@ impl ControlApi {
         mut changes: Streaming<pb::ProposedChange>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
         let state = self.read().await?;
-        let principal = super::access::principal(&self.ledger.state())?;
+        let principal = super::access::principal(&self.store.state())?;
         let mut checker = Checker::new(&state, manager_store::clock::now()).on_behalf_of(principal);
         while let Some(change) = changes.message().await? {
-            checker.take(change).or_refuse()?;
+            checker.take(change).or_status()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.
             tokio::task::yield_now().await;
         }

@@ -64,8 +64,8 @@ pub(super) fn assignments(message: &Assignments) -> api::AssignmentsMessage {
 fn change(change: &AssignmentChange) -> api::AssignmentChange {
     use api::assignment_change::AssignmentAction as Action;
     let (choice, action) = match change {
-        AssignmentChange::Update(item) => (given(item), Action::Update),
-        AssignmentChange::Remove(id) => (named(*id), Action::Remove),
+        AssignmentChange::Update(item) => (full_item(item), Action::Update),
+        AssignmentChange::Remove(id) => (item_reference(*id), Action::Remove),
     };
     api::AssignmentChange {
         assignment: Some(api::Assignment { item: Some(choice) }),
@@ -73,9 +73,9 @@ fn change(change: &AssignmentChange) -> api::AssignmentChange {
     }
 }
 
-fn given(item: &Item) -> Choice {
+fn full_item(item: &Item) -> Choice {
     match item {
-        Item::Task(task) => Choice::Task(order(task)),
+        Item::Task(task) => Choice::Task(assigned_task(task)),
         Item::Secret(secret) => Choice::Secret(secret.as_ref().into()),
         Item::Config(config) => Choice::Config(config.as_ref().into()),
     }
@@ -83,24 +83,24 @@ fn given(item: &Item) -> Choice {
 
 /// Converts a task for an assignment. Stock engines read the log driver and the networks from the
 /// task itself, never from its spec.
-fn order(task: &Task) -> api::Task {
-    let (mut order, spec) = (api::Task::from(task), task.spec());
+fn assigned_task(task: &Task) -> api::Task {
+    let (mut assigned, spec) = (api::Task::from(task), task.spec());
     // Routes are the only options that a node needs: it probes and drains the task for them.
-    let labels = &mut order.service_annotations.get_or_insert_default().labels;
+    let labels = &mut assigned.service_annotations.get_or_insert_default().labels;
     for (name, route) in &task.service_spec.options.routes {
         labels.insert(
             format!("{}{name}", types::route::LABEL_PREFIX),
             route.to_string(),
         );
     }
-    if order.log_driver.is_none() {
-        order.log_driver = spec.log_driver.as_ref().map(Into::into);
+    if assigned.log_driver.is_none() {
+        assigned.log_driver = spec.log_driver.as_ref().map(Into::into);
     }
-    if order.networks.is_empty() {
+    if assigned.networks.is_empty() {
         let wanted = spec.networks.iter().map(|n| n.target.as_str());
-        order.networks = wanted.filter_map(node_network).collect();
+        assigned.networks = wanted.filter_map(node_network).collect();
     }
-    order
+    assigned
 }
 
 /// Returns the attachment to a predefined network, or `None` if `name` is not one.
@@ -139,7 +139,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
 }
 
 /// A removal names the object by its id alone.
-fn named(id: ItemId) -> Choice {
+fn item_reference(id: ItemId) -> Choice {
     match id {
         ItemId::Task(id) => Choice::Task(api::Task {
             id: id.to_string(),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_of_the_node_is_sent_as_an_attachment_that_engines_take_for_their_own() {
+    fn sends_predefined_networks_as_attachments() {
         for (name, driver) in [("bridge", "bridge"), ("host", "host"), ("none", "null")] {
             let wanted = NetworkAttachmentConfig {
                 target: name.to_owned(),

@@ -111,30 +111,30 @@ impl DispatchApi {
     }
 
     /// Starts to queue calls for [`DispatchApi::lead`].
-    pub fn open(&self) -> (Calls, Uninstall) {
+    pub fn open(&self) -> (Calls, ServiceGuard) {
         let (calls, queue) = mpsc::channel(CALLS_QUEUE);
         self.install(Some(calls));
         let calls = Calls {
             queue,
             recovered_at: self.recovered_at,
         };
-        (calls, Uninstall(self.clone()))
+        (calls, ServiceGuard(self.clone()))
     }
 
     /// Runs the dispatcher of a leadership until it is dropped.
     pub async fn lead(
         calls: Calls,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         managers: Managers,
         leadership: Leadership,
         own: NodeId,
     ) {
-        if let Some(clock) = ledger.clock(leadership) {
-            let mut owner = Owner::new(ledger, managers, (leadership, clock), own);
+        if let Some(clock) = store.clock(leadership) {
+            let mut driver = Driver::new(store, managers, (leadership, clock), own);
             if let Some(at) = calls.recovered_at {
-                owner.core.follow_recovery(at.elapsed(), &owner.view);
+                driver.core.follow_recovery(at.elapsed(), &driver.view);
             }
-            owner.run(calls).await;
+            driver.run(calls).await;
         }
     }
 }
@@ -153,7 +153,7 @@ impl Managers {
     }
 
     /// Returns the voters, and the nodes whose managers are unreachable.
-    fn look(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
+    fn current(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
         let members = self.quorum.members();
         let silent = members.iter().filter(|m| !m.reachable && !m.leader);
         (announced(&members), silent.map(|m| m.node_id).collect())
@@ -167,9 +167,9 @@ pub struct Calls {
 }
 
 /// Closes the service when dropped, at the end of a leadership.
-pub struct Uninstall(DispatchApi);
+pub struct ServiceGuard(DispatchApi);
 
-impl Drop for Uninstall {
+impl Drop for ServiceGuard {
     fn drop(&mut self) {
         self.0.install(None);
     }
@@ -177,15 +177,15 @@ impl Drop for Uninstall {
 
 /// An assignments stream that waits for a read barrier. Without the barrier, a deposed leader could
 /// send a stale complete set, and the agent would stop the tasks that are missing from it.
-struct Opening {
+struct PendingAssignments {
     node: NodeId,
     session: String,
     out: AssignmentsOut,
     confirmed: Result<(), String>,
 }
 
-struct Owner {
-    ledger: Arc<Ledger>,
+struct Driver {
+    store: Arc<Ledger>,
     members: Managers,
     leadership: Leadership,
     core: Dispatcher,
@@ -195,26 +195,26 @@ struct Owner {
     streams: Streams,
     calls: std::collections::BTreeMap<CallId, Reply>,
     settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
-    opening: FuturesUnordered<BoxFuture<'static, Opening>>,
+    opening: FuturesUnordered<BoxFuture<'static, PendingAssignments>>,
     next_call: u64,
 }
 
-impl Owner {
+impl Driver {
     fn new(
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         members: Managers,
         (leadership, clock): (Leadership, Steady),
         own: NodeId,
     ) -> Self {
-        let (view, cursor) = ledger.subscribe();
+        let (view, cursor) = store.subscribe();
         let leader_info = LeaderInfo {
             term: leadership.term,
             node: own,
-            managers: members.look().0,
+            managers: members.current().0,
         };
         let core = Dispatcher::new(leader_info, &view, clock.now());
         Self {
-            ledger,
+            store,
             members,
             leadership,
             core,
@@ -238,8 +238,8 @@ impl Owner {
                     Some(command) => self.command(command),
                     None => return,
                 },
-                news = self.cursor.next() => match news {
-                    Some(news) => self.news(news),
+                update = self.cursor.next() => match update {
+                    Some(update) => self.apply_update(update),
                     None => return,
                 },
                 Some(opening) = self.opening.next() => self.open_assignments(opening),
@@ -258,8 +258,8 @@ impl Owner {
         }
     }
 
-    fn news(&mut self, news: FeedItem) {
-        match news {
+    fn apply_update(&mut self, update: FeedItem) {
+        match update {
             FeedItem::Commits(commits, state) => {
                 self.view = state;
                 for commit in commits {
@@ -275,7 +275,7 @@ impl Owner {
     }
 
     fn check_managers(&mut self) {
-        let (managers, silent) = self.members.look();
+        let (managers, silent) = self.members.current();
         self.feed(Input::Managers(managers));
         self.feed(Input::Silent(silent));
     }
@@ -296,7 +296,7 @@ impl Owner {
                     node,
                     description,
                     session,
-                    addr: whereabouts(&self.members.quorum.members(), node, addr),
+                    addr: node_address(&self.members.quorum.members(), node, addr),
                     machine,
                 })
             }
@@ -340,7 +340,7 @@ impl Owner {
         let quorum = self.members.quorum.clone();
         self.opening.push(Box::pin(async move {
             let confirmed = quorum.read_barrier().await;
-            Opening {
+            PendingAssignments {
                 node,
                 session,
                 out,
@@ -349,8 +349,8 @@ impl Owner {
         }));
     }
 
-    fn open_assignments(&mut self, opening: Opening) {
-        let Opening {
+    fn open_assignments(&mut self, opening: PendingAssignments) {
+        let PendingAssignments {
             node,
             session,
             out,
@@ -372,8 +372,8 @@ impl Owner {
     }
 
     fn catch_up(&mut self) {
-        while let Some(news) = self.cursor.try_next() {
-            self.news(news);
+        while let Some(update) = self.cursor.try_next() {
+            self.apply_update(update);
         }
     }
 
@@ -386,11 +386,11 @@ impl Owner {
     fn feed(&mut self, input: Input) {
         let now = self.clock.now();
         for effect in self.core.handle(input, &self.view, now, &mut SystemEntropy) {
-            self.carry_out(effect);
+            self.execute(effect);
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Answer { call, result } => {
                 if let Some(reply) = self.calls.remove(&call) {
@@ -418,7 +418,7 @@ impl Owner {
                 self.streams.close(stream, convert::status(&error));
             }
             Effect::Propose { batch, plan } => {
-                let proposals = self.ledger.propose_plan(self.leadership, plan);
+                let proposals = self.store.propose_plan(self.leadership, plan);
                 self.settling
                     .push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
             }
@@ -446,7 +446,7 @@ fn log_presence(change: &Change) {
 
 /// Returns the address to record for a node that calls from `addr`. A manager's agent connects over
 /// loopback, so its raft address is used instead.
-fn whereabouts(members: &[Member], node: NodeId, addr: String) -> String {
+fn node_address(members: &[Member], node: NodeId, addr: String) -> String {
     let ip = addr.parse::<IpAddr>();
     if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {
         return addr;
@@ -472,7 +472,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_whose_agent_calls_on_loopback_is_where_its_manager_is() {
+    fn replaces_a_managers_loopback_address_with_its_raft_address() {
         let member = |addr: &str| Member {
             raft_id: 1,
             node_id: NodeId::MIN,
@@ -482,7 +482,8 @@ mod tests {
             reachable: true,
             match_index: 0,
         };
-        let at = |members: &[Member], node, addr: &str| whereabouts(members, node, addr.to_owned());
+        let at =
+            |members: &[Member], node, addr: &str| node_address(members, node, addr.to_owned());
         let members = [member("10.0.0.1:2377")];
         for loopback in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
             assert_eq!(at(&members, NodeId::MIN, loopback), "10.0.0.1");

@@ -25,14 +25,14 @@ fn host<T>(request: &Request<T>) -> Result<String, Status> {
 }
 
 impl DispatchApi {
-    async fn hand_over(&self, command: Command) -> Result<(), Status> {
+    async fn enqueue(&self, command: Command) -> Result<(), Status> {
         let sent = self.calls()?.send(command).await;
         sent.map_err(|_| Status::unavailable("this manager is no longer the leader"))
     }
 
-    async fn ask(&self, command: impl FnOnce(Reply) -> Command) -> Result<Answer, Status> {
+    async fn request(&self, command: impl FnOnce(Reply) -> Command) -> Result<Answer, Status> {
         let (reply, answer) = oneshot::channel();
-        self.hand_over(command(reply)).await?;
+        self.enqueue(command(reply)).await?;
         match answer.await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(convert::status(&error)),
@@ -70,7 +70,7 @@ fn shorten(text: &mut String) {
 
 /// Decodes status updates. Invalid ones are skipped, because an error would end a stock engine's
 /// session.
-fn readable(
+fn decode_updates(
     updates: Vec<api::update_task_status_request::TaskStatusUpdate>,
     metadata: &tonic::metadata::MetadataMap,
 ) -> Vec<(TaskId, TaskStatus)> {
@@ -82,7 +82,7 @@ fn readable(
         shorten(&mut status.err);
         match TaskStatus::try_from(status) {
             Ok(mut status) => {
-                once_each(&mut status.ports);
+                dedup_ports(&mut status.ports);
                 status.stated_reason = reason;
                 Some((id, status))
             }
@@ -96,7 +96,7 @@ fn readable(
 }
 
 /// Docker Engine reports an identical entry for each address family of a published port.
-fn once_each(ports: &mut Vec<PortConfig>) {
+fn dedup_ports(ports: &mut Vec<PortConfig>) {
     let mut seen = Vec::with_capacity(ports.len());
     ports.retain(|port| {
         let is_new = !seen.contains(port);
@@ -131,7 +131,7 @@ impl Dispatcher for DispatchApi {
             .transpose();
         let description = description.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let (out, stream) = mpsc::channel(1);
-        self.hand_over(Command::Session {
+        self.enqueue(Command::Session {
             node,
             description: description.map(Arc::new),
             session: request.session_id,
@@ -169,7 +169,7 @@ impl Dispatcher for DispatchApi {
                 reply,
             },
         };
-        match self.ask(command).await? {
+        match self.request(command).await? {
             Answer::Heartbeat { period } => Ok(Response::new(api::HeartbeatResponse {
                 period: Some(wire::convert::duration(period)),
             })),
@@ -183,8 +183,11 @@ impl Dispatcher for DispatchApi {
     ) -> Result<Response<api::UpdateTaskStatusResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (metadata, _, request) = request.into_parts();
-        let (session, updates) = (request.session_id, readable(request.updates, &metadata));
-        self.ask(|reply| Command::Status {
+        let (session, updates) = (
+            request.session_id,
+            decode_updates(request.updates, &metadata),
+        );
+        self.request(|reply| Command::Status {
             node,
             session,
             updates,
@@ -222,7 +225,7 @@ impl Dispatcher for DispatchApi {
         let node = Caller::of(&request)?.node_id()?;
         let session = request.into_inner().session_id;
         let (out, stream) = mpsc::channel(1);
-        self.hand_over(Command::Assignments { node, session, out })
+        self.enqueue(Command::Assignments { node, session, out })
             .await?;
         Ok(Response::new(until_stopped(stream)))
     }

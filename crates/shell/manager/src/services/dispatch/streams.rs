@@ -25,8 +25,8 @@ impl SendPermit {
     /// Ends the stream with an error.
     fn end(self, status: Status) {
         match self {
-            Self::Session(room) => drop(room.send(Err(status))),
-            Self::Assignments(room) => drop(room.send(Err(status))),
+            Self::Session(permit) => drop(permit.send(Err(status))),
+            Self::Assignments(permit) => drop(permit.send(Err(status))),
             Self::Gone => {}
         }
     }
@@ -36,7 +36,7 @@ impl SendPermit {
 #[derive(Default)]
 pub(super) struct Streams {
     /// Streams that can take a message.
-    rooms: BTreeMap<StreamId, SendPermit>,
+    permits: BTreeMap<StreamId, SendPermit>,
     /// Streams to close after their buffered message is read.
     ending: BTreeMap<StreamId, Status>,
     /// Streams whose buffered message is unread.
@@ -48,7 +48,7 @@ pub(super) struct Streams {
 
 impl Streams {
     pub(super) fn add_session(&mut self, out: SessionOut) -> StreamId {
-        let id = self.fresh(&out);
+        let id = self.register(&out);
         self.insert(
             id,
             out.try_reserve_owned()
@@ -57,7 +57,7 @@ impl Streams {
     }
 
     pub(super) fn add_assignments(&mut self, out: AssignmentsOut) -> StreamId {
-        let id = self.fresh(&out);
+        let id = self.register(&out);
         self.insert(
             id,
             out.try_reserve_owned()
@@ -65,7 +65,7 @@ impl Streams {
         )
     }
 
-    fn fresh<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
+    fn register<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
         self.next += 1;
         let (id, out) = (StreamId(self.next), out.clone());
         self.unread.push(Box::pin(async move {
@@ -75,24 +75,24 @@ impl Streams {
         id
     }
 
-    fn insert(&mut self, id: StreamId, room: SendPermit) -> StreamId {
-        self.rooms.insert(id, room);
+    fn insert(&mut self, id: StreamId, permit: SendPermit) -> StreamId {
+        self.permits.insert(id, permit);
         id
     }
 
     pub(super) fn send_session(&mut self, id: StreamId, message: api::SessionMessage) {
-        match self.rooms.remove(&id) {
-            Some(SendPermit::Session(room)) => {
-                self.wait(id, room.send(Ok(message)), SendPermit::Session)
+        match self.permits.remove(&id) {
+            Some(SendPermit::Session(permit)) => {
+                self.wait(id, permit.send(Ok(message)), SendPermit::Session)
             }
             other => self.gone(id, other),
         }
     }
 
     pub(super) fn send_assignments(&mut self, id: StreamId, message: api::AssignmentsMessage) {
-        match self.rooms.remove(&id) {
-            Some(SendPermit::Assignments(room)) => {
-                self.wait(id, room.send(Ok(message)), SendPermit::Assignments);
+        match self.permits.remove(&id) {
+            Some(SendPermit::Assignments(permit)) => {
+                self.wait(id, permit.send(Ok(message)), SendPermit::Assignments);
             }
             other => self.gone(id, other),
         }
@@ -102,16 +102,19 @@ impl Streams {
         &mut self,
         id: StreamId,
         out: Sender<Item<T>>,
-        room: fn(OwnedPermit<Item<T>>) -> SendPermit,
+        permit: fn(OwnedPermit<Item<T>>) -> SendPermit,
     ) {
         self.waiting.push(Box::pin(async move {
-            (id, out.reserve_owned().await.map_or(SendPermit::Gone, room))
+            (
+                id,
+                out.reserve_owned().await.map_or(SendPermit::Gone, permit),
+            )
         }));
     }
 
-    fn gone(&mut self, id: StreamId, room: Option<SendPermit>) {
+    fn gone(&mut self, id: StreamId, permit: Option<SendPermit>) {
         debug_assert!(
-            matches!(room, Some(SendPermit::Gone)),
+            matches!(permit, Some(SendPermit::Gone)),
             "one message at a time on {id:?}"
         );
         self.waiting
@@ -120,8 +123,8 @@ impl Streams {
 
     /// Closes a stream with an error, which follows any buffered message.
     pub(super) fn close(&mut self, id: StreamId, status: Status) {
-        match self.rooms.remove(&id) {
-            Some(room) => room.end(status),
+        match self.permits.remove(&id) {
+            Some(permit) => permit.end(status),
             None => drop(self.ending.insert(id, status)),
         }
     }
@@ -131,20 +134,20 @@ impl Streams {
     pub(super) async fn next_ready(&mut self) -> (StreamId, bool) {
         loop {
             // Biased, so that a stream gets its permit back before its closure is handled.
-            let (id, room) = tokio::select! {
+            let (id, permit) = tokio::select! {
                 biased;
                 Some(taken) = self.waiting.next() => taken,
-                Some(id) = self.unread.next() => match self.rooms.remove(&id) {
+                Some(id) = self.unread.next() => match self.permits.remove(&id) {
                     Some(_) => (id, SendPermit::Gone),
                     None => continue,
                 },
                 else => std::future::pending().await,
             };
-            match (self.ending.remove(&id), room) {
-                (Some(status), room) => room.end(status),
+            match (self.ending.remove(&id), permit) {
+                (Some(status), permit) => permit.end(status),
                 (None, SendPermit::Gone) => return (id, false),
-                (None, room) => {
-                    self.rooms.insert(id, room);
+                (None, permit) => {
+                    self.permits.insert(id, permit);
                     return (id, true);
                 }
             }
@@ -178,11 +181,11 @@ mod tests {
             () = ended => {}
             (id, _) = streams.next_ready() => panic!("{id:?} is closed already"),
         }
-        assert!(streams.rooms.is_empty() && streams.ending.is_empty());
+        assert!(streams.permits.is_empty() && streams.ending.is_empty());
     }
 
     #[tokio::test]
-    async fn nothing_is_kept_of_a_stream_that_was_closed() {
+    async fn closed_stream_leaves_no_state() {
         let mut streams = Streams::default();
         let (out, mut agent) = mpsc::channel(1);
         let id = streams.add_session(out);
@@ -191,27 +194,29 @@ mod tests {
         // As the server does with a stream that has ended with an error.
         drop(agent);
         assert_eq!(streams.next_ready().now_or_never(), None);
-        assert!(streams.rooms.is_empty() && streams.ending.is_empty() && streams.unread.is_empty());
+        assert!(
+            streams.permits.is_empty() && streams.ending.is_empty() && streams.unread.is_empty()
+        );
     }
 
     #[tokio::test]
-    async fn an_agent_that_has_gone_is_noticed_although_nothing_is_sent() {
+    async fn detects_a_disconnect_on_an_idle_stream() {
         let mut streams = Streams::default();
         let (out, agent) = mpsc::channel(1);
         let id = streams.add_session(out);
         drop(agent);
         assert_eq!(streams.next_ready().now_or_never(), Some((id, false)));
-        assert!(streams.rooms.is_empty());
+        assert!(streams.permits.is_empty());
     }
 
     #[tokio::test]
-    async fn an_agent_that_has_gone_is_noticed_at_the_next_message() {
+    async fn detects_a_disconnect_at_the_next_message() {
         let mut streams = Streams::default();
         let (out, agent) = mpsc::channel(1);
         let id = streams.add_session(out);
         drop(agent);
         streams.send_session(id, message("a"));
         assert_eq!(streams.next_ready().await, (id, false));
-        assert!(streams.rooms.is_empty());
+        assert!(streams.permits.is_empty());
     }
 }

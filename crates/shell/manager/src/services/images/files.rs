@@ -106,7 +106,7 @@ impl Files {
         let missing: Vec<_> = blobs.iter().copied().filter(|b| !self.has(*b)).collect();
         if !missing.is_empty() {
             let sizes = missing.iter().map(|blob| blob.size_bytes);
-            self.require_room(sizes.fold(0, u64::saturating_add))?;
+            self.require_free_space(sizes.fold(0, u64::saturating_add))?;
         }
         Ok(missing)
     }
@@ -127,7 +127,7 @@ impl Files {
         *now == claims
     }
 
-    fn require_room(&self, needed_bytes: u64) -> Result<(), Status> {
+    fn require_free_space(&self, needed_bytes: u64) -> Result<(), Status> {
         let created = DirBuilder::new().mode(0o700).create(&self.dir);
         if let (Ok(()), Some(parent)) = (created, self.dir.parent()) {
             storage::sync_dir(parent).map_err(disk_error)?;
@@ -149,7 +149,7 @@ impl Files {
     }
 
     pub(super) fn partial(&self) -> Result<Partial<'_>, Status> {
-        self.require_room(1)?;
+        self.require_free_space(1)?;
         let number = self.partials.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{PARTIAL}{number}"));
         let mut options = File::options();
@@ -163,7 +163,7 @@ impl Files {
     }
 
     pub(super) fn writer(&self, blob: Blob) -> Result<Writer<'_>, Status> {
-        self.require_room(blob.size_bytes)?;
+        self.require_free_space(blob.size_bytes)?;
         Ok(Writer {
             partial: self.partial()?,
             blob,
@@ -195,7 +195,7 @@ impl Partial<'_> {
             self.unsynced_bytes = 0;
             self.file.sync_data().map_err(disk_error)?;
             // Others write to the same disk.
-            self.files.require_room(1)?;
+            self.files.require_free_space(1)?;
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_that_a_push_counts_on_survives_a_deletion_decided_before() {
+    fn claim_cancels_a_pending_deletion() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::open(dir.path().to_owned());
         store(&files, CONTENT).unwrap();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_fill_the_disk_is_refused_before_it_is_sent() {
+    fn rejects_blobs_that_would_fill_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let size_bytes = storage::available_bytes(dir.path()).unwrap();
         let large = [Blob {

@@ -32,7 +32,7 @@ use self::files::{CHUNK_BYTES, Files, disk_error};
 pub(crate) use self::peers::Peers;
 use self::peers::malformed;
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::refusal;
+use crate::services::control_api::status::error_status;
 
 /// How long the blobs of an unfinished push are kept after its last activity.
 const LEASE: Duration = Duration::from_secs(60 * 60);
@@ -48,7 +48,7 @@ type Pushes = BTreeMap<BTreeSet<Blob>, Instant>;
 pub struct ImageStore {
     pub(crate) peers: Arc<Peers>,
     control: ControlApi,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     pushes: Arc<Mutex<Pushes>>,
     /// Why registry images could not be copied.
     copy_errors: Arc<Mutex<BTreeMap<String, String>>>,
@@ -66,14 +66,14 @@ fn interrupted() -> Status {
 impl ImageStore {
     pub(crate) fn new(
         dir: PathBuf,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         quorum: Arc<dyn Quorum>,
         dialer: Dialer,
         own: NodeId,
     ) -> Self {
         Self {
-            control: ControlApi::new(ledger.clone(), quorum.clone()),
-            ledger,
+            control: ControlApi::new(store.clone(), quorum.clone()),
+            store,
             peers: Arc::new(Peers {
                 files: Files::open(dir),
                 quorum,
@@ -94,10 +94,10 @@ impl ImageStore {
 
     /// Begins a push, and returns the blobs that this manager lacks.
     fn begin(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
-        let state = self.ledger.state();
-        control::image::check_manifest(&state, manifest).map_err(refusal)?;
+        let state = self.store.state();
+        control::image::check_manifest(&state, manifest).map_err(error_status)?;
         let principal = crate::services::control_api::access::principal(&state)?;
-        principal.may_push(&state, manifest).map_err(refusal)?;
+        principal.may_push(&state, manifest).map_err(error_status)?;
         let blobs = manifest.blobs();
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {
@@ -121,16 +121,16 @@ impl ImageStore {
 
     /// Ends a push whose blobs this manager has, and returns the reference to the image.
     async fn finish(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
-        let leadership = self.ledger.leadership();
+        let leadership = self.store.leadership();
         if !self.begin(&manifest)?.is_empty() {
             return Err(interrupted());
         }
         let blobs = manifest.blobs();
-        self.peers.replicate(&blobs, &self.ledger.state()).await?;
+        self.peers.replicate(&blobs, &self.store.state()).await?;
         let commit =
             |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
         // An intervening leader did not know of this push, and may have deleted its blobs.
-        if self.ledger.leadership() != leadership {
+        if self.store.leadership() != leadership {
             return Err(interrupted());
         }
         let reference = self.control.edit(commit).await?.into_inner();
@@ -178,9 +178,9 @@ impl ImageStore {
             }
             blocking(|| writer.finish())?;
         }
-        if !control::image::copies_due(&self.ledger.state()).contains_key(name) {
+        if !control::image::copies_due(&self.store.state()).contains_key(name) {
             let why = "no service needs a copy any more".to_owned();
-            return Err(refusal(ControlError::Precondition(why)));
+            return Err(error_status(ControlError::Precondition(why)));
         }
         self.finish(manifest, ImageKind::Copy).await.map(drop)
     }

@@ -23,7 +23,7 @@ use wire::swarm::v1::image_store_client::ImageStoreClient;
 use super::files::Files;
 
 /// The timeout of a query to another manager.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(4);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a transfer may stall.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -165,17 +165,20 @@ impl Peers {
         }
         let request = pb::HoldingsRequest {};
         let asked = async { self.client(member).await?.holdings(request).await };
-        let held = within(QUESTION_TIMEOUT, asked).await?;
+        let held = within(QUERY_TIMEOUT, asked).await?;
         held.into_inner().read().map_err(malformed)
     }
 
     /// Asks the leader which of these blobs are unused.
-    pub(super) async fn ask_unused(&self, blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
+    pub(super) async fn query_unused(
+        &self,
+        blobs: BTreeSet<Blob>,
+    ) -> Result<BTreeSet<Blob>, Status> {
         let leader = self.quorum.members().into_iter().find(|m| m.leader);
         let leader = leader.ok_or_else(|| Status::unavailable("there is no leader"))?;
         let request = pb::BlobList::from_iter(blobs);
         let asked = async { self.client(&leader).await?.unused(request).await };
-        let unused = within(QUESTION_TIMEOUT, asked).await?;
+        let unused = within(QUERY_TIMEOUT, asked).await?;
         unused.into_inner().read().map_err(malformed)
     }
 

@@ -18,11 +18,11 @@ const CHECK_PERIOD: Duration = Duration::from_secs(60);
 
 impl ImageStore {
     /// Runs as long as the manager does.
-    pub(crate) async fn keep_up(self) {
-        let (_, mut cursor) = self.ledger.subscribe();
+    pub(crate) async fn run_reconciler(self) {
+        let (_, mut cursor) = self.store.subscribe();
         let mut last_error = None;
         loop {
-            let passed = self.pass(&self.ledger.state()).await;
+            let passed = self.pass(&self.store.state()).await;
             let period = match passed {
                 Ok(true) => CHECK_PERIOD,
                 Ok(false) | Err(_) => RETRY_PERIOD,
@@ -62,9 +62,9 @@ impl ImageStore {
     async fn collect(&self, spare: BTreeSet<Blob>) -> bool {
         let (files, count) = (&self.peers.files, spare.len());
         let claims = files.claims();
-        let unused = match self.ledger.leadership() {
+        let unused = match self.store.leadership() {
             Some(_) => transport::as_manager(self.select_unused(spare)).await,
-            None => self.peers.ask_unused(spare).await,
+            None => self.peers.query_unused(spare).await,
         };
         let unused = unused.unwrap_or_default();
         blocking(|| unused.iter().all(|blob| files.delete(*blob, claims))) && unused.len() == count

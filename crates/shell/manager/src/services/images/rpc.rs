@@ -1,7 +1,7 @@
 //! The calls of `swarm.v1.ImageStore`. The rules are in `control::image`.
 
 use control::image;
-use manager_store::offload::{aside, blocking};
+use manager_store::offload::{blocking, blocking_if_large};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;
@@ -70,7 +70,7 @@ impl pb::image_store_server::ImageStore for ImageStore {
             format!("the managers have no copy of {name}: {why}")
         };
         Ok(Response::new(pb::ListImagesResponse {
-            images: aside(state.tasks().len(), || image::list(&state, &holdings)),
+            images: blocking_if_large(state.tasks().len(), || image::list(&state, &holdings)),
             managers: u32::try_from(self.peers.quorum.members().len()).unwrap_or(u32::MAX),
             warnings: image::copies_due(&state).into_keys().map(warning).collect(),
         }))
@@ -113,7 +113,7 @@ impl pb::image_store_server::ImageStore for ImageStore {
     }
 
     async fn describe(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::ImageManifest> {
-        let (state, name) = (self.ledger.state(), &request.get_ref().name);
+        let (state, name) = (self.store.state(), &request.get_ref().name);
         let mut allowed = image::of_node(&state, Caller::of(&request)?.node_id()?);
         match allowed.find(|i| i.reference() == *name || i.manifest.engine_name() == *name) {
             Some(image) => Ok(Response::new((&image.manifest).into())),
@@ -124,7 +124,7 @@ impl pb::image_store_server::ImageStore for ImageStore {
     }
 
     async fn read(&self, request: Request<pb::ImageBlob>) -> Reply<Self::ReadStream> {
-        let (state, caller) = (self.ledger.state(), Caller::of(&request)?);
+        let (state, caller) = (self.store.state(), Caller::of(&request)?);
         let blob = Blob::try_from(request.get_ref().clone()).map_err(malformed)?;
         let node = caller.node_id()?;
         // Check the cluster state too, because a manager's certificate outlives its demotion.

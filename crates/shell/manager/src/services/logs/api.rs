@@ -7,10 +7,10 @@ use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;
 use wire::api as pb;
 
-use super::subscription::carry;
-use super::{Event, LINES_QUEUE, LogBroker, tell};
+use super::subscription::run;
+use super::{Event, LINES_QUEUE, LogBroker, deliver};
 use crate::services::control_api::access::principal;
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
 #[tonic::async_trait]
 impl pb::logs_server::Logs for LogBroker {
@@ -27,7 +27,7 @@ impl pb::logs_server::Logs for LogBroker {
         let (events, queue) = mpsc::channel(LINES_QUEUE);
         let (reader, stream) = mpsc::channel(LINES_QUEUE);
         let subscription = self.register(selector, options, events);
-        tokio::spawn(carry(self.clone(), subscription, queue, reader));
+        tokio::spawn(run(self.clone(), subscription, queue, reader));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -37,10 +37,10 @@ fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result
     if !named && selector.node_ids.is_empty() {
         return Err(Status::invalid_argument("name a service, a task or a node"));
     }
-    let state = broker.ledger.state();
+    let state = broker.store.state();
     principal(&state)?
         .may_read_logs(&state, selector)
-        .or_refuse()?;
+        .or_status()?;
     for id in &selector.service_ids {
         if id
             .parse()
@@ -76,15 +76,15 @@ impl pb::log_broker_server::LogBroker for LogBroker {
         request: Request<Streaming<pb::PublishLogsMessage>>,
     ) -> Result<Response<pb::PublishLogsResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
-        let cut = self.admit(node)?;
-        let publishing = Publishing {
+        let token = self.admit(node)?;
+        let publishing = Publisher {
             source: self.source(node),
             broker: self.clone(),
             open: None,
         };
         tokio::select! {
             done = publishing.run(request.into_inner()) => done,
-            () = cut.cancelled() => Err(Status::aborted(
+            () = token.cancelled() => Err(Status::aborted(
                 "these logs are not taken any more: the node was removed, or another manager leads",
             )),
         }
@@ -92,13 +92,13 @@ impl pb::log_broker_server::LogBroker for LogBroker {
 }
 
 /// A node's stream of lines for one subscription.
-struct Publishing {
+struct Publisher {
     broker: LogBroker,
     source: Source,
     open: Option<(String, mpsc::Sender<Event>)>,
 }
 
-impl Publishing {
+impl Publisher {
     async fn run(
         mut self,
         mut stream: Streaming<pb::PublishLogsMessage>,
@@ -133,7 +133,7 @@ impl Publishing {
     /// Returns whether all lines name this node and none belongs to another node's task. Lines of
     /// deleted tasks are allowed.
     fn owns(&self, messages: &[pb::LogMessage]) -> bool {
-        let (state, own) = (self.broker.ledger.state(), self.source.node.to_string());
+        let (state, own) = (self.broker.store.state(), self.source.node.to_string());
         let mut last = "";
         messages.iter().all(|message| {
             let Some(context) = message.context.as_ref() else {
@@ -172,10 +172,10 @@ impl Publishing {
     }
 }
 
-impl Drop for Publishing {
+impl Drop for Publisher {
     fn drop(&mut self) {
         if let Some((_, events)) = self.open.take() {
-            tell(&events, Event::Ended(self.source, StreamEnd::Broken));
+            deliver(&events, Event::Ended(self.source, StreamEnd::Broken));
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
 use manager_store::Ledger;
-use manager_store::entropy::fresh_id;
+use manager_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -43,13 +43,13 @@ struct Subscription {
     message: pb::SubscriptionMessage,
     events: mpsc::Sender<Event>,
     /// Cancelled when another manager leads.
-    over: CancellationToken,
+    cancel: CancellationToken,
 }
 
 type Listener = mpsc::Sender<Result<pb::SubscriptionMessage, Status>>;
 
 #[derive(Default)]
-struct Parties {
+struct BrokerState {
     subscriptions: BTreeMap<String, Arc<Subscription>>,
     listeners: BTreeMap<NodeId, Listener>,
     /// Cancels a node's publishing streams when the node is removed.
@@ -57,15 +57,15 @@ struct Parties {
     /// The number of publishing streams so far, for their IDs.
     streams: u64,
     /// Cancelled when the leadership ends.
-    over: CancellationToken,
+    cancel: CancellationToken,
 }
 
-impl Parties {
+impl BrokerState {
     /// Disconnects a node.
     fn forget(&mut self, node: NodeId) {
         self.listeners.remove(&node);
-        if let Some(cut) = self.publishing.remove(&node) {
-            cut.cancel();
+        if let Some(token) = self.publishing.remove(&node) {
+            token.cancel();
         }
     }
 }
@@ -73,72 +73,72 @@ impl Parties {
 /// The log broker of a leader.
 #[derive(Clone)]
 pub struct LogBroker {
-    ledger: Arc<Ledger>,
-    parties: Arc<Mutex<Parties>>,
+    store: Arc<Ledger>,
+    inner: Arc<Mutex<BrokerState>>,
 }
 
 impl LogBroker {
     /// Creates a broker without subscriptions.
-    pub fn new(ledger: Arc<Ledger>) -> Self {
+    pub fn new(store: Arc<Ledger>) -> Self {
         Self {
-            ledger,
-            parties: Arc::default(),
+            store,
+            inner: Arc::default(),
         }
     }
 
     /// Ends all subscriptions and listeners after a leader change.
     pub fn reset(&self) {
-        let ended = std::mem::take(&mut *self.parties());
-        ended.over.cancel();
-        for cut in ended.publishing.values() {
-            cut.cancel();
+        let ended = std::mem::take(&mut *self.inner());
+        ended.cancel.cancel();
+        for token in ended.publishing.values() {
+            token.cancel();
         }
     }
 
     /// Disconnects nodes that were removed from the cluster.
     pub(crate) fn forget_removed(&self) {
-        let mut parties = self.parties();
+        let mut inner = self.inner();
         // Read under the lock, so that it has every node that was admitted.
-        let state = self.ledger.state();
-        let known = parties.listeners.keys().chain(parties.publishing.keys());
+        let state = self.store.state();
+        let known = inner.listeners.keys().chain(inner.publishing.keys());
         let gone: Vec<_> = known
             .copied()
             .filter(|id| !state.nodes().contains(*id))
             .collect();
-        gone.into_iter().for_each(|id| parties.forget(id));
+        gone.into_iter().for_each(|id| inner.forget(id));
     }
 
     /// Registers a node, and returns a token that is cancelled when the node loses access.
     ///
     /// Membership is checked after the registration, so that a concurrent removal is not missed.
     fn admit(&self, node: NodeId) -> Result<CancellationToken, Status> {
-        let cut = {
-            let mut parties = self.parties();
-            let cut = parties.publishing.entry(node).or_default();
-            cut.clone()
+        let token = {
+            let mut inner = self.inner();
+            let token = inner.publishing.entry(node).or_default();
+            token.clone()
         };
-        if self.ledger.state().nodes().contains(node) {
-            return Ok(cut);
+        if self.store.state().nodes().contains(node) {
+            return Ok(token);
         }
-        self.parties().forget(node);
+        self.inner().forget(node);
         let text = format!("node {node} was removed from the cluster");
         Err(wire::Refusal::Removed.mark(Status::permission_denied(text)))
     }
 
-    fn parties(&self) -> MutexGuard<'_, Parties> {
-        self.parties.lock().unwrap_or_else(|e| e.into_inner())
+    fn inner(&self) -> MutexGuard<'_, BrokerState> {
+        self.inner.lock().unwrap_or_else(|e| e.into_inner())
     }
 
     /// Allocates an ID for a new publishing stream.
     fn source(&self, node: NodeId) -> Source {
-        let mut parties = self.parties();
-        parties.streams += 1;
-        let stream = parties.streams;
+        let mut inner = self.inner();
+        inner.streams += 1;
+        let stream = inner.streams;
         Source { node, stream }
     }
 
     fn find(&self, id: &str) -> Option<Arc<Subscription>> {
-        self.parties().subscriptions.get(id).cloned()
+        self.inner().subscriptions.get(id).cloned()
     }
 
     fn register(
@@ -147,33 +147,33 @@ impl LogBroker {
         options: pb::LogSubscriptionOptions,
         events: mpsc::Sender<Event>,
     ) -> Arc<Subscription> {
-        let mut parties = self.parties();
-        let id = fresh_id();
+        let mut inner = self.inner();
+        let id = random_id();
         let message = pb::SubscriptionMessage {
             id: id.clone(),
             selector: Some(selector),
             options: Some(options),
             close: false,
         };
-        let over = parties.over.clone();
+        let cancel = inner.cancel.clone();
         let subscription = Arc::new(Subscription {
             message,
             events,
-            over,
+            cancel,
         });
-        parties.subscriptions.insert(id, subscription.clone());
+        inner.subscriptions.insert(id, subscription.clone());
         subscription
     }
 
     /// Forgets a subscription and tells the nodes to stop.
     fn unregister(&self, id: &str) {
-        let mut parties = self.parties();
-        if let Some(subscription) = parties.subscriptions.remove(id) {
+        let mut inner = self.inner();
+        if let Some(subscription) = inner.subscriptions.remove(id) {
             let close = pb::SubscriptionMessage {
                 close: true,
                 ..subscription.message.clone()
             };
-            for listener in parties.listeners.values() {
+            for listener in inner.listeners.values() {
                 // A node that misses this stops when the broker rejects its next message.
                 let _full_or_gone = listener.try_send(Ok(close.clone()));
             }
@@ -182,15 +182,15 @@ impl LogBroker {
 
     /// Hands a subscription to a node. Returns whether the node is listening.
     fn push(&self, node: NodeId, message: &pb::SubscriptionMessage) -> bool {
-        let parties = self.parties();
-        let listener = parties.listeners.get(&node);
+        let inner = self.inner();
+        let listener = inner.listeners.get(&node);
         listener.is_some_and(|l| l.try_send(Ok(message.clone())).is_ok())
     }
 
     /// Returns whether a node is connected to the broker.
     fn is_listening(&self, node: NodeId) -> bool {
-        let parties = self.parties();
-        let listener = parties.listeners.get(&node);
+        let inner = self.inner();
+        let listener = inner.listeners.get(&node);
         listener.is_some_and(|l| !l.is_closed())
     }
 
@@ -201,10 +201,10 @@ impl LogBroker {
         // Register first, so that a later removal finds the node.
         self.admit(node)?;
         let (sender, receiver) = mpsc::channel(LISTENER_QUEUE);
-        let mut parties = self.parties();
-        parties.listeners.insert(node, sender);
-        for subscription in parties.subscriptions.values() {
-            tell(&subscription.events, Event::Listening(node));
+        let mut inner = self.inner();
+        inner.listeners.insert(node, sender);
+        for subscription in inner.subscriptions.values() {
+            deliver(&subscription.events, Event::Listening(node));
         }
         Ok(receiver)
     }
@@ -212,7 +212,7 @@ impl LogBroker {
 
 /// Delivers an event even if the queue is full. If it were dropped, a reconnected node would not be
 /// subscribed again, or a finished node would be awaited.
-fn tell(events: &mpsc::Sender<Event>, event: Event) {
+fn deliver(events: &mpsc::Sender<Event>, event: Event) {
     let Err(mpsc::error::TrySendError::Full(event)) = events.try_send(event) else {
         return;
     };
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_comes_back_is_noticed_although_the_reader_is_slow() {
+    async fn delivers_a_reconnect_event_despite_a_full_queue() {
         let node = NodeId::from_u128(1).unwrap();
         let broker = broker(node);
         let (events, mut queue) = mpsc::channel(1);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_was_asked_twice_is_read_once() {
+    async fn deduplicates_two_streams_of_one_node() {
         let node = NodeId::from_u128(1).unwrap();
         let broker = broker(node);
         let (events, queue) = mpsc::channel(16);
@@ -329,7 +329,7 @@ mod tests {
         ] {
             events.send(event).await.unwrap();
         }
-        tokio::spawn(subscription::carry(broker, subscription, queue, reader));
+        tokio::spawn(subscription::run(broker, subscription, queue, reader));
         let mut shown = String::new();
         while shown.len() < 6 {
             let batch = read.recv().await.unwrap().unwrap();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_finds_no_line_for_long_is_waited_for_as_long_as_it_is_there() {
+    async fn waits_for_an_idle_node_while_it_is_connected() {
         let node = NodeId::from_u128(1).unwrap();
         let broker = broker(node);
         let listening = broker.listen(node).unwrap();
@@ -351,13 +351,13 @@ mod tests {
             ..pb::LogSelector::default()
         };
         let subscription = broker.register(selector, pb::LogSubscriptionOptions::default(), events);
-        tokio::spawn(subscription::carry(broker, subscription, queue, reader));
+        tokio::spawn(subscription::run(broker, subscription, queue, reader));
         let hour = std::time::Duration::from_secs(3_600);
-        let said = tokio::time::timeout(hour, read.recv()).await;
-        assert!(said.is_err(), "{said:?}");
+        let received = tokio::time::timeout(hour, read.recv()).await;
+        assert!(received.is_err(), "{received:?}");
         drop(listening);
-        let said = tokio::time::timeout(hour, read.recv()).await.unwrap();
-        let status = said.unwrap().unwrap_err();
+        let received = tokio::time::timeout(hour, read.recv()).await.unwrap();
+        let status = received.unwrap().unwrap_err();
         assert!(status.message().contains("did not answer"), "{status}");
     }
 }

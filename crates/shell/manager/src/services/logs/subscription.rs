@@ -16,7 +16,7 @@ use super::{Event, LogBroker, Subscription, selector};
 
 type Reader = mpsc::Sender<Result<pb::SubscribeLogsMessage, Status>>;
 
-struct Carrier {
+struct Forwarder {
     broker: LogBroker,
     subscription: Arc<Subscription>,
     events: mpsc::Receiver<Event>,
@@ -29,17 +29,17 @@ struct Carrier {
 }
 
 /// Runs until all nodes have finished or, in follow mode, until the reader disconnects.
-pub(super) async fn carry(
+pub(super) async fn run(
     broker: LogBroker,
     subscription: Arc<Subscription>,
     events: mpsc::Receiver<Event>,
     reader: Reader,
 ) {
-    let (state, mut cursor) = broker.ledger.subscribe();
+    let (state, mut cursor) = broker.store.subscribe();
     let message = &subscription.message;
     let follow = message.options.as_ref().is_some_and(|o| o.follow);
     let named = message.selector.as_ref().map(selector).unwrap_or_default();
-    let mut carrier = Carrier {
+    let mut forwarder = Forwarder {
         relay: Relay::new(&state, named, follow),
         began: Instant::now(),
         seen: BTreeMap::new(),
@@ -49,18 +49,20 @@ pub(super) async fn carry(
         reader,
         follow,
     };
-    carrier.ask(&state);
+    forwarder.ask(&state);
     drop(state);
-    while !carrier.relay.is_over() && carrier.step(&mut cursor).await {}
-    carrier.broker.unregister(&carrier.subscription.message.id);
+    while !forwarder.relay.is_over() && forwarder.step(&mut cursor).await {}
+    forwarder
+        .broker
+        .unregister(&forwarder.subscription.message.id);
     // The warning is sent as the stream's final status.
-    if let Some(warning) = carrier.relay.warning() {
+    if let Some(warning) = forwarder.relay.warning() {
         let end = wire::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
-        let _gone = carrier.reader.send(Err(end)).await;
+        let _gone = forwarder.reader.send(Err(end)).await;
     }
 }
 
-impl Carrier {
+impl Forwarder {
     /// Returns whether the subscription continues.
     async fn step(&mut self, cursor: &mut Cursor) -> bool {
         let due = self.relay.due().map(|due| self.began + due);
@@ -72,7 +74,7 @@ impl Carrier {
         };
         tokio::select! {
             () = self.reader.closed() => return false,
-            () = self.subscription.over.cancelled() => {
+            () = self.subscription.cancel.cancelled() => {
                 self.deposed().await;
                 return false;
             }
@@ -85,7 +87,7 @@ impl Carrier {
                 None => return false,
             },
             () = late => {
-                let (state, now) = (self.broker.ledger.state(), self.began.elapsed());
+                let (state, now) = (self.broker.store.state(), self.began.elapsed());
                 self.relay.give_up_late(&state, now, |node| self.broker.is_listening(node));
             }
         }
@@ -104,7 +106,7 @@ impl Carrier {
     async fn take(&mut self, event: Event) -> bool {
         let asks_again = match event {
             Event::Lines(source, _) if self.relay.is_overtaken(source) => false,
-            Event::Lines(source, messages) => return self.pass_on(source.node, messages).await,
+            Event::Lines(source, messages) => return self.forward(source.node, messages).await,
             Event::Began(source) => {
                 self.relay.begins(source);
                 // Skip the lines that the new stream repeats.
@@ -113,17 +115,17 @@ impl Carrier {
                 }
                 false
             }
-            Event::Ended(source, end) => self.relay.ends(&self.broker.ledger.state(), source, end),
+            Event::Ended(source, end) => self.relay.ends(&self.broker.store.state(), source, end),
             Event::Listening(node) => self.relay.listens(node),
         };
         if asks_again {
-            self.ask(&self.broker.ledger.state());
+            self.ask(&self.broker.store.state());
         }
         true
     }
 
     /// Sends lines to the reader, except the duplicates from a reconnected node.
-    async fn pass_on(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
+    async fn forward(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
         if self.follow {
             let began = manager_store::clock::now();
             let seen = self.seen.entry(node).or_insert(Seen::new(began, true));
@@ -138,14 +140,18 @@ impl Carrier {
 
     fn ask(&mut self, state: &State) {
         self.relay.ask(state, self.began.elapsed(), |node| {
-            let question = question(&self.subscription.message, self.seen.get_mut(&node));
-            self.broker.push(node, &question)
+            let subscription_for =
+                subscription_for(&self.subscription.message, self.seen.get_mut(&node));
+            self.broker.push(node, &subscription_for)
         });
     }
 }
 
 /// Returns the subscription for a node, resuming after the lines that it has already sent.
-fn question(all: &pb::SubscriptionMessage, seen: Option<&mut Seen>) -> pb::SubscriptionMessage {
+fn subscription_for(
+    all: &pb::SubscriptionMessage,
+    seen: Option<&mut Seen>,
+) -> pb::SubscriptionMessage {
     let mut message = all.clone();
     let seen = seen.filter(|seen| seen.count() > 0);
     if let (Some(seen), Some(options)) = (seen, message.options.as_mut()) {

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use manager::offline::Replayed;
+use manager::offline::ReplayedLog;
 use seal::Key;
 use storage::StateDir;
 use types::{ClusterId, NodeId};
@@ -61,7 +61,7 @@ impl Previous {
                 dir: shown(dir),
                 cluster,
             }),
-            Err(NodeError::Remains { .. }) if cluster.is_some() => Ok(Self {
+            Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => Ok(Self {
                 remembered: repair::node(dir),
                 ..Self::default()
             }),
@@ -94,9 +94,9 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
         return true;
     }
-    match Replayed::read(dir) {
+    match ReplayedLog::read(dir) {
         // A start that found no log has left an empty one.
-        Ok(replayed) => replayed.tables.cluster().is_some(),
+        Ok(replayed) => replayed.state.cluster().is_some(),
         Err(error) => !error.is_data_loss() && !error.lacks_key(),
     }
 }
@@ -121,7 +121,7 @@ pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> 
             source,
         })?;
     }
-    if was_empty && files::claimed(dir).is_none() {
+    if was_empty && files::unverified_identity(dir).is_none() {
         files::remove_logs(dir)?;
         finish(dir)?;
     }

@@ -15,7 +15,7 @@ use crate::error::NodeError;
 /// # Errors
 /// If the engine does not answer, or runs tasks of the backup's services that would stay unmanaged.
 pub(super) async fn of_machine(
-    tables: &State,
+    state: &State,
     stated: Option<NodeId>,
     config: &NodeConfig,
 ) -> Result<Option<NodeId>, NodeError> {
@@ -25,26 +25,26 @@ pub(super) async fn of_machine(
         Some(given) => given.clone(),
         None => config.executor.describe().await.map_err(unknown)?.hostname,
     };
-    choose(tables, stated, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
+    choose(state, stated, &containers, &hostname).map_err(NodeError::UnmanagedContainers)
 }
 
 /// Returns the node ID to reuse, or the names of the containers that prevent the restore.
 fn choose(
-    tables: &State,
+    state: &State,
     stated: Option<NodeId>,
     containers: &[TaskContainer],
     hostname: &str,
 ) -> Result<Option<NodeId>, Vec<String>> {
-    let row = |c: &TaskContainer| tables.nodes().get(c.node);
+    let row = |c: &TaskContainer| state.nodes().get(c.node);
     let is_of_cluster = |c: &TaskContainer| {
-        row(c).is_some() || c.service.is_some_and(|id| tables.services().contains(id))
+        row(c).is_some() || c.service.is_some_and(|id| state.services().contains(id))
     };
     // A stopped container may have come with a disk image, from a node that lives elsewhere.
     let proves = |c: &&TaskContainer| match c.is_running {
         true => is_of_cluster(c),
         false => row(c).is_some_and(|node| node.hostname() == hostname),
     };
-    let may_return = |id: &NodeId| !control::node::is_removed(tables, *id);
+    let may_return = |id: &NodeId| !control::node::is_removed(state, *id);
     let rank = |c: &&TaskContainer| {
         let was_up = row(c).map(|node| node.status.state != NodeState::Down);
         (c.is_running, was_up, c.node)
@@ -53,11 +53,11 @@ fn choose(
     let found = proofs.filter(|c| may_return(&c.node)).max_by_key(rank);
     let own = stated.filter(may_return).or(found.map(|c| c.node));
     // A service that was created again has a new id and the same volumes.
-    let has_namesake = |c: &TaskContainer| tables.services().by_name(&c.service_name).count() > 0;
-    let in_the_way = containers
+    let has_same_name = |c: &TaskContainer| state.services().by_name(&c.service_name).count() > 0;
+    let conflicting = containers
         .iter()
-        .filter(|c| c.is_running && Some(c.node) != own && (is_of_cluster(c) || has_namesake(c)));
-    let mut names: Vec<_> = in_the_way.map(|c| c.name.clone()).collect();
+        .filter(|c| c.is_running && Some(c.node) != own && (is_of_cluster(c) || has_same_name(c)));
+    let mut names: Vec<_> = conflicting.map(|c| c.name.clone()).collect();
     names.sort();
     if names.is_empty() {
         Ok(own)
@@ -86,7 +86,7 @@ mod tests {
     }
 
     /// A backup with two nodes named "host" and the service "db".
-    fn tables() -> State {
+    fn state() -> State {
         let empty = State::default();
         let mut draft = Draft::new(&empty, Timestamp::ZERO);
         let mut create = |object| control::crud::run(&mut draft, Action::Create(object)).unwrap();
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_machine_stays_the_node_whose_containers_it_has() {
         let chosen = |stated: Option<u128>, containers: &[_], hostname| {
-            choose(&tables(), stated.map(id), containers, hostname).unwrap()
+            choose(&state(), stated.map(id), containers, hostname).unwrap()
         };
         assert_eq!(chosen(None, &[], "host"), None);
         assert_eq!(chosen(Some(LATER), &[], "host"), Some(id(LATER)));
@@ -146,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn running_containers_that_nobody_would_manage_are_named() {
+    fn lists_running_containers_that_would_be_unmanaged() {
         let named = |stated: Option<u128>, containers: &[_]| {
-            choose(&tables(), stated.map(id), containers, "host").unwrap_err()
+            choose(&state(), stated.map(id), containers, "host").unwrap_err()
         };
         assert_eq!(named(None, &[db(UP, true), db(DOWN, true)]), ["db.2"]);
         assert_eq!(named(Some(DOWN), &[db(UP, true)]), ["db.1"]);
