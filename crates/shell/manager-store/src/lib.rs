@@ -1,9 +1,12 @@
-//! A manager's replicated cluster state. It knows nothing of gRPC services or controllers.
+//! A manager's replicated cluster state.
+//!
+//! This is a separate crate so that it cannot depend on the gRPC services or the controllers.
 //!
 //! - [`ReplicatedStore`]: the committed state, the speculative head, writes and the change feed.
 //! - [`state_machine`]: applies the entries and snapshots of the raft log to the store.
 //! - [`quorum`]: the group of managers, as a trait. [`raft`] implements it with a raft node.
-//! - [`health`], [`report`], [`peer_status`], [`former_managers`]: the health of this manager and its peers.
+//! - [`health`], [`report`], [`peer_status`], [`former_managers`]: the health of this manager and
+//!   its peers.
 //! - [`compaction`]: frees memory after mass removals.
 //! - [`clock`], [`entropy`], [`offload`]: time, randomness and blocking work.
 

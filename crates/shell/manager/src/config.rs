@@ -61,6 +61,11 @@ pub struct ManagerConfig {
 }
 
 /// The threads and the clock of a manager. The default uses the system's; simulations replace them.
+///
+/// All CPU-heavy or blocking loops are futures that are passed to [`Threads`]. The system's gives
+/// each a thread whose runtime has only timers, so they cannot open sockets. `shell-sim` spawns
+/// them as tasks. A flag for running without threads would instead need second loops that only
+/// simulations use. The network is injected in the same way, through [`transport::Network`].
 pub struct Environment {
     /// Spawns threads.
     pub threads: Arc<dyn Threads>,

@@ -1,13 +1,15 @@
 //! A manager: gRPC services and leader controllers over the replicated cluster state.
 //!
 //! A manager is a raft member with the cluster state in memory, which [`manager_store`] holds.
-//! Every manager serves reads and forwards what only the leader may do.
+//! Every manager serves reads and forwards what only the leader may do. Services and
+//! controllers are in one crate because they share the log broker and the load statistics.
 //!
 //! - [`Manager`]: starts, serves and stops one.
 //! - [`services`]: the gRPC services.
 //! - [`leader`]: the pipeline and the controllers, which run only on the leader.
 //! - `ingress`, `volumes`: the services and controllers of those two features.
-//! - [`seed`], [`state_backup`], [`offline`], [`force_new_cluster`]: creating and recovering a cluster.
+//! - [`seed`], [`state_backup`], [`offline`], [`force_new_cluster`]: creating and recovering a
+//!   cluster.
 
 mod config;
 mod controller;

@@ -3,6 +3,8 @@
 //! [`Node::start`] creates, joins or resumes a cluster. A supervisor task then reconciles the node
 //! with the cluster: it renews the certificate when it is due or the role changes, starts and stops
 //! the manager, and saves the managers' addresses.
+//!
+//! The parts are modules of one crate because they share [`NodeConfig`] and [`NodeError`].
 
 mod addresses;
 mod audit;
