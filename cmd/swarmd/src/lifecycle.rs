@@ -18,7 +18,8 @@ use crate::{detach, systemd_launch};
 /// The shutdown timeout. The daemon is documented to exit within ten seconds of SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(9);
 
-/// The minimum time for stopping the node, if a slow machine under systemd has used up `STOP_TIMEOUT`.
+/// The minimum time for stopping the node, if a slow machine under systemd has used up
+/// `STOP_TIMEOUT`.
 const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// How often the node's status is polled.
@@ -114,8 +115,8 @@ async fn monitor(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyh
     }
 }
 
-/// Reports a node's status until it exits, or stops it when `stop_requested` completes. That future yields
-/// keep-alive settings if the node is expected to return.
+/// Reports a node's status until it exits, or stops it when `stop_requested` completes. That future
+/// yields keep-alive settings if the node is expected to return.
 pub(crate) async fn monitor_until(
     mut node: Node,
     reporter: Reporter,

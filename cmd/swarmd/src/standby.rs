@@ -94,7 +94,8 @@ impl Daemon {
                     let _gone = reply.send(outcome.map_err(api_error));
                 }
                 Some(key) = unlocked => {
-                    let start_options = self.stop_waiting().await.unwrap_or_else(|| resume_options(false));
+                    let pending = self.stop_waiting().await;
+                    let start_options = pending.unwrap_or_else(|| resume_options(false));
                     self.resume(StartOptions { unlock_key: Some(key), ..start_options }).await?;
                 }
                 Some(ended) = ended => match ended? {

@@ -23,7 +23,10 @@ pub enum Problem {
         leads: bool,
     },
     /// The state machine hangs.
-    #[error("this manager is stuck applying its log: restart it if that lasts{}", leadership_hint(*leads))]
+    #[error(
+        "this manager is stuck applying its log: restart it if that lasts{}",
+        leadership_hint(*leads)
+    )]
     ApplyStalled {
         /// Whether the manager is still the leader.
         leads: bool,
@@ -55,9 +58,8 @@ pub enum Problem {
     FormerManager(String),
 }
 
-const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `raft` out of their state \
-                           directories, and `swarmd run --manager ADDR` with a manager of \
-                           the other";
+const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `raft` out of their \
+    state directories, and `swarmd run --manager ADDR` with a manager of the other";
 
 fn leadership_hint(leads: bool) -> &'static str {
     match leads {

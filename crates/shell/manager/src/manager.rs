@@ -96,6 +96,49 @@ struct Services {
     scaling: Arc<crate::services::scaling::Scaling>,
 }
 
+impl Services {
+    fn new(
+        config: &ManagerConfig,
+        store: &Arc<Ledger>,
+        quorum: &Arc<dyn Quorum>,
+        registry: watch::Receiver<Registry>,
+        raft: RaftService,
+    ) -> Self {
+        let own = config.node_id;
+        let forks = force_new_cluster::forks(&config.raft_dir);
+        let mut control = ControlApi::new(store.clone(), quorum.clone());
+        control.credentials = Some(config.credentials.clone());
+        let (dir, dialer) = (
+            config.image_dir.clone(),
+            Dialer::member(config.credentials.clone()),
+        );
+        let images = ImageStore::new(dir, store.clone(), quorum.clone(), dialer, own);
+        control.images = Some(images.peers.clone());
+        let authority = Authority::new(
+            Arc::new(StoreHost(store.clone())),
+            config.credentials.clone(),
+        );
+        let root_pem = config.root_pem.clone().into();
+        Self {
+            alerts: Alerts::new(store.clone(), quorum.clone(), own),
+            ca: CaApi::new(authority, root_pem, control.clone(), config.vault.clone()),
+            networks: NetworksApi::new(registry, store.clone(), control.clone()),
+            control,
+            cluster: ClusterApi::new(store.clone(), quorum.clone(), own),
+            dispatch: dispatch_api(&config.origin),
+            logs: LogBroker::new(store.clone()),
+            raft: raft.with_forks(forks.clone()),
+            membership: MembershipApi::new(store.clone(), quorum.clone(), forks),
+            events: EventsApi::default(),
+            exec: ExecBroker::new(store.clone()),
+            images,
+            usage: UsageTable::default(),
+            watch: WatchApi::new(store.clone()),
+            scaling: Arc::default(),
+        }
+    }
+}
+
 /// The raft node, its membership, and the new addresses of members that have moved.
 type ReplicatedLog = (
     Handle,
@@ -314,33 +357,8 @@ impl Manager {
         quorum: Arc<dyn Quorum>,
         raft: RaftService,
     ) -> Self {
-        let (own, threads) = (config.node_id, config.environment.threads);
         let (known, registry) = watch::channel(Registry::new(&store.state()));
-        let forks = force_new_cluster::forks(&config.raft_dir);
-        let mut control = ControlApi::new(store.clone(), quorum.clone());
-        control.credentials = Some(config.credentials.clone());
-        let (dir, dialer) = (config.image_dir, Dialer::member(config.credentials.clone()));
-        let images = ImageStore::new(dir, store.clone(), quorum.clone(), dialer, own);
-        control.images = Some(images.peers.clone());
-        let authority = Authority::new(Arc::new(StoreHost(store.clone())), config.credentials);
-        let root_pem = config.root_pem.into();
-        let services = Services {
-            alerts: Alerts::new(store.clone(), quorum.clone(), own),
-            ca: CaApi::new(authority, root_pem, control.clone(), config.vault),
-            networks: NetworksApi::new(registry, store.clone(), control.clone()),
-            control,
-            cluster: ClusterApi::new(store.clone(), quorum.clone(), own),
-            dispatch: dispatch_api(&config.origin),
-            logs: LogBroker::new(store.clone()),
-            raft: raft.with_forks(forks.clone()),
-            membership: MembershipApi::new(store.clone(), quorum.clone(), forks),
-            events: EventsApi::default(),
-            exec: ExecBroker::new(store.clone()),
-            images,
-            usage: UsageTable::default(),
-            watch: WatchApi::new(store.clone()),
-            scaling: Arc::default(),
-        };
+        let services = Services::new(&config, &store, &quorum, registry, raft);
         let (ready, is_ready) = watch::channel(false);
         let leader = Leader {
             store: store.clone(),
@@ -352,8 +370,8 @@ impl Manager {
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
             stages: Arc::new(leadership::stages::make),
-            threads,
-            own,
+            threads: config.environment.threads,
+            own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),
             moved,
             seed: seed_of(config.origin),
@@ -372,16 +390,12 @@ impl Manager {
             tokio::spawn(retain),
             tokio::spawn(networks::track_registry(store.clone(), known, stop.clone())),
         ];
-        let (id, unknown_nodes) = (
-            config.cluster_id,
-            services.ca.authority.unknown_nodes.clone(),
-        );
         let view = View::new(
-            id,
+            config.cluster_id,
             store.clone(),
             leader_at.clone(),
             access_changes,
-            unknown_nodes,
+            services.ca.authority.unknown_nodes.clone(),
         );
         Self {
             handle,

@@ -5,8 +5,8 @@ use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};
 
 /// The remedy for a lost log that deletes nothing.
-pub(crate) const RESTORE_HINT: &str = "restore the cluster from a backup with `swarmd restore FILE`, \
-                                  which keeps this node's containers and volumes";
+pub(crate) const RESTORE_HINT: &str = "restore the cluster from a backup with \
+    `swarmd restore FILE`, which keeps this node's containers and volumes";
 
 /// The warning that accompanies any advice to leave the cluster after files were lost.
 pub(crate) const LEAVE_WARNING: &str = "leaving deletes this node's containers and their \

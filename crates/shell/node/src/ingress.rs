@@ -59,12 +59,14 @@ fn addresses(listen: SocketAddr) -> Addresses {
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
     let (config_tx, config) = watch::channel(ProxyConfig::Unknown);
     let (report, reported) = watch::channel(None);
+    let watch = |channel| watch_config(channel, &config_tx);
+    let send = |channel| send_reports(channel, reported.clone());
     let traffic = &tasks.traffic;
     tokio::select! {
-        never = with_each_session(session.clone(), |channel| watch_config(channel, &config_tx)) => never,
+        never = with_each_session(session.clone(), watch) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
         never = traffic.collect(&tasks.dir, config.clone()) => never,
-        never = with_each_session(session, |channel| send_reports(channel, reported.clone())) => never,
+        never = with_each_session(session, send) => never,
         never = supervise(&tasks, addresses(listen), config, &report) => never,
     }
 }

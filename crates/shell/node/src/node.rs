@@ -26,6 +26,7 @@ use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
 use crate::handle::{Handle, RunningManager};
 use crate::identity::{bootstrap, clock_skew, enroll, expired, files, key_files};
+use crate::images::source::ManagerImageSource;
 use crate::keep_alive::Handover;
 use crate::not_ready::{MOVED_HINT, no_leader, no_session};
 use crate::observability::{metrics, usage};
@@ -381,6 +382,20 @@ async fn start_agent(
     Err(NodeError::Agent(error))
 }
 
+fn serve_metrics(
+    listener: Option<tokio::net::TcpListener>,
+    supervisor: &Supervisor,
+    traffic: Arc<ingress::Traffic>,
+) -> impl Future<Output = Infallible> + use<> {
+    let identity = supervisor.credentials.identity();
+    let subject = metrics::Subject {
+        cluster: identity.cluster_id,
+        node: identity.node_id,
+    };
+    let (store, manager) = (supervisor.store_watch(), supervisor.running_manager());
+    metrics::serve(listener, subject, store, manager, traffic)
+}
+
 impl Node {
     /// Starts a node. Use [`Node::ready`] to wait until it is ready.
     ///
@@ -420,19 +435,9 @@ impl Node {
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
-        let (cluster, node) = (identity.cluster_id, identity.node_id);
-        let images =
-            crate::images::source::ManagerImageSource::new(node, connect.clone(), agent.facts());
+        let images = ManagerImageSource::new(identity.node_id, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
-        let subject = metrics::Subject { cluster, node };
-        let (store_watch, traffic) = (supervisor.store_watch(), routed.traffic.clone());
-        let metrics = metrics::serve(
-            metrics,
-            subject,
-            store_watch,
-            supervisor.running_manager(),
-            traffic,
-        );
+        let metrics = serve_metrics(metrics, &supervisor, routed.traffic.clone());
         let (stop, departure) = (CancellationToken::new(), agent.departure());
         let (state, running_manager) = (agent.state(), supervisor.running_manager());
         let (store_watch, facts, processes) =
@@ -485,7 +490,8 @@ impl Node {
                     let Some(waiting_for) = self.waiting_for() else { break };
                     timer.tick(self.running_manager.borrow().as_ref());
                     if timer.is_expired() && !self.resumed {
-                        return Err(NodeError::NotReady { secs: READY_TIMEOUT.as_secs(), waiting_for });
+                        let secs = READY_TIMEOUT.as_secs();
+                        return Err(NodeError::NotReady { secs, waiting_for });
                     }
                     tracing::warn!(waiting_for, "not ready yet");
                     on_waiting(&self.status());

@@ -27,8 +27,6 @@ pub(crate) struct AnonymousCalls {
     permits: Semaphore,
 }
 
-// === impl AnonymousCalls ===
-
 impl Default for AnonymousCalls {
     fn default() -> Self {
         let permits = Semaphore::new(CALLS_MAX);

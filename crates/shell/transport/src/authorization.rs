@@ -100,8 +100,6 @@ struct Admitted {
     access_changes: watch::Receiver<u64>,
 }
 
-// === impl Caller ===
-
 impl Caller {
     /// The caller of a request.
     ///
@@ -139,8 +137,6 @@ impl Caller {
     }
 }
 
-// === impl GateLayer ===
-
 impl<V: ClusterView> GateLayer<V> {
     /// Creates the layer for the node with these credentials. Clones share the connection to the
     /// leader.
@@ -168,8 +164,6 @@ impl<S, V> Layer<S> for GateLayer<V> {
         }
     }
 }
-
-// === impl Gate ===
 
 impl<S, V> Service<Request<Body>> for Authorization<S, V>
 where
@@ -265,7 +259,9 @@ where
     let mut interrupt: Interrupt = Box::pin(access_revoked(shared, admitted));
     tokio::select! {
         biased;
-        answered = answered => Ok(answered?.map(|body| Body::new(InterruptibleBody::access_revoked(body, interrupt)))),
+        answered = answered => {
+            Ok(answered?.map(|body| Body::new(InterruptibleBody::access_revoked(body, interrupt))))
+        }
         access_revoked = &mut interrupt => Ok(access_revoked.into_http()),
     }
 }
@@ -374,8 +370,6 @@ fn not_leader_response(denied: &Denied) -> Response<Body> {
     answer
 }
 
-// === impl Asked ===
-
 impl CallInfo {
     fn call(&self) -> Call<'static> {
         Call {
@@ -386,8 +380,6 @@ impl CallInfo {
         }
     }
 }
-
-// === impl Admitted ===
 
 impl Admitted {
     fn caller(&self) -> Caller {
@@ -404,8 +396,6 @@ impl Admitted {
         }
     }
 }
-
-// === impl Shared ===
 
 impl<V: ClusterView> Shared<V> {
     /// Authorizes a call, and strips its forwarding metadata.
@@ -489,7 +479,7 @@ impl<V: ClusterView> policy::ClusterFacts for PolicyFacts<'_, V> {
     }
 
     fn standing(&self, node_id: NodeId) -> Standing {
-        self.view.standing(node_id)
+        self.view.membership(node_id)
     }
 
     fn role(&self, login: Login) -> Option<Role> {
@@ -547,7 +537,7 @@ mod tests {
             ClusterId::MIN
         }
 
-        fn standing(&self, _: NodeId) -> Standing {
+        fn membership(&self, _: NodeId) -> Standing {
             Standing::Known(NodeRole::Manager)
         }
 

@@ -88,8 +88,6 @@ enum Io {
     Local(UnixStream),
 }
 
-// === impl PeerInfo ===
-
 impl PeerInfo {
     /// Returns the remote address, or `None` on the local socket. IPv4-mapped addresses from a
     /// listener on `[::]` are converted to IPv4.
@@ -103,8 +101,6 @@ impl PeerInfo {
         Some(addr)
     }
 }
-
-// === impl Closer ===
 
 impl Closer {
     /// Closes every connection now; new ones are closed as soon as they are used.
@@ -122,8 +118,6 @@ impl Closer {
         self.token.child_token()
     }
 }
-
-// === impl Connection ===
 
 impl Connection {
     /// Wraps a TLS stream. Fails if the certificate is not a node's, or the listener is at

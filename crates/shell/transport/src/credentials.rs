@@ -3,14 +3,13 @@
 //! Handshakes take the configuration current at their start. Sessions are never resumed: a resumed
 //! session would skip the check of the peer's certificate against the present roots and time.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use pki::Identity;
 use pki::chain::RootBundle;
 use pki::files::{CredentialsError, NodeCredentials};
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::PrivateKeyDer;
@@ -19,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::network::{Network, NetworkChoice};
-use crate::verify::{AnyServer, ClientVerifier, ServerVerifier};
+use crate::verify::{AnyServer, ClientVerifier, ServerVerifier, provider};
 
 /// The ALPN protocol of every connection. grpc-go clients reject a server that does not negotiate
 /// it.
@@ -52,8 +51,6 @@ pub enum ReplaceError {
     #[error("cannot use the node's certificate and key for TLS: {0}")]
     Tls(String),
 }
-
-// === impl Credentials ===
 
 impl Credentials {
     /// Builds the TLS configurations for verified credentials.
@@ -142,8 +139,6 @@ impl Credentials {
     }
 }
 
-// === impl Snapshot ===
-
 impl Snapshot {
     fn new(node: NodeCredentials, generation: u64) -> Result<Self, ReplaceError> {
         let server = Arc::new(server_config(&node)?);
@@ -167,14 +162,6 @@ impl Snapshot {
     pub fn generation(&self) -> u64 {
         self.generation
     }
-}
-
-/// The one crypto provider of the process.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER
-        .get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
-        .clone()
 }
 
 fn server_config(node: &NodeCredentials) -> Result<ServerConfig, ReplaceError> {

@@ -158,8 +158,6 @@ pub fn explain<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a DialError> {
     None
 }
 
-// === impl DialError ===
-
 impl DialError {
     /// Returns whether the manager and this node trust different roots. Which side detects that
     /// depends on how many rotations separate them.

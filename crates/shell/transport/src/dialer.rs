@@ -67,8 +67,6 @@ type Stream = PrefixedIo<TlsStream<network::Stream>>;
 type Io = TokioIo<CoalescingIo<Stream>>;
 type Opening = Pin<Box<dyn Future<Output = Result<Io, DialError>> + Send>>;
 
-// === impl Dialer ===
-
 impl Dialer {
     /// Creates a dialer that presents the node's current certificate and requires a manager's.
     #[must_use]
@@ -183,8 +181,6 @@ impl Dialer {
             })?
     }
 }
-
-// === impl Trust ===
 
 impl Trust {
     fn config(&self) -> Arc<ClientConfig> {

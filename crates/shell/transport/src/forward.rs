@@ -62,7 +62,7 @@ pub trait ClusterView: Send + Sync + 'static {
     fn cluster_id(&self) -> ClusterId;
 
     /// Returns a node's membership and role according to the cluster state.
-    fn standing(&self, node_id: NodeId) -> Standing;
+    fn membership(&self, node_id: NodeId) -> Standing;
 
     /// Returns the user's role for a credential, if it is valid.
     fn role(&self, _login: Login) -> Option<Role> {
@@ -85,8 +85,8 @@ impl<V: ClusterView> ClusterView for Arc<V> {
         (**self).cluster_id()
     }
 
-    fn standing(&self, node_id: NodeId) -> Standing {
-        (**self).standing(node_id)
+    fn membership(&self, node_id: NodeId) -> Standing {
+        (**self).membership(node_id)
     }
 
     fn access_changes(&self) -> watch::Receiver<u64> {
@@ -182,8 +182,6 @@ enum Attempt {
     /// The call was lost. The caller gets this status if there is no retry.
     Lost(Status),
 }
-
-// === impl Forwarder ===
 
 impl Forwarder {
     /// Creates a forwarder that presents this node's certificate.

@@ -33,8 +33,6 @@ struct Handshake {
     task: AbortHandle,
 }
 
-// === impl Handshakes ===
-
 impl Handshakes {
     /// Creates a set that uses at most `descriptors` file descriptors.
     pub(crate) fn new(descriptors: usize) -> Self {

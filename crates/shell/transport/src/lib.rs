@@ -3,8 +3,8 @@
 //! - [`Credentials`] holds a node's key, chain and roots. They can be replaced without a restart.
 //! - [`Listener`] and [`LocalListener`] accept connections and identify their peers.
 //! - [`Dialer`] opens HTTP/2 channels, with descriptive errors.
-//! - [`Authorization`] wraps all services of a manager. It checks each call with `policy`, and then attaches
-//!   the [`Caller`] to the request or forwards the call to the leader.
+//! - [`Authorization`] wraps all services of a manager. It checks each call with `policy`, and then
+//!   attaches the [`Caller`] to the request or forwards the call to the leader.
 //!
 //! This crate decodes no messages. It handles calls as opaque HTTP/2 requests.
 

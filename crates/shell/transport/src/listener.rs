@@ -84,8 +84,6 @@ pub enum BindError {
     },
 }
 
-// === impl BindError ===
-
 impl BindError {
     /// Classifies the I/O error from binding `addr`.
     #[must_use]
@@ -97,8 +95,6 @@ impl BindError {
         }
     }
 }
-
-// === impl Listener ===
 
 impl Listener {
     /// Binds an address; port 0 takes a free one.
@@ -214,8 +210,6 @@ async fn handshake(
         })??;
     Connection::tls(stream, addr, closer, capacity, trust)
 }
-
-// === impl Incoming ===
 
 impl Incoming {
     /// Spawns an accept loop, which runs until the returned stream is dropped.

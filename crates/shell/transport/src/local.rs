@@ -35,8 +35,6 @@ struct SocketFile {
     inode: u64,
 }
 
-// === impl LocalListener ===
-
 impl LocalListener {
     /// Binds a path, and replaces a stale socket. Missing directories are created with mode 0700.
     ///

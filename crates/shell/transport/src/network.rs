@@ -68,8 +68,6 @@ pub(crate) async fn lookup(network: &NetworkChoice, addr: &str) -> io::Result<Ve
     }
 }
 
-// === impl Stream ===
-
 impl Stream {
     pub(crate) async fn connect(network: &NetworkChoice, addr: SocketAddr) -> io::Result<Self> {
         match network {
@@ -152,8 +150,6 @@ impl AsyncWrite for Stream {
         }
     }
 }
-
-// === impl Port ===
 
 impl Port {
     pub(crate) async fn bind(network: &NetworkChoice, addr: SocketAddr) -> io::Result<Self> {

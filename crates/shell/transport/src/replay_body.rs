@@ -28,8 +28,6 @@ struct Read {
     rest: Option<Body>,
 }
 
-// === impl ReplayBody ===
-
 impl ReplayBody {
     /// Buffers a request's body. A request with a long body or with trailers can be sent only once.
     ///
@@ -76,8 +74,6 @@ impl ReplayBody {
 async fn frame(body: &mut Body) -> Option<Result<Frame<Bytes>, Status>> {
     std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await
 }
-
-// === impl Read ===
 
 impl HttpBody for Read {
     type Data = Bytes;

@@ -48,7 +48,7 @@ async fn removed(members: Members, node: NodeId) -> Option<()> {
     let view = members.0?;
     let mut access_changes = view.access_changes();
     access_changes.mark_unchanged();
-    while view.standing(node) != Standing::Removed {
+    while view.membership(node) != Standing::Removed {
         access_changes.changed().await.ok()?;
     }
     Some(())

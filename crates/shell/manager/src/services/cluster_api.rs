@@ -122,7 +122,7 @@ async fn watch_service(
             // The state may be newer than the commits that have been read so far.
             let is_caught_up = cursor.seen() == state.version();
             if is_caught_up {
-                progress.run_reconciler(&state);
+                progress.keep_up(&state);
             }
             let update = tokio::select! {
                 biased;

@@ -46,12 +46,12 @@ impl ClusterView for View {
         self.cluster_id
     }
 
-    fn standing(&self, node_id: NodeId) -> Standing {
-        let standing = control::node::standing(&self.store.state(), node_id);
-        if standing == Standing::Unknown && *self.leader.borrow() == Leader::Here {
+    fn membership(&self, node_id: NodeId) -> Standing {
+        let membership = control::node::standing(&self.store.state(), node_id);
+        if membership == Standing::Unknown && *self.leader.borrow() == Leader::Here {
             self.unknown_nodes.record(node_id);
         }
-        standing
+        membership
     }
 
     fn role(&self, login: Login) -> Option<types::access::Role> {

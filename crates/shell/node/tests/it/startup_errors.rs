@@ -244,14 +244,8 @@ async fn an_expired_manager_signs_its_own_certificate_whether_it_is_forced_or_no
     let mut cluster = Cluster::init().await;
     let root_key = {
         let store_watch = cluster.first.node.as_ref().unwrap().store_watch();
-        let store_watch = store_watch.borrow().clone().unwrap().state();
-        store_watch
-            .cluster()
-            .unwrap()
-            .root_ca
-            .ca_key
-            .expose()
-            .to_vec()
+        let state = store_watch.borrow().clone().unwrap().state();
+        state.cluster().unwrap().root_ca.ca_key.expose().to_vec()
     };
     cluster.first.stop().await;
     for is_forced in [false, true] {

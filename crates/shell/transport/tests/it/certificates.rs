@@ -179,7 +179,7 @@ async fn a_removed_node_is_refused_on_the_connection_it_has() {
         .await
         .expect("connect");
     call(&channel, LIST_NODES).await.expect("still a member");
-    server.view.set_standing(7, Standing::Removed);
+    server.view.set_membership(7, Standing::Removed);
     let status = call(&channel, LIST_NODES).await.expect_err("removed");
     assert_eq!(status.code(), Code::PermissionDenied);
     assert!(status.message().contains("was removed"), "{status}");

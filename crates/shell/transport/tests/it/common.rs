@@ -140,9 +140,9 @@ impl View {
     }
 
     /// Sets a node's membership and role.
-    pub(crate) fn set_standing(&self, node_number: u128, standing: Standing) {
+    pub(crate) fn set_membership(&self, node_number: u128, membership: Standing) {
         let mut known = self.known.lock().expect("no panic");
-        known.insert(node(node_number), standing);
+        known.insert(node(node_number), membership);
         self.access_changes.send_modify(|version| *version += 1);
     }
 }
@@ -153,7 +153,7 @@ impl ClusterView for View {
     }
 
     /// By default, only a node's certificate limits its role.
-    fn standing(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> Standing {
         let known = self.known.lock().expect("no panic");
         let expected = known.get(&node_id).copied();
         expected.unwrap_or(Standing::Known(NodeRole::Manager))

@@ -102,7 +102,7 @@ async fn follower_authorizes_before_forwarding() {
 async fn the_leader_refuses_a_removed_node_that_the_follower_still_knows() {
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
-    leader.view.set_standing(7, Standing::Removed);
+    leader.view.set_membership(7, Standing::Removed);
     let channel = dial(&ca, worker(7), &follower).await;
     let status = call(&channel, HEARTBEAT).await.expect_err("removed");
     assert_eq!(status.code(), Code::PermissionDenied);
@@ -466,14 +466,14 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
             let channel = dial(&ca, manager(7), via).await;
             let (_sender, body) = open_stream_of(&channel, method).await;
             // Another node's changes do not matter.
-            leader.view.set_standing(8, gone);
-            leader.view.set_standing(7, gone);
+            leader.view.set_membership(8, gone);
+            leader.view.set_membership(7, gone);
             let status = end_of(body).await;
             assert_eq!(status.code(), Code::PermissionDenied);
             assert!(status.message().contains(expected), "{status}");
             leader
                 .view
-                .set_standing(7, Standing::Known(NodeRole::Manager));
+                .set_membership(7, Standing::Known(NodeRole::Manager));
         }
     }
 }
@@ -484,7 +484,7 @@ async fn demoted_manager_keeps_only_worker_permissions() {
     let (leader, follower) = pair(&ca).await;
     leader
         .view
-        .set_standing(7, Standing::Known(NodeRole::Worker));
+        .set_membership(7, Standing::Known(NodeRole::Worker));
     for via in [&leader, &follower] {
         let channel = dial(&ca, manager(7), via).await;
         let answer = call(&channel, HEARTBEAT).await.expect("a worker may");

@@ -123,7 +123,9 @@ impl ControlApi {
         let written = tokio::select! {
             biased;
             written = self.store.write_confirmed(edit, |led| self.still_leads(led)) => written,
-            problem = self.write_stalled() => return Err(Status::unknown(format!("{problem}; {UNKNOWN_OUTCOME_HINT}"))),
+            problem = self.write_stalled() => {
+                return Err(Status::unknown(format!("{problem}; {UNKNOWN_OUTCOME_HINT}")));
+            }
         };
         // Replay only now, because masking is too expensive to run under the store's lock.
         if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
@@ -172,8 +174,8 @@ impl ControlApi {
         }
     }
 
-    /// Like `read_stalled`, but also returns if a disk problem persists, which blocks writes in flight.
-    /// Both checks share one timer, because every write starts it.
+    /// Like `read_stalled`, but also returns if a disk problem persists, which blocks writes in
+    /// flight. Both checks share one timer, because every write starts it.
     async fn write_stalled(&self) -> String {
         let (mut waited, mut was_full) = (Duration::ZERO, false);
         loop {
