@@ -9,7 +9,7 @@ use executor::Executor;
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress, PatientDocker, PullPolicy};
 use executor_process::{ProcessConfig, ProcessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
-use node::{LazyPlane, Memory, Runner, Start};
+use node::{ExecutorSettings, LazyPlane, SavedState, Start};
 use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
@@ -18,8 +18,8 @@ use crate::{open_files, report};
 /// The hidden subcommand under which a task of the process executor runs.
 const SHIM: &str = "task-shim";
 
-/// If this process is the shim of a task: takes on the limit of open files that tasks get, and
-/// returns the task's directory.
+/// If this process is a task's shim, applies the tasks' limit of open files and returns the task's
+/// directory.
 pub(crate) fn become_shim() -> Option<PathBuf> {
     let args: Vec<OsString> = std::env::args_os().collect();
     let (limit, dir) = match &args[..] {
@@ -33,20 +33,20 @@ pub(crate) fn become_shim() -> Option<PathBuf> {
     Some(PathBuf::from(dir))
 }
 
-/// What runs a node's tasks, and what it is called.
-pub(crate) struct Chosen {
+/// The selected executor and its settings.
+pub(crate) struct SelectedExecutor {
     pub executor: Arc<dyn Executor>,
     /// The node's data plane, which the executor shares.
     pub plane: Arc<LazyPlane>,
-    pub runner: Runner,
+    pub runner: ExecutorSettings,
 }
 
-/// The executor that the arguments ask for; with `auto`, the one from before, or else what there is
-/// on this machine. A node that goes on with Docker waits for it: its tasks are there.
-pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Chosen> {
+/// Creates the requested executor. `auto` selects the saved one, or else detects one. A node that
+/// resumes with Docker waits for the engine, because its tasks are there.
+pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<SelectedExecutor> {
     let before = match start {
-        Start::Run { .. } => ran_before(&args.state_dir),
-        Start::Restore { options, .. } if !options.drill => ran_before(&args.state_dir),
+        Start::Run { .. } => saved_executor(&args.state_dir),
+        Start::Restore { options, .. } if !options.drill => saved_executor(&args.state_dir),
         Start::Init | Start::Join { .. } | Start::Restore { .. } => None,
     };
     let host = args.docker_host.clone();
@@ -80,7 +80,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
                  --executor process to run tasks as host processes"
             ),
             Err(_) => {
-                report::say(
+                report::print_line(
                     "Docker Engine is not installed: tasks run as host processes, now and after a \
                      restart",
                 );
@@ -95,21 +95,24 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Cho
              is not stopped"
         );
     }
-    let runner = Runner {
+    let runner = ExecutorSettings {
         executor: executor.name().to_owned(),
         docker_host: host.map(str::to_owned),
         always_pulls,
         registry_config,
     };
-    Ok(Chosen {
+    Ok(SelectedExecutor {
         executor,
         plane,
         runner,
     })
 }
 
-/// The file with the node's registry credentials. One that is named now must be readable.
-fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<Option<PathBuf>> {
+/// Returns the file with the node's registry credentials. A newly given file must be readable.
+fn registry_config(
+    args: &NodeArgs,
+    before: Option<&ExecutorSettings>,
+) -> anyhow::Result<Option<PathBuf>> {
     match args.registry_config.as_deref() {
         None => Ok(before.and_then(|before| before.registry_config.clone())),
         Some("") => Ok(None),
@@ -122,23 +125,24 @@ fn registry_config(args: &NodeArgs, before: Option<&Runner>) -> anyhow::Result<O
     }
 }
 
-/// Whether this machine is meant to run containers. Tasks must not lose their isolation because the
-/// engine is down for a moment.
+/// Returns whether Docker Engine is installed. Tasks must not lose their isolation just because the
+/// engine is briefly down.
 fn is_installed(address: &EngineAddress) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     matches!(address, EngineAddress::Unix(socket) if socket.exists())
         || std::env::split_paths(&path).any(|dir| dir.join("dockerd").is_file())
 }
 
-/// What ran the node's tasks. Where it has forgotten that, the records of processes tell.
-fn ran_before(state_dir: &Path) -> Option<Runner> {
-    Memory::runner_of(state_dir).or_else(|| {
+/// Returns the saved executor. If that is lost, existing process records imply the process
+/// executor.
+fn saved_executor(state_dir: &Path) -> Option<ExecutorSettings> {
+    SavedState::executor_settings(state_dir).or_else(|| {
         std::fs::read_dir(processes_dir(state_dir))
             .ok()?
             .next()
-            .map(|_| Runner {
+            .map(|_| ExecutorSettings {
                 executor: ExecutorKind::Process.name().to_owned(),
-                ..Runner::default()
+                ..ExecutorSettings::default()
             })
     })
 }
@@ -147,8 +151,8 @@ fn processes_dir(state_dir: &Path) -> PathBuf {
     state_dir.join("worker").join("processes")
 }
 
-/// What `auto` means for a node that was here before.
-fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
+/// Resolves `auto` to the saved executor, if there is one.
+fn kind(args: &NodeArgs, before: Option<&ExecutorSettings>) -> ExecutorKind {
     let same = |kind: &ExecutorKind| before.is_some_and(|b| b.executor == kind.name());
     match args.executor {
         ExecutorKind::Auto => {
@@ -163,12 +167,12 @@ fn kind(args: &NodeArgs, before: Option<&Runner>) -> ExecutorKind {
     }
 }
 
-/// What ran the tasks of a node that is stopped, as far as it answers.
+/// Returns the executor of a stopped node, without waiting for its engine.
 pub(crate) async fn of_stopped(
     state_dir: &Path,
     host: Option<&str>,
 ) -> anyhow::Result<Arc<dyn Executor>> {
-    let before = ran_before(state_dir).unwrap_or_default();
+    let before = saved_executor(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
         "docker" => Arc::new(PatientDocker::new(docker(host, false)?, Arc::default())),

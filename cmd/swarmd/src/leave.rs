@@ -1,20 +1,20 @@
-//! `leave`: a stopped machine ends its tasks and forgets its cluster.
+//! The `leave` command, which stops a node's tasks and deletes its cluster membership.
 
 use std::process::ExitCode;
 
 use anyhow::Context;
 
 use crate::cli::LeaveArgs;
-use crate::{executors, exit, stand_in};
+use crate::{executors, exit, keep_alive};
 
-/// Ends the tasks, forgets the cluster and says what was left.
+/// Leaves the cluster and prints a summary.
 pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
     let left = runtime.block_on(async {
-        // An executor may keep files in the directory; a mistyped one is not made for it.
+        // An executor may create files in the directory, so do not open one on a mistyped path.
         let executor = match args.state_dir.exists() {
             true => executors::of_stopped(&args.state_dir, args.docker_host.as_deref()).await,
             false => Err(anyhow::anyhow!("there is no such directory")),
@@ -22,7 +22,7 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
         let executor = executor.map_err(|error| format!("{error:#}"));
         node::leave(&args.state_dir, args.force, executor).await
     })?;
-    stand_in::dismiss(&args.state_dir);
+    keep_alive::dismiss(&args.state_dir);
     println!("left cluster {}", left.cluster);
     match (left.tasks_removed, &left.tasks_left) {
         (_, Some(why)) => println!("its tasks may run on: {why}"),

@@ -1,17 +1,16 @@
-//! The daemon: one per machine. Argument parsing, wiring, rendering; nothing else.
+//! The daemon, one per machine. This crate has only argument parsing, wiring and output.
 
-mod api;
 mod cli;
 mod completion;
 mod console;
-mod daemon;
 mod detach;
 mod dev;
-mod entry;
+mod engine_api;
 mod executors;
 mod exit;
+mod join_token;
 mod journal;
-mod launch;
+mod keep_alive;
 mod leave;
 mod lifecycle;
 mod log_writer;
@@ -26,9 +25,10 @@ mod restore;
 mod run;
 mod shutdown;
 mod sockets;
-mod stand_in;
 mod standby;
-mod token;
+mod start_options;
+mod stop_and_status;
+mod systemd_launch;
 mod unlock;
 
 use std::process::ExitCode;
@@ -38,9 +38,9 @@ use clap::Parser;
 
 use cli::{Cli, Command, Common, NodeArgs};
 
-use crate::entry::Entry;
+use crate::start_options::StartOptions;
 
-/// It gives freed memory back to the kernel; its settings are in `.cargo/config.toml`.
+/// jemalloc returns freed memory to the kernel. Its settings are in `.cargo/config.toml`.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -54,9 +54,9 @@ fn main() -> ExitCode {
     match dispatch(cli) {
         Ok(code) => code,
         Err(error) => {
-            let sentence = exit::sentence(&error);
-            exit::say(&sentence);
-            launch::failed(&sentence).unwrap_or_else(|| exit::of(&error))
+            let message = exit::format_error(&error);
+            exit::print_error(&message);
+            systemd_launch::failed(&message).unwrap_or_else(|| exit::of(&error))
         }
     }
 }
@@ -65,65 +65,65 @@ fn main() -> ExitCode {
 fn enter(
     common: Common,
     args: NodeArgs,
-    entry: Entry,
+    start_options: StartOptions,
     no_systemd: bool,
 ) -> anyhow::Result<ExitCode> {
     if !no_systemd
-        && launch::applies(common.detach, &args)
-        && let Some(code) = launch::request(&entry.start)?
+        && systemd_launch::applies(common.detach, &args)
+        && let Some(code) = systemd_launch::request(&start_options.start)?
     {
         return Ok(code);
     }
-    run::node(common, args, entry)
+    run::node(common, args, start_options)
 }
 
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Init(args) => {
-            token::discard()?;
+            join_token::discard()?;
             if args.encrypt_traffic {
                 node::check_wireguard().context("cannot use --encrypt-traffic")?;
             }
-            let entry = Entry {
+            let start_options = StartOptions {
                 data_path_port: args.data_path_port.unwrap_or_default(),
                 encrypt_traffic: args.encrypt_traffic,
                 address_pool: args.address_pool().unwrap_or_else(|usage| usage.exit()),
                 unlock_key: args.autolock.then(seal::Key::generate),
                 ..node::Start::Init.into()
             };
-            enter(args.common, args.node, entry, args.no_systemd)
+            enter(args.common, args.node, start_options, args.no_systemd)
         }
         Command::Join(args) => {
             let start = node::Start::Join {
-                token: token::take(&args)?,
+                token: join_token::take(&args)?,
                 addr: args.addr,
             };
             enter(args.common, args.node, start.into(), args.no_systemd)
         }
         Command::Run(args) => {
-            token::discard()?;
-            if !launch::answer()? {
+            join_token::discard()?;
+            if !systemd_launch::answer()? {
                 return Ok(exit::DONE);
             }
             let start = node::Start::Run {
                 force_new_cluster: args.force_new_cluster,
                 allow_second_cluster: args.allow_second_cluster,
             };
-            let entry = Entry {
+            let start_options = StartOptions {
                 managers: args.managers,
                 standby: args.standby,
                 unlock_key: unlock::read(&args.key)?,
                 ..start.into()
             };
-            run::node(args.common, args.node, entry)
+            run::node(args.common, args.node, start_options)
         }
         Command::Restore(args) => restore::restore(args),
         Command::Recover(args) => restore::recover(&args),
-        Command::Stop(args) => daemon::stop(&args.state_dir),
-        Command::Status(args) => daemon::status(&args.state_dir),
+        Command::Stop(args) => stop_and_status::stop(&args.state_dir),
+        Command::Status(args) => stop_and_status::status(&args.state_dir),
         Command::Leave(args) => leave::leave(&args),
         Command::Dev(args) => dev::dev(&args),
-        Command::StandIn(args) => stand_in::main(&args),
+        Command::StandIn(args) => keep_alive::main(&args),
         Command::PauseGuard(args) => pause_guard::main(&args),
         Command::Proxy => {
             // The files of the Raft log stay open across `exec`.

@@ -1,11 +1,11 @@
-//! `restore` and `recover`.
+//! The `restore` and `recover` commands, for the cluster state.
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::{RecoverArgs, RestoreArgs};
-use crate::entry::Entry;
-use crate::{exit, run, token, unlock};
+use crate::start_options::StartOptions;
+use crate::{exit, join_token, run, unlock};
 
 const WHAT_NEXT: &str = "\
 Nothing was changed. If more than half of these managers can be started, start them: that is all.
@@ -14,7 +14,7 @@ Otherwise, run this on each survivor and take the one with the highest term, and
 with the highest index. There, `swarmd run --force-new-cluster` takes all others out of the log;
 after that, `swarmd run` on the other survivors lets them in again.";
 
-/// Shows a backup, or runs a node from it.
+/// Restores a backup and runs the node, or only describes the backup.
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     let RestoreArgs {
         file,
@@ -30,24 +30,24 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
         writeln!(
             std::io::stdout(),
             "{}",
-            node::Backup::read(&file, unlock::read(&key)?.as_ref())?.describe()
+            node::StateBackup::read(&file, unlock::read(&key)?.as_ref())?.describe()
         )?;
         return Ok(exit::DONE);
     }
-    token::discard()?;
+    join_token::discard()?;
     let options = node::RestoreOptions {
         drill,
         force,
         allow_second_cluster,
     };
-    let entry = Entry {
+    let start_options = StartOptions {
         unlock_key: unlock::read(&key)?,
         ..node::Start::Restore { file, options }.into()
     };
-    run::node(common, node, entry)
+    run::node(common, node, start_options)
 }
 
-/// Shows what a stopped manager holds, and how to go on.
+/// Describes a stopped manager's state and the next steps.
 pub(crate) fn recover(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let key = unlock::read(&args.key)?;
     let held = node::describe_survivor(&args.daemon.state_dir, key.as_ref())?;

@@ -1,4 +1,4 @@
-//! The unlock key: from a file, or from an operator for whom the daemon waits.
+//! Reads the unlock key from a file, or waits for an operator to provide it.
 
 use std::path::Path;
 
@@ -8,19 +8,22 @@ use node::{LOCKED, Locked, Start};
 use seal::Key;
 
 use crate::cli::{KeyArgs, NodeArgs};
-use crate::entry::Entry;
-use crate::{detach, report, token};
+use crate::start_options::StartOptions;
+use crate::{detach, join_token, report};
 
-/// The key in the file that was named, if one was.
+/// Reads the key from `--unlock-key-file`, if that is given.
 pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
     let Some(path) = &args.unlock_key_file else {
         return Ok(None);
     };
     // A child in the background is given the key by its parent.
-    let (line, from) = match path == Path::new(token::STDIN) || detach::is_child() {
-        true => (token::first_line(std::io::stdin()), "standard input".into()),
+    let (line, from) = match path == Path::new(join_token::STDIN) || detach::is_child() {
+        true => (
+            join_token::first_line(std::io::stdin()),
+            "standard input".into(),
+        ),
         false => {
-            let line = std::fs::File::open(path).and_then(token::first_line);
+            let line = std::fs::File::open(path).and_then(join_token::first_line);
             (line, path.to_string_lossy())
         }
     };
@@ -29,23 +32,26 @@ pub(crate) fn read(args: &KeyArgs) -> anyhow::Result<Option<Key>> {
 }
 
 /// Begins to wait for the key, if this start needs one and has none.
-pub(crate) async fn find(args: &NodeArgs, entry: &Entry) -> anyhow::Result<Option<Locked>> {
-    match (&entry.start, &entry.unlock_key) {
+pub(crate) async fn find(
+    args: &NodeArgs,
+    start_options: &StartOptions,
+) -> anyhow::Result<Option<Locked>> {
+    match (&start_options.start, &start_options.unlock_key) {
         (Start::Run { .. }, None) => Ok(Locked::find(&args.state_dir, &args.control_socket).await?),
         _ => Ok(None),
     }
 }
 
-/// Tells everybody that the daemon is locked. It counts as started: nobody could unlock it on a
-/// machine that waits for it to finish booting.
+/// Reports that the daemon is locked. It counts as started for systemd, because an operator could
+/// not unlock it on a machine whose boot is waiting for it.
 pub(crate) fn announce(locked: &Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Locked(locked.unlocker()));
     tracing::warn!("{LOCKED}");
     report::without_node(state_dir, LOCKED);
-    report::say(format_args!("{}{LOCKED}", detach::WAITS));
+    report::print_line(format_args!("{}{LOCKED}", detach::WAITING));
 }
 
-/// Takes that back, and makes way for the node.
+/// Clears the locked status, and releases the directory and the socket for the node.
 pub(crate) async fn finish(locked: Locked, state_dir: &Path, api: &Server) {
     api.set_phase(Phase::Pending);
     report::without_node(state_dir, "the node is starting");

@@ -1,51 +1,48 @@
-//! A client of CFSSL's signing API, which SwarmKit's external authorities speak.
+//! A client of CFSSL's signing API, the protocol of SwarmKit's external CAs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
+use http::header::CONTENT_TYPE;
 use http::{Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use https_client::{Client, ClientCertificate, Error};
 use pki::RootBundle;
 use pki::files::NodeCredentials;
-use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{PrivateKeyDer, ServerName};
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
 use types::cluster::ExternalCa;
 
-/// For all authorities together: nodes wait 5 s for their certificates.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// The timeout for all CAs together. Nodes wait 5 s for their certificates.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Largest answer: SwarmKit's value.
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+/// The same limit as in SwarmKit.
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
-/// Characters of an authority's own words that are passed on.
-const WORDS_MAX: usize = 200;
+/// Longer error messages from a CA are truncated.
+const MESSAGE_CHARS_MAX: usize = 200;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
-/// Asks the authorities in turn, until one gives a certificate that passes `check`. Each has its
-/// share of the time that is left, so that a silent one does not hide those behind it.
+/// Tries the CAs in order until one returns a certificate that passes `check`. Each gets an equal
+/// share of the remaining time, so that an unresponsive CA does not block the others.
 ///
 /// # Errors
-/// What was wrong with each of them, in one sentence.
+/// Returns the errors of all CAs in one message.
 pub(crate) async fn sign(
     authorities: &[&ExternalCa],
-    shown: Option<&NodeCredentials>,
+    client_credentials: Option<&NodeCredentials>,
     request: &Value,
     check: impl Fn(&str) -> Result<String, String>,
 ) -> Result<String, String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut failures = Vec::new();
     for (authority, left) in authorities.iter().zip((1..=authorities.len() as u32).rev()) {
         let share = deadline.saturating_duration_since(Instant::now()) / left;
-        let why = match timeout(share, Box::pin(ask(authority, shown, request))).await {
+        let why = match timeout(
+            share,
+            Box::pin(request_certificate(authority, client_credentials, request)),
+        )
+        .await
+        {
             Ok(Ok(answer)) => match check(&answer) {
                 Ok(certificate) => return Ok(certificate),
                 Err(why) => format!("signed something else than it was asked for: {why}"),
@@ -58,59 +55,43 @@ pub(crate) async fn sign(
     Err(failures.join("; "))
 }
 
-async fn ask(
+async fn request_certificate(
     authority: &ExternalCa,
-    shown: Option<&NodeCredentials>,
+    client_credentials: Option<&NodeCredentials>,
     request: &Value,
-) -> Result<String, Failure> {
+) -> Result<String, Error> {
     let url: Uri = authority.url.parse()?;
     let server = url.authority().ok_or("its address names no host")?;
-    let host = server.host().trim_matches(['[', ']']);
-    let name = ServerName::try_from(host.to_owned())?;
-    let tcp = TcpStream::connect((host, server.port_u16().unwrap_or(443))).await?;
-    let tls = connector(&authority.ca_cert, shown)?
-        .connect(name, tcp)
-        .await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await?;
+    let client = client(&authority.ca_cert, client_credentials)?;
     let request = Request::post(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(HOST, server.as_str())
         .header(CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(request.to_string())))?;
-    // The connection ends with the sender, which this owns.
-    let exchange = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
-        certificate(head.status, &body.to_bytes())
-    };
-    tokio::join!(exchange, connection).0
+        .body(request.to_string().into())?;
+    let (head, body) = client.send(server, request).await?.into_parts();
+    let body = https_client::read_body(body, RESPONSE_BYTES_MAX).await?;
+    parse_response(head.status, &body)
 }
 
-/// The server must have a certificate of the root that it signs for, as with SwarmKit.
-fn connector(root: &[u8], shown: Option<&NodeCredentials>) -> Result<TlsConnector, Failure> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(RootBundle::parse(root)?.certificates().to_vec());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
-    let config = match shown {
-        Some(node) => {
-            let key = PrivateKeyDer::from_pem_slice(node.key.expose().as_bytes())?;
-            config.with_client_auth_cert(node.chain.certificates().to_vec(), key)?
-        }
-        None => config.with_no_client_auth(),
+/// As in SwarmKit, the server's certificate must chain to the root that the server signs for.
+fn client(root: &[u8], client_credentials: Option<&NodeCredentials>) -> Result<Client, Error> {
+    let roots = https_client::roots(RootBundle::parse(root)?.certificates().to_vec());
+    let own = match client_credentials {
+        Some(node) => Some(ClientCertificate {
+            chain: node.chain.certificates().to_vec(),
+            key: PrivateKeyDer::from_pem_slice(node.key.expose().as_bytes())?,
+        }),
+        None => None,
     };
-    Ok(Arc::new(config).into())
+    Client::https(roots, own)
 }
 
-fn certificate(status: StatusCode, body: &[u8]) -> Result<String, Failure> {
+fn parse_response(status: StatusCode, body: &[u8]) -> Result<String, Error> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     let signed = answer["result"]["certificate"].as_str();
     match (signed, answer["errors"][0]["message"].as_str()) {
         (Some(signed), _) if status.is_success() => Ok(signed.to_owned()),
-        (_, Some(words)) => {
-            let words: String = words.chars().take(WORDS_MAX).collect();
-            Err(format!("it says {words:?}").into())
+        (_, Some(message)) => {
+            let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+            Err(format!("it says {message:?}").into())
         }
         _ => Err(format!("its answer ({status}) holds no certificate").into()),
     }

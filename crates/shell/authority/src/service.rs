@@ -1,5 +1,5 @@
-//! Certificates for nodes. Each is signed within the call that asks for it, from committed state,
-//! and stored before the node is told.
+//! Issues node certificates. Each is signed during the request, from committed state, and is stored
+//! before the node receives it.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use types::node::{Availability, Certificate, IssuanceState};
 use types::{Cluster, Entropy, Node, NodeId, NodeRole, Timestamp};
 use wire::swarm::v1 as pb;
 
-use crate::knocks::Knocks;
 use crate::signing::Signing;
+use crate::unknown_nodes::UnknownNodes;
 
-/// What an authority needs of its manager.
+/// The interface that the CA needs from its manager.
 pub trait Host: Send + Sync + 'static {
-    /// The committed tables.
-    fn tables(&self) -> Arc<State>;
+    /// Returns the committed cluster state.
+    fn state(&self) -> Arc<State>;
 
     /// Writes one transaction.
     fn commit<R: Send>(
@@ -26,50 +26,51 @@ pub trait Host: Send + Sync + 'static {
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Send,
     ) -> impl Future<Output = Result<R, Status>> + Send;
 
-    /// What a caller sees of a refusal.
-    fn refusal(error: ControlError) -> Status;
+    /// Converts an error to a gRPC status.
+    fn error_status(error: ControlError) -> Status;
 
-    /// The machine's clock.
+    /// Returns the wall-clock time.
     fn now() -> Timestamp;
 
-    /// Random numbers.
+    /// Returns a source of random numbers.
     fn entropy() -> impl Entropy;
 }
 
-/// Gives certificates to nodes.
+/// Issues certificates to nodes.
 pub struct Authority<H> {
-    /// Its manager.
+    /// The manager that runs this CA.
     pub host: Arc<H>,
-    /// What it shows to external authorities.
+    /// The client certificate for external CAs.
     credentials: Arc<Credentials>,
-    /// Who waits to be admitted.
-    pub knocks: Arc<Knocks>,
+    /// The nodes that are waiting to be admitted.
+    pub unknown_nodes: Arc<UnknownNodes>,
 }
 
 impl<H: Host> Authority<H> {
-    /// The authority of the manager with these credentials.
+    /// Creates the CA of the manager with these credentials.
     pub fn new(host: Arc<H>, credentials: Arc<Credentials>) -> Self {
         Self {
             host,
             credentials,
-            knocks: Arc::default(),
+            unknown_nodes: Arc::default(),
         }
     }
 
-    /// Enters a new node for a join token. `is_own` says that it runs this program.
+    /// Creates a node for a join token and issues its first certificate. `is_swarmd` is false for a
+    /// stock engine.
     ///
     /// # Errors
-    /// If token or request are refused, or nobody signs.
-    pub async fn first(
+    /// If the token or the CSR is invalid, or signing fails.
+    pub async fn issue_first(
         &self,
         token: &str,
         csr: Vec<u8>,
         availability: Availability,
-        is_own: bool,
+        is_swarmd: bool,
     ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
-        let role = certificate::first_role(&cluster, token).map_err(H::refusal)?;
-        certificate::check_suits(role, is_own).map_err(H::refusal)?;
+        let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
+        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
         let id = NodeId::random(&mut H::entropy());
         let signed = self.sign(&cluster, id, role, csr).await?;
         let node = certificate::new_node(id, role, availability, signed, cluster.vxlan_udp_port);
@@ -82,14 +83,19 @@ impl<H: Host> Authority<H> {
         Ok(node)
     }
 
-    /// Gives a node its next certificate.
+    /// Renews a node's certificate.
     ///
     /// # Errors
-    /// If node or request are refused, or nobody signs.
-    pub async fn renew(&self, id: NodeId, csr: Vec<u8>, is_own: bool) -> Result<Arc<Node>, Status> {
+    /// If the node may not renew, the CSR is invalid, or signing fails.
+    pub async fn renew(
+        &self,
+        id: NodeId,
+        csr: Vec<u8>,
+        is_swarmd: bool,
+    ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
-        let role = certificate::next_role(&self.host.tables(), id).map_err(H::refusal)?;
-        certificate::check_suits(role, is_own).map_err(H::refusal)?;
+        let role = certificate::next_role(&self.host.state(), id).map_err(H::error_status)?;
+        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
         let signed = self.sign(&cluster, id, role, csr).await?;
         let renew = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
@@ -101,7 +107,7 @@ impl<H: Host> Authority<H> {
     }
 
     fn cluster(&self) -> Result<Arc<Cluster>, Status> {
-        let cluster = self.host.tables().cluster().cloned();
+        let cluster = self.host.state().cluster().cloned();
         cluster.ok_or_else(|| Status::unavailable("the cluster is being set up; try again"))
     }
 
@@ -115,7 +121,7 @@ impl<H: Host> Authority<H> {
         let (own, serial) = (self.credentials.current(), Serial::draw(&mut H::entropy()));
         let signing = Signing {
             cluster,
-            shown: Some(own.node()),
+            client_credentials: Some(own.node()),
             now: H::now(),
             serial,
         };
@@ -123,7 +129,7 @@ impl<H: Host> Authority<H> {
             if matches!(error, ControlError::Unavailable(_)) {
                 tracing::warn!(node = %id, %error, "a certificate could not be signed");
             }
-            H::refusal(error)
+            H::error_status(error)
         })?;
         Ok(certificate::issued(id, role, csr, chain.into_bytes()))
     }
@@ -137,14 +143,14 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
     ) -> Result<Response<pb::ComeBackResponse>, Status> {
         let pb::ComeBackRequest { chain, csr } = request.into_inner();
         let cluster = self.cluster()?;
-        let tables = self.host.tables();
-        let who = certificate::returning(&tables, &cluster, &chain, &csr, H::now());
-        let (id, role) = who.map_err(H::refusal)?;
+        let state = self.host.state();
+        let who = certificate::returning(&state, &cluster, &chain, &csr, H::now());
+        let (id, role) = who.map_err(H::error_status)?;
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
-        // Anybody can read a record's request, and could send this one again.
+        // Anyone can read the stored CSR, and could replay this one.
         signed.csr.clear();
-        // It comes back with its old key, so a request for a new one still stands.
-        let record = tables.nodes().get(id).map(|node| node.certificate.state);
+        // The node keeps its old key, so a pending key rotation still applies.
+        let record = state.nodes().get(id).map(|node| node.certificate.state);
         if record == Some(IssuanceState::Rotate) {
             signed.state = IssuanceState::Rotate;
         }
@@ -164,7 +170,7 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
     ) -> Result<Response<pb::AdmitResponse>, Status> {
         let pb::AdmitRequest { node_ids, all } = request.into_inner();
         let waiting = if all {
-            self.knocks.recent()
+            self.unknown_nodes.recent()
         } else {
             Vec::new()
         };

@@ -1,4 +1,4 @@
-//! What keeps a manager from its work, in one form for its status, its metrics and its log.
+//! A manager's health problems, shared by its status, its metrics and its log.
 
 use std::sync::Arc;
 
@@ -7,59 +7,61 @@ use replica::{Disk, Status};
 use tokio::sync::watch;
 use wire::swarm::v1 as pb;
 
-/// A state that lasts until its cause is gone.
+/// A condition that persists until its cause is fixed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// No room for entries.
+    /// The disk has no space for new entries.
     #[error("the disk of this manager is full: free some space on it")]
     DiskFull,
     /// A write or a sync has failed.
     #[error("{0}")]
     DiskFailed(String),
     /// A write hangs.
-    #[error("a write to the disk of this manager hangs: check the disk{}", leads_on(*leads))]
+    #[error("a write to the disk of this manager hangs: check the disk{}", leadership_hint(*leads))]
     DiskStalled {
-        /// Whether it leads all the same.
+        /// Whether the manager is still the leader.
         leads: bool,
     },
     /// The state machine hangs.
-    #[error("this manager is stuck applying its log: restart it if that lasts{}", leads_on(*leads))]
+    #[error(
+        "this manager is stuck applying its log: restart it if that lasts{}",
+        leadership_hint(*leads)
+    )]
     ApplyStalled {
-        /// Whether it leads all the same.
+        /// Whether the manager is still the leader.
         leads: bool,
     },
-    /// Its log and the leader's differ in this committed entry.
+    /// The committed entry at this index differs from the leader's.
     #[error(
         "this manager has committed another entry {0} than its leader and takes no more, since a \
          majority was put back to an earlier state: copy its state directory if you need what only \
          it has, then `swarmctl node demote` it and `swarmctl node promote` it again"
     )]
     LogDiverged(u64),
-    /// Its tables and the leader's differ since this version.
+    /// The cluster state has differed from the leader's since this version.
     #[error(
         "the cluster state of this manager differs from the leader's since version {0}: `swarmctl \
          cluster status` on it says what to do"
     )]
-    TablesDiffer(u64),
-    /// The manager at this address was forced and lacks something.
+    StateDiverged(u64),
+    /// The manager at this address forced a new cluster, and lacks writes that this one has.
     #[error(
         "the manager at {0} was forced to continue alone, without changes that this one has: \
-         there are two clusters; {GIVE_ONE_UP}"
+         there are two clusters; {SPLIT_BRAIN_HINT}"
     )]
     SecondCluster(String),
     /// The manager at this address was left behind by a recovery, and runs with its old log.
     #[error(
         "the former manager at {0} is running with its state from before the recovery, so there \
-         may be two clusters; {GIVE_ONE_UP}"
+         may be two clusters; {SPLIT_BRAIN_HINT}"
     )]
     FormerManager(String),
 }
 
-const GIVE_ONE_UP: &str = "stop the managers of the one to give up, move `raft` out of their state \
-                           directories, and `swarmd run --manager ADDR` with a manager of \
-                           the other";
+const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `raft` out of their \
+    state directories, and `swarmd run --manager ADDR` with a manager of the other";
 
-fn leads_on(leads: bool) -> &'static str {
+fn leadership_hint(leads: bool) -> &'static str {
     match leads {
         true => "; it gives leadership away as soon as a majority of other managers can write",
         false => "",
@@ -67,7 +69,7 @@ fn leads_on(leads: bool) -> &'static str {
 }
 
 impl Problem {
-    /// Its name for programs.
+    /// Returns the machine-readable name.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::DiskFull => "disk-full",
@@ -75,7 +77,7 @@ impl Problem {
             Self::DiskStalled { .. } => "disk-stalled",
             Self::ApplyStalled { .. } => "apply-stalled",
             Self::LogDiverged(_) => "log-diverged",
-            Self::TablesDiffer(_) => "tables-differ",
+            Self::StateDiverged(_) => "tables-differ",
             Self::SecondCluster(_) | Self::FormerManager(_) => "second-cluster",
         }
     }
@@ -90,8 +92,8 @@ impl From<&Problem> for pb::ManagerProblem {
     }
 }
 
-/// Why a replica refuses writes, if it does.
-pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
+/// Returns the disk problem that blocks writes, if any.
+pub(crate) fn disk_problem(disk: &Disk) -> Option<Problem> {
     match disk {
         Disk::Ok => None,
         Disk::Full => Some(Problem::DiskFull),
@@ -99,7 +101,7 @@ pub(crate) fn of_disk(disk: &Disk) -> Option<Problem> {
     }
 }
 
-/// The problems of a replica.
+/// Returns the problems of a raft node.
 pub fn problems(status: &Status) -> Vec<Problem> {
     let (health, leads) = (status.health, status.role == Role::Leader);
     let stall = health.stall.map(|stall| match stall {
@@ -110,18 +112,18 @@ pub fn problems(status: &Status) -> Vec<Problem> {
         .rival
         .and_then(|id| status.membership.members.get(&id));
     let all = [
-        // A write that waits for room is no second problem.
-        of_disk(&status.disk).or(stall),
+        // A stall that is caused by a full disk is not reported separately.
+        disk_problem(&status.disk).or(stall),
         health.diverged_at.map(Problem::LogDiverged),
         rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
     ];
     all.into_iter().flatten().collect()
 }
 
-/// What these problems say of the disk.
+/// Derives the disk status from a list of problems.
 pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     use pb::disk_status::State;
-    let of_disk = |problem: &Problem| {
+    let disk_problem = |problem: &Problem| {
         let state = match problem {
             Problem::DiskFull => State::Full,
             Problem::DiskFailed(_) => State::Failed,
@@ -132,7 +134,7 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     };
     let (state, message) = problems
         .iter()
-        .find_map(of_disk)
+        .find_map(disk_problem)
         .unwrap_or((State::Ok, String::new()));
     pb::DiskStatus {
         state: state.into(),
@@ -141,7 +143,7 @@ pub fn disk(problems: &[Problem]) -> pb::DiskStatus {
     }
 }
 
-/// Logs each problem when it begins and when it is over, until the replica ends.
+/// Logs the start and the end of each problem, until the raft node stops.
 pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
     let lacks = |list: &[Problem], one: &Problem| list.iter().all(|p| p.kind() != one.kind());
     let mut before = Vec::new();

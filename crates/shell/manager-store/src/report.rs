@@ -6,24 +6,25 @@ use wire::swarm::v1 as pb;
 
 use crate::health::{self, Problem};
 
-/// What a manager says of itself.
+/// The status that a manager reports about itself.
 #[derive(Debug, Clone, Default)]
-pub struct Report {
+pub struct ManagerReport {
     /// Its release.
     pub version: String,
-    /// The newest feature level that it knows.
+    /// The newest feature level that it supports.
     pub level_max: u32,
     /// The condition of its disk.
     pub disk: Option<pb::DiskStatus>,
-    /// What is wrong with it.
+    /// Its health problems.
     pub problems: Vec<pb::ManagerProblem>,
 }
 
 /// The reports of the members that answer, by raft id.
-pub type Reports = BTreeMap<u64, Report>;
+// RENAME: ManagerReports
+pub type Reports = BTreeMap<u64, ManagerReport>;
 
-impl Report {
-    /// Of this manager.
+impl ManagerReport {
+    /// Creates this manager's report.
     pub fn own(problems: &[Problem]) -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -40,7 +41,7 @@ impl Report {
             .find(|m| m.node_id == status.node_id)?;
         Some(Self {
             version: status.version,
-            // Programs of the oldest level do not say.
+            // Releases at the oldest level do not report one.
             level_max: own.feature_level_max.max(types::level::OLDEST),
             disk: status.disk,
             problems: own.problems,

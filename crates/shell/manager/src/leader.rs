@@ -1,19 +1,17 @@
-//! Leadership: one piece of code starts everything that only the leader does, and stops it.
+//! Starts and stops everything that runs only on the leader.
 //!
-//! [`LeaderLifecycle`] says when.
+//! [`LeaderLifecycle`] decides when a leadership begins and ends.
 
 mod addresses;
 mod autoscaler;
-mod certificate_life;
-mod controller;
+mod certificate_expiry;
 mod down_nodes;
+mod feature_level;
 mod learners;
-mod level;
 mod log_access;
 pub mod pipeline;
 mod roles;
-mod rotation;
-mod route_certificates;
+mod root_rotation;
 
 use std::sync::Arc;
 
@@ -21,8 +19,8 @@ use bytes::Bytes;
 use consensus::{Membership, Role};
 use leadership::stages::MakeStages;
 use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
-use manager_store::ledger::{Ledger, Proposal};
 use manager_store::quorum::Quorum;
+use manager_store::{Ledger, Proposal};
 use replica::net::Addresses;
 use replica::{Disk, Handle, ProposeError, Status, Threads};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -32,30 +30,30 @@ use types::NodeId;
 
 use self::addresses::AddressRecorder;
 use self::autoscaler::Autoscaler;
-use self::certificate_life::CertificateLife;
-use self::controller::{Controller, drive};
+use self::certificate_expiry::CertificateExpiry;
 use self::down_nodes::DownNodeRemoval;
+use self::feature_level::FeatureLevel;
 use self::learners::LearnerPromotion;
-use self::level::FeatureLevel;
 use self::roles::RoleManager;
-use self::rotation::RootRotation;
-use self::route_certificates::RouteCertificates;
+use self::root_rotation::RootRotation;
+use crate::controller::{Controller, drive};
+use crate::ingress::certificates::RouteCertificates;
 use crate::seed::{self, Seed};
 use crate::services::dispatch::{DispatchApi, Managers};
 use crate::services::logs::LogBroker;
 
-/// Proposals of the pipeline whose outcome is awaited; the ledger bounds what is in flight.
+/// The capacity for the pipeline's pending proposals. The store limits how many are in flight.
 const OUTCOMES_QUEUE: usize = 4_096;
 
 /// Everything a leadership needs.
 pub struct Leader {
-    /// The tables.
-    pub ledger: Arc<Ledger>,
-    /// The managers.
+    /// The replicated store.
+    pub store: Arc<Ledger>,
+    /// The raft group.
     pub quorum: Arc<dyn Quorum>,
-    /// The replica.
+    /// The raft node.
     pub handle: Handle,
-    /// The members of the log, and every change of them.
+    /// Watches the raft membership.
     pub membership: watch::Receiver<Arc<Membership>>,
     /// The dispatcher's service.
     pub dispatch: DispatchApi,
@@ -63,26 +61,26 @@ pub struct Leader {
     pub logs: LogBroker,
     /// The autoscaler.
     pub scaling: Arc<crate::services::scaling::Scaling>,
-    /// The CPU use of tasks, which it reads.
+    /// The CPU usage of tasks, for the autoscaler.
     pub usage: crate::services::usage::UsageTable,
-    /// Makes the stages of the pipeline.
+    /// Creates the stages of the pipeline.
     pub stages: Arc<MakeStages>,
-    /// Where the threads of the pipeline and the dispatcher come from.
+    /// Spawns the threads of the pipeline and the dispatcher.
     pub threads: Arc<dyn Threads>,
     /// This node.
     pub own: NodeId,
     /// Where others reach this manager.
     pub advertise_addr: String,
-    /// Members that say that they are elsewhere than the log has them.
+    /// The members that advertise a different address from the one in the log.
     pub moved: watch::Receiver<Addresses>,
-    /// What the very first leader of a cluster creates.
+    /// The initial objects of a new cluster.
     pub seed: Option<Seed>,
-    /// Says whether this manager leads and is ready to answer.
+    /// Publishes whether this manager is the leader and ready to serve.
     pub ready: watch::Sender<bool>,
 }
 
 impl Leader {
-    /// Leads whenever this manager leads, until it is told to stop.
+    /// Runs the leader's components whenever this manager is elected, until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut status = self.handle.status();
         let mut lifecycle = LeaderLifecycle::default();
@@ -111,10 +109,10 @@ impl Leader {
         }
     }
 
-    /// The last index of the log, once it holds or has refused all that was proposed.
+    /// Returns the last log index, after all earlier proposals have been appended or refused.
     async fn end_of_log(&self) -> u64 {
-        // What was proposed before the first round is in the log by then, or refused; by the
-        // second, the status says so. No term is 0, so these are refused themselves.
+        // Proposals for term 0 are always refused, so they serve as barriers. After the first,
+        // earlier proposals are processed. After the second, the status reflects them.
         for _ in 0..2 {
             while let Err(ProposeError::Overloaded) = self.handle.propose(0, Bytes::new()).await {
                 tokio::time::sleep(LEADERSHIP_PAUSE).await;
@@ -123,101 +121,101 @@ impl Leader {
         self.handle.status().borrow().last
     }
 
-    /// One leadership, and why it ended; `None` if the manager stops.
+    /// Runs one leadership and returns why it ended, or `None` if the manager is stopping.
     async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<End> {
-        let _to_the_end = Guard::begin(&self.ledger, leadership);
+        let _guard = StepDownGuard::begin(&self.store, leadership);
         self.logs.reset();
-        if let Err(why) = seed::bootstrap(&self.ledger, self.seed.as_ref(), self.own).await {
+        if let Err(why) = seed::bootstrap(&self.store, self.seed.as_ref(), self.own).await {
             return Some(End::Refused(why));
         }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
-        let mut parts = JoinSet::new();
-        self.spawn_threads(&mut parts, leadership, proposals);
-        self.spawn_controllers(&mut parts, leadership);
-        parts.spawn(async move {
+        let mut components = JoinSet::new();
+        self.spawn_threads(&mut components, leadership, proposals);
+        self.spawn_controllers(&mut components, leadership);
+        components.spawn(async move {
             watch_outcomes(outcomes).await;
             "watch over proposals"
         });
         self.ready.send_replace(true);
         let end = tokio::select! {
             () = deposed(self.handle.status(), leadership) => Some(End::Deposed),
-            why = self.ledger.refusal(leadership) => Some(End::Refused(why)),
-            () = self.ledger.is_behind(leadership) => Some(End::Behind),
-            ended = parts.join_next() => Some(End::Lost(match ended {
+            why = self.store.wait_for_refusal(leadership) => Some(End::Refused(why)),
+            () = self.store.wait_until_clock_lags(leadership) => Some(End::Behind),
+            ended = components.join_next() => Some(End::Lost(match ended {
                 Some(Ok(name)) => name,
                 _ => "a part that panicked",
             })),
             () = stop.cancelled() => None,
         };
-        // From here on nothing is answered as the leader, however long the parts take to end.
+        // Stop serving as the leader at once, however long the components take to stop.
         self.ready.send_replace(false);
-        // The pipeline's thread ends when its leadership is over in the ledger.
-        self.ledger.follow();
-        parts.shutdown().await;
+        // Stepping down also stops the pipeline's thread.
+        self.store.step_down();
+        components.shutdown().await;
         end
     }
 
-    fn spawn_controllers(&self, parts: &mut JoinSet<&'static str>, leadership: Leadership) {
+    fn spawn_controllers(&self, components: &mut JoinSet<&'static str>, leadership: Leadership) {
         let roles = RoleManager {
             quorum: self.quorum.clone(),
             own: self.own,
         };
-        self.spawn(parts, roles);
+        self.spawn(components, roles);
         let addresses = AddressRecorder {
             handle: self.handle.clone(),
             own: self.advertise_addr.clone(),
             moved: self.moved.clone(),
         };
-        self.spawn(parts, addresses);
-        self.spawn(parts, FeatureLevel::new(self.quorum.clone()));
-        self.spawn(parts, CertificateLife::default());
-        self.spawn(parts, RootRotation::new());
-        self.spawn(parts, DownNodeRemoval::new(self.quorum.clone()));
-        self.spawn(parts, RouteCertificates::default());
-        self.spawn(parts, self.logs.clone());
-        self.spawn(parts, LearnerPromotion::new(self.handle.clone()));
-        self.scaling.begin(self.ledger.clock(leadership));
+        self.spawn(components, addresses);
+        self.spawn(components, FeatureLevel::new(self.quorum.clone()));
+        self.spawn(components, CertificateExpiry::default());
+        self.spawn(components, RootRotation::new());
+        self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
+        self.spawn(components, RouteCertificates::default());
+        self.spawn(components, self.logs.clone());
+        self.spawn(components, LearnerPromotion::new(self.handle.clone()));
+        self.scaling.begin(self.store.clock(leadership));
         self.spawn(
-            parts,
+            components,
             Autoscaler::new(self.scaling.clone(), self.usage.clone()),
         );
     }
 
-    fn spawn(&self, parts: &mut JoinSet<&'static str>, controller: impl Controller) {
-        parts.spawn(Box::pin(drive(controller, self.ledger.clone())));
+    fn spawn(&self, components: &mut JoinSet<&'static str>, controller: impl Controller) {
+        components.spawn(Box::pin(drive(controller, self.store.clone())));
     }
 
     /// Starts the pipeline and the dispatcher, each on a thread of its own.
     fn spawn_threads(
         &self,
-        parts: &mut JoinSet<&'static str>,
+        components: &mut JoinSet<&'static str>,
         leadership: Leadership,
         proposals: mpsc::Sender<Proposal>,
     ) {
-        let (ledger, make) = (self.ledger.clone(), self.stages.clone());
-        let plan = async move { pipeline::run(&ledger, leadership, make, &proposals).await };
+        let (store, make) = (self.store.clone(), self.stages.clone());
+        let plan = async move { pipeline::run(&store, leadership, make, &proposals).await };
         let threads = self.threads.clone();
-        parts.spawn(async move {
-            on_a_thread("pipeline", &*threads, plan).await;
+        components.spawn(async move {
+            run_on_thread("pipeline", &*threads, plan).await;
             "pipeline"
         });
-        // Calls are taken from now on, so that an agent that comes early is not turned away.
-        let ((calls, service), ledger) = (self.dispatch.open(), self.ledger.clone());
+        // Queue calls from now on, so that an agent that connects early is not rejected.
+        let ((calls, service), store) = (self.dispatch.open(), self.store.clone());
         let (quorum, own, threads) = (self.quorum.clone(), self.own, self.threads.clone());
         let managers = Managers::new(quorum, self.membership.clone());
-        parts.spawn(async move {
-            // It ends here and not on the thread, which may be busy until the next leadership has
-            // begun.
+        components.spawn(async move {
+            // Drop the guard here and not on the thread, which may stay busy into the next
+            // leadership.
             let _service = service;
-            let dispatch = DispatchApi::lead(calls, ledger, managers, leadership, own);
-            on_a_thread("dispatcher", &*threads, dispatch).await;
+            let dispatch = DispatchApi::lead(calls, store, managers, leadership, own);
+            run_on_thread("dispatcher", &*threads, dispatch).await;
             "dispatcher"
         });
     }
 }
 
-/// Does work on a thread of its own and waits for its end; the work ends when nobody waits.
-async fn on_a_thread(
+/// Runs `work` on a dedicated thread and waits for it. Dropping the future cancels the work.
+async fn run_on_thread(
     name: &str,
     threads: &dyn Threads,
     work: impl Future<Output = ()> + Send + 'static,
@@ -231,26 +229,25 @@ async fn on_a_thread(
         }
     };
     match threads.spawn(name, Box::pin(body)) {
-        // Nothing is ever sent: the end of the channel is the end of the work, by a panic too.
+        // Nothing is sent. The channel closes when the work finishes or panics.
         Ok(()) => drop(ended.await),
         Err(error) => tracing::error!(%error, name, "no thread could be started"),
     }
 }
 
-/// A leadership over the tables. However it ends, and be it that the runtime goes away, the
-/// pipeline's thread must not wait for more: it ends when its leadership is over in the ledger.
-struct Guard<'a>(&'a Ledger);
+/// Steps down when dropped, so that the pipeline's thread exits even if the runtime shuts down.
+struct StepDownGuard<'a>(&'a Ledger);
 
-impl<'a> Guard<'a> {
-    fn begin(ledger: &'a Ledger, leadership: Leadership) -> Self {
-        ledger.lead(leadership);
-        Self(ledger)
+impl<'a> StepDownGuard<'a> {
+    fn begin(store: &'a Ledger, leadership: Leadership) -> Self {
+        store.become_leader(leadership);
+        Self(store)
     }
 }
 
-impl Drop for Guard<'_> {
+impl Drop for StepDownGuard<'_> {
     fn drop(&mut self) {
-        self.0.follow();
+        self.0.step_down();
     }
 }
 
@@ -264,7 +261,7 @@ fn log_status(status: &Status) -> LogStatus {
     }
 }
 
-/// Waits until a leadership begins; `None` when the replica has stopped.
+/// Waits until a leadership begins. Returns `None` if the raft node has stopped.
 async fn next_leadership(
     status: &mut watch::Receiver<Arc<Status>>,
     lifecycle: &mut LeaderLifecycle,
@@ -280,18 +277,18 @@ async fn next_leadership(
 
 async fn deposed(mut status: watch::Receiver<Arc<Status>>, leadership: Leadership) {
     let gone = |s: &Arc<Status>| leadership.is_deposed(&log_status(s));
-    // An error means that the replica is gone: deposed as well.
+    // An error means that the raft node is gone, which also ends the leadership.
     drop(status.wait_for(gone).await);
 }
 
-/// Sees the pipeline's proposals through, so that a refused one is noticed.
+/// Awaits the pipeline's proposals, so that refusals are detected.
 async fn watch_outcomes(mut outcomes: mpsc::Receiver<Proposal>) {
     while let Some(outcome) = outcomes.recv().await {
-        // A refusal ends the leadership by way of the ledger; an unknown outcome means it has
-        // ended.
-        let _seen_by_the_ledger = outcome.await;
+        // The store ends the leadership after a refusal. An unknown outcome means that it has
+        // already ended.
+        let _handled_by_the_store = outcome.await;
     }
-    // The pipeline has ended: its own task says so.
+    // The pipeline has exited, which its own task reports.
     std::future::pending().await
 }
 

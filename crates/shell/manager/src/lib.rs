@@ -1,31 +1,38 @@
 //! A manager: gRPC services and leader controllers over the replicated cluster state.
 //!
 //! A manager is a raft member with the cluster state in memory, which [`manager_store`] holds.
-//! Every manager serves reads and forwards what only the leader may do.
+//! Every manager serves reads and forwards what only the leader may do. Services and
+//! controllers are in one crate because they share the log broker and the load statistics.
 //!
 //! - [`Manager`]: starts, serves and stops one.
 //! - [`services`]: the gRPC services.
-//! - [`leader`]: what begins and ends with leadership: the pipeline and the controllers.
-//! - [`seed`], [`backup`], [`offline`], [`force`]: creating and recovering a cluster.
+//! - [`leader`]: the pipeline and the controllers, which run only on the leader.
+//! - `ingress`, `volumes`: the services and controllers of those two features.
+//! - [`seed`], [`state_backup`], [`offline`], [`force_new_cluster`]: creating and recovering a
+//!   cluster.
 
-pub mod backup;
 mod config;
-pub mod force;
+mod controller;
+mod feature_level;
+pub mod force_new_cluster;
+mod ingress;
 pub mod leader;
-mod level;
 mod manager;
 pub mod offline;
+mod retention;
 pub mod seed;
 pub mod services;
-mod settings;
+pub mod state_backup;
+mod volumes;
 pub mod voter_progress;
 
 pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
-pub use manager::{Ended, Manager};
-pub use manager_store::load::blocking;
+pub use manager::{ExitReason, Manager};
+pub use manager_store::offload::blocking;
 pub use manager_store::{
-    clock, entropy, former, health, ledger, machine, quorum, raft, report, survey,
+    Cursor, FeedItem, Ledger, clock, entropy, former_managers, health, peer_status, quorum, raft,
+    report, state_machine,
 };
 pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};
 pub use services::{

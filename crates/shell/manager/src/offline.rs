@@ -1,13 +1,13 @@
-//! What the raft directory of a stopped manager says of it, for rebuilding files that were lost.
+//! Reads the raft directory of a stopped manager, for recovery and for rebuilding lost files.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Membership, RaftId};
-use manager_store::ledger::Ledger;
-use manager_store::machine::Machine;
+use manager_store::Ledger;
 use manager_store::raft::Raft;
+use manager_store::state_machine::StoreStateMachine;
 use replica::Storage;
 use storage::{OpenLogError, StateDir};
 use store::State;
@@ -15,23 +15,23 @@ use types::NodeId;
 
 use crate::config::StartError;
 
-/// The file of a raft directory that names its member.
+/// The file in the raft directory that holds the raft ID.
 pub const MEMBER_FILE: &str = "member";
 
-/// Everything in a log, committed or not.
-pub struct Replayed {
-    /// The tables.
-    pub tables: Arc<State>,
+/// The result of replaying a whole log, including uncommitted entries.
+pub struct ReplayedLog {
+    /// The cluster state.
+    pub state: Arc<State>,
     membership: Membership,
 }
 
-/// The member that a raft directory names, if that can be read.
+/// Returns the raft ID in a raft directory, if it is readable.
 pub fn member_of(raft_dir: &Path) -> Option<RaftId> {
     let bytes = storage::read_small_file(&raft_dir.join(MEMBER_FILE)).ok()??;
     RaftId::new(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// The last entry in a raft directory, committed or not.
+/// Returns the position of the last log entry, committed or not.
 ///
 /// # Errors
 /// If it holds no log that a manager could start from.
@@ -43,23 +43,23 @@ pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> 
     Ok(Storage::open(raft_dir, id, dir.vault().keys())?.end()?.0)
 }
 
-impl Replayed {
+impl ReplayedLog {
     /// Reads the raft directory of a node.
     ///
     /// # Errors
     /// If a manager could not start from it either.
     pub fn read(dir: &StateDir) -> Result<Self, StartError> {
         let log = Box::new(Arc::new(Raft::default()));
-        let ledger = Ledger::new(State::default(), log, wire::log::encode_transaction);
-        let (mut machine, _) = Machine::new(ledger.clone());
+        let store = Ledger::new(State::default(), log, wire::log::encode_transaction);
+        let (mut machine, _) = StoreStateMachine::new(store.clone());
         let membership = Storage::replay(&dir.raft(), dir.vault().keys(), &mut machine)?;
         Ok(Self {
-            tables: ledger.state(),
+            state: store.state(),
             membership,
         })
     }
 
-    /// Node ids and addresses of the managers.
+    /// Returns the node IDs and addresses of the managers.
     pub fn managers(&self) -> impl Iterator<Item = (String, String)> {
         self.membership
             .members
@@ -67,17 +67,17 @@ impl Replayed {
             .map(|member| (member.node_id.clone(), member.addr.clone()))
     }
 
-    /// The node of the member that a raft directory names.
+    /// Returns the node that has the raft ID in `raft_dir`.
     pub fn node_of(&self, raft_dir: &Path) -> Option<NodeId> {
         let member = self.membership.members.get(&member_of(raft_dir)?)?;
         member.node_id.parse().ok()
     }
 
-    /// Makes a raft directory name the member of this node; returns whether it has one.
+    /// Writes the raft ID of `node` to `raft_dir`. Returns `false` if the node is not a member.
     ///
     /// # Errors
-    /// If the file system refuses.
-    pub fn name_member(&self, raft_dir: &Path, node: NodeId) -> io::Result<bool> {
+    /// If the file cannot be written.
+    pub fn write_member_file(&self, raft_dir: &Path, node: NodeId) -> io::Result<bool> {
         let Some(member) = self.membership.member_of_node(&node.to_string()) else {
             return Ok(false);
         };
@@ -90,7 +90,7 @@ impl Replayed {
 }
 
 impl StartError {
-    /// Whether the raft directory has lost something, so that another start cannot help.
+    /// Returns whether the raft directory has lost data, so that a restart cannot help.
     pub fn is_data_loss(&self) -> bool {
         match self {
             Self::Replica(error) => error.is_data_loss(),
@@ -98,12 +98,12 @@ impl StartError {
         }
     }
 
-    /// Whether the log is sealed with a key that is not at hand.
+    /// Returns whether the log is encrypted with a key that is missing.
     pub fn lacks_key(&self) -> bool {
         matches!(self, Self::Replica(error) if error.lacks_key())
     }
 
-    /// The file without which a log that was cut short is taken as it is.
+    /// Returns the file that an operator can delete to accept a truncated log.
     pub fn end_mark(&self) -> Option<&Path> {
         match self {
             Self::Replica(replica::StartError::Log(OpenLogError::CutShort { mark, .. })) => {

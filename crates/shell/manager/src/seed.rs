@@ -1,9 +1,9 @@
-//! What the first leader of a cluster creates, and what every leader makes sure of.
+//! The initial objects of a new cluster, which its first leader creates.
 
 use std::sync::Arc;
 
+use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
 use store::{Action, Draft, State};
 use types::cluster::{CLUSTER_NAME, RootCa};
 use types::node::Availability;
@@ -16,7 +16,7 @@ use control::cluster::fresh_token;
 use control::crud;
 use control::recovery::first_manager;
 
-/// What `init` made before there was a cluster.
+/// The settings and keys from `init`, before they are in the cluster state.
 #[derive(Clone)]
 pub struct Seed {
     /// The new cluster.
@@ -29,11 +29,11 @@ pub struct Seed {
     pub own_chain: Vec<u8>,
     /// Whether this node takes tasks.
     pub availability: Availability,
-    /// Where networks get their subnets from; empty for the default.
+    /// The address pool for networks. Empty selects the default.
     pub address_pool: Vec<String>,
     /// Prefix length of those subnets; 0 for the default.
     pub subnet_size: u8,
-    /// What managers are locked with, if they are.
+    /// The unlock key, if autolock is enabled.
     pub unlock_key: Option<seal::Key>,
     /// UDP port of the traffic between tasks; 0 for the default.
     pub data_path_port: u16,
@@ -44,9 +44,9 @@ pub struct Seed {
 /// Creates the cluster object and this manager's node object where they are missing.
 ///
 /// # Errors
-/// In words, if the log does not take them.
+/// If the write fails.
 pub async fn bootstrap(
-    ledger: &Arc<Ledger>,
+    store: &Arc<Ledger>,
     seed: Option<&Seed>,
     own: NodeId,
 ) -> Result<(), String> {
@@ -66,7 +66,7 @@ pub async fn bootstrap(
         }
         Ok(())
     };
-    ledger.write(edit).await.map_err(|e| e.to_string())
+    store.write(edit).await.map_err(|e| e.to_string())
 }
 
 pub(crate) fn cluster(seed: &Seed) -> Cluster {

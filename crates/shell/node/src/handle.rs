@@ -1,4 +1,4 @@
-//! A running node as other servers of the same process use it.
+//! Access to a running node for other servers in the same process.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -9,10 +9,11 @@ use agent::SessionFacts;
 use dataplane::LazyPlane;
 use executor::{EngineProxy, Executor};
 use http::{Request, Response};
+use manager::Ledger;
 use manager::Manager;
 use manager::alerts::Alerts;
 use manager::control_api::access::Masks;
-use manager::ledger::Ledger;
+use manager::voter_progress::VoterProgress;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Layer;
@@ -24,19 +25,18 @@ use types::{Network, NodeId};
 use wire::swarm::v1::UserSummary;
 use wire::swarm::v1::images_server::ImagesServer;
 
-use crate::images::Images;
-use crate::observability::audit::AuditLayer;
+use crate::audit::AuditLayer;
+use crate::images::resolve::Images;
 use crate::reader::Reader;
-use crate::supervisor::Bearing;
 
-/// What generated clients call a manager over without a socket.
+/// An in-process channel to the local manager, for generated gRPC clients.
 pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// The manager of this node.
 #[derive(Clone)]
 pub struct LocalManager {
     /// Private, so that every read names a peer: see [`Self::reader`].
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     /// The problems of the cluster.
     pub alerts: Alerts,
     services: LocalChannel,
@@ -45,21 +45,21 @@ pub struct LocalManager {
 
 impl LocalManager {
     pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>, images: Images) -> Self {
-        let gate = (
+        let authorization = (
             AuditLayer::default(),
             GateLayer::new(credentials, manager.view()),
         );
         Self {
-            ledger: manager.ledger().clone(),
+            store: manager.ledger().clone(),
             alerts: manager.alerts(),
             services: LocalChannel::new(
-                gate.layer(manager.routes().with(ImagesServer::new(images))),
+                authorization.layer(manager.routes().with(ImagesServer::new(images))),
             ),
             leader: manager.leader(),
         }
     }
 
-    /// Its services as `peer` has them: behind the gate, and in the audit log.
+    /// Returns a channel whose calls are authorized and audited as coming from `peer`.
     pub fn channel(&self, peer: PeerInfo) -> LocalChannel {
         let as_peer = move |mut request: Request<Body>| {
             request.extensions_mut().insert(peer.clone());
@@ -68,14 +68,14 @@ impl LocalManager {
         LocalChannel::new(MapRequest::new(self.services.clone(), as_peer))
     }
 
-    /// Its cluster state as `peer` may read it. `masks` caches the masked states.
+    /// Returns a reader with the permissions of `peer`. `masks` caches the masked states.
     pub fn reader(&self, peer: &PeerInfo, masks: &Masks) -> Reader {
         let login = match peer {
             PeerInfo::User { login, .. } => Some(*login),
             _ => None,
         };
         Reader {
-            ledger: self.ledger.clone(),
+            store: self.store.clone(),
             login,
             masks: masks.clone(),
         }
@@ -83,25 +83,25 @@ impl LocalManager {
 
     /// Waits until its cluster state has reached a version.
     pub async fn reached(&self, version: u64) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while cursor.seen() < version && cursor.next().await.is_some() {}
     }
 
-    /// The user whose valid credential this is.
+    /// Returns the user for a credential, if it is valid.
     pub fn authenticate(&self, login: Login) -> Option<Arc<User>> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         state.user_of(login, manager::clock::now()).cloned()
     }
 
-    /// As [`Self::authenticate`], as a message.
+    /// Like [`Self::authenticate`], but returns the protobuf summary.
     pub fn user(&self, login: Login) -> Option<UserSummary> {
         let user = self.authenticate(login)?;
         Some(control::access::users::summary(&user))
     }
 
-    /// Ends when a credential is no longer valid. Its expiry is checked once in each `period`.
+    /// Waits until a credential is no longer valid. Expiry is checked every `period`.
     pub async fn revoked(&self, login: Login, period: Duration) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while self.authenticate(login).is_some() {
             let changed = cursor.next_where(|change| matches!(change, store::Change::User(_)));
             if let Ok(None) = tokio::time::timeout(period, changed).await {
@@ -112,13 +112,13 @@ impl LocalManager {
 
     /// The host under which the web console is published.
     pub fn console_host(&self) -> Option<String> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         control::ingress::console::published(&state).map(|console| console.host.clone())
     }
 
-    /// Waits until it is published.
+    /// Waits until the web console is published.
     pub async fn console_published(&self) {
-        let (_, mut cursor) = self.ledger.subscribe();
+        let (_, mut cursor) = self.store.subscribe();
         while self.console_host().is_none() {
             let changed = cursor.next_where(|change| matches!(change, store::Change::Ingress(_)));
             if changed.await.is_none() {
@@ -127,20 +127,33 @@ impl LocalManager {
         }
     }
 
-    /// Whether it knows who leads.
+    /// Returns whether a leader is known.
     pub fn knows_leader(&self) -> bool {
         *self.leader.borrow() != Leader::Unknown
     }
 }
 
-/// Follows a node through its changes of role.
+/// The running local manager, and the signals for its readiness.
+#[derive(Clone)]
+pub(crate) struct RunningManager {
+    /// The current leader, as far as it is known.
+    pub leader: watch::Receiver<Leader>,
+    /// The progress toward becoming a voter.
+    pub voter_progress: VoterProgress,
+    /// The address of a peer that has a different root CA.
+    pub other_root: watch::Receiver<Option<String>>,
+    /// In-process access to the manager.
+    pub local: LocalManager,
+}
+
+/// A handle to a running node, which stays valid across role changes.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) advertise_addr: String,
     pub(crate) facts: watch::Receiver<Option<SessionFacts>>,
-    pub(crate) bearing: watch::Receiver<Option<Bearing>>,
-    /// Weak, since the next node of this process needs what these two hold.
+    pub(crate) running_manager: watch::Receiver<Option<RunningManager>>,
+    /// These two are weak, because the next node in this process needs their resources.
     pub(crate) executor: Weak<dyn Executor>,
     pub(crate) plane: Weak<LazyPlane>,
     pub(crate) proxy_dir: PathBuf,
@@ -152,17 +165,17 @@ impl Handle {
         self.credentials.identity().node_id
     }
 
-    /// Where others reach it, `HOST:PORT`.
+    /// Returns the advertise address, as `HOST:PORT`.
     pub fn advertise_addr(&self) -> &str {
         &self.advertise_addr
     }
 
-    /// Its machine, once it has had a session.
+    /// Returns the node's description, once it has had a session.
     pub fn description(&self) -> Option<Arc<NodeDescription>> {
         self.facts.borrow().as_ref()?.node.description.clone()
     }
 
-    /// Id and address of the managers that its last session named.
+    /// Returns the IDs and addresses of the managers, as of the last session.
     pub fn managers(&self) -> Vec<(Option<NodeId>, String)> {
         let facts = self.facts.borrow();
         let peers = facts.iter().flat_map(|facts| &facts.managers);
@@ -171,49 +184,52 @@ impl Handle {
             .collect()
     }
 
-    /// Its manager, while it has one.
+    /// Returns the local manager, if one is running.
     pub fn manager(&self) -> Option<LocalManager> {
-        Some(self.bearing.borrow().as_ref()?.local.clone())
+        Some(self.running_manager.borrow().as_ref()?.local.clone())
     }
 
-    /// Waits until it has a manager, and also returns what is done when that has stopped. `None` if
-    /// the node has ended.
+    /// Waits for a local manager, and returns it with a future that completes when it stops.
+    /// Returns `None` if the node has stopped.
     pub async fn next_manager(&self) -> Option<(LocalManager, impl Future<Output = ()> + use<>)> {
-        let mut bearing = self.bearing.clone();
-        bearing.has_changed().ok()?;
-        let found = bearing.wait_for(Option::is_some).await.ok()?;
+        let mut running_manager = self.running_manager.clone();
+        running_manager.has_changed().ok()?;
+        let found = running_manager.wait_for(Option::is_some).await.ok()?;
         let manager = found.as_ref()?.local.clone();
         drop(found);
-        Some((manager, async move { drop(bearing.changed().await) }))
+        Some((
+            manager,
+            async move { drop(running_manager.changed().await) },
+        ))
     }
 
-    /// Listens for the requests that its proxy has for the web console.
+    /// Listens for web console requests from the ingress proxy.
     ///
     /// # Errors
-    /// If the socket cannot be made.
+    /// If the socket cannot be created.
     pub fn listen_for_console(&self) -> std::io::Result<tokio::net::UnixListener> {
         proxy::console::listen(&self.proxy_dir)
     }
 
-    /// The way for clients' requests to its Docker Engine, if it has reached one.
+    /// Returns the proxy to the node's Docker Engine, if it is connected to one.
     pub fn engine_proxy(&self) -> Option<Arc<dyn EngineProxy>> {
         self.executor.upgrade()?.engine()?.proxy()
     }
 
-    /// The networks of the cluster that its containers are on.
+    /// Returns the cluster networks that the node's containers are attached to.
     pub fn networks(&self) -> Vec<Arc<Network>> {
         let attached = self.plane.upgrade().and_then(|plane| plane.attached());
         let directories = attached.iter().flat_map(|a| a.networks.values());
         directories.map(|found| found.network.clone()).collect()
     }
 
-    /// Done when the manager that it has now has stopped.
+    /// Returns a future that completes when the current local manager stops.
     pub fn manager_stopped(&self) -> impl Future<Output = ()> + use<> {
-        let mut bearing = self.bearing.clone();
-        let runs = bearing.borrow_and_update().is_some();
+        let mut running_manager = self.running_manager.clone();
+        let runs = running_manager.borrow_and_update().is_some();
         async move {
             if runs {
-                let _ended = bearing.changed().await;
+                let _ended = running_manager.changed().await;
             }
         }
     }

@@ -1,6 +1,7 @@
-//! Runs the node's ingress proxy beside its agent: gets its table, and reports on it.
+//! Runs the node's ingress proxy: watches its routing table, and reports its status.
 
 mod access_log;
+pub(crate) mod metrics;
 mod readiness;
 mod tasks;
 mod traffic;
@@ -21,25 +22,21 @@ use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 
 pub(crate) use self::tasks::Tasks;
-pub(crate) use self::traffic::{Total, Traffic};
+pub(crate) use self::traffic::Traffic;
+use crate::session::{Session, with_each_session};
 
-/// How often the proxy is checked, and a call to the managers is repeated.
+/// How often the proxy is checked.
 const PERIOD: Duration = Duration::from_secs(1);
-
-/// Pause before managers that know no ingress are asked again.
-const OLD_MANAGER_PAUSE: Duration = Duration::from_secs(15);
 
 /// Pause after a proxy could not be started or reached.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 
 const TABLE_BYTES_MAX: usize = 128 << 20;
 
-type Session = watch::Receiver<Option<Channel>>;
-
-/// What the leader has said. Until it says anything, a running proxy is left as it is.
+/// The leader's configuration for the proxy. Until one arrives, a running proxy is left unchanged.
 #[derive(Clone)]
-enum Told {
-    Nothing,
+enum ProxyConfig {
+    Unknown,
     Disabled,
     Table(Arc<Table>),
 }
@@ -49,7 +46,7 @@ pub(crate) fn dir(worker_dir: &Path) -> PathBuf {
     worker_dir.join("proxy")
 }
 
-/// A node that is reachable only from its own machine keeps its ingress there too.
+/// A node that listens only on loopback also binds its ingress to loopback.
 fn addresses(listen: SocketAddr) -> Addresses {
     let local = Some(listen.ip()).filter(|ip| ip.is_loopback());
     Addresses {
@@ -60,60 +57,37 @@ fn addresses(listen: SocketAddr) -> Addresses {
 
 /// Runs until it is dropped. The proxy continues after that.
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
-    let (tell, told) = watch::channel(Told::Nothing);
+    let (config_tx, config) = watch::channel(ProxyConfig::Unknown);
     let (report, reported) = watch::channel(None);
+    let watch = |channel| watch_config(channel, &config_tx);
+    let send = |channel| send_reports(channel, reported.clone());
     let traffic = &tasks.traffic;
     tokio::select! {
-        never = with_each_session(session.clone(), |channel| follow(channel, &tell)) => never,
+        never = with_each_session(session.clone(), watch) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
-        never = traffic.collect(&tasks.dir, told.clone()) => never,
-        never = with_each_session(session, |channel| announce(channel, reported.clone())) => never,
-        never = supervise(&tasks, addresses(listen), told, &report) => never,
+        never = traffic.collect(&tasks.dir, config.clone()) => never,
+        never = with_each_session(session, send) => never,
+        never = supervise(&tasks, addresses(listen), config, &report) => never,
     }
 }
 
-/// Does work for as long as there is a session, and again after each failure.
-pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
-    mut session: Session,
-    work: impl Fn(Channel) -> F,
-) -> Infallible {
-    loop {
-        let channel = session.borrow_and_update().clone();
-        let attempt = async {
-            let Some(channel) = channel else {
-                return std::future::pending().await;
-            };
-            let code = Box::pin(work(channel))
-                .await
-                .err()
-                .map(|status| status.code());
-            let is_old = matches!(
-                code,
-                Some(tonic::Code::Unimplemented | tonic::Code::PermissionDenied)
-            );
-            sleep(if is_old { OLD_MANAGER_PAUSE } else { PERIOD }).await;
-        };
-        tokio::select! {
-            Ok(()) = session.changed() => {}
-            () = attempt => {}
-        }
-    }
-}
-
-async fn follow(channel: Channel, tell: &watch::Sender<Told>) -> Result<(), Status> {
+async fn watch_config(
+    channel: Channel,
+    config_tx: &watch::Sender<ProxyConfig>,
+) -> Result<(), Status> {
     let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
     let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
     while let Some(message) = tables.message().await? {
         match serde_json::from_slice(&message.json) {
-            _ if message.json.is_empty() => drop(tell.send_replace(Told::Disabled)),
-            Ok(table) => drop(tell.send_replace(Told::Table(Arc::new(table)))),
+            _ if message.json.is_empty() => drop(config_tx.send_replace(ProxyConfig::Disabled)),
+            Ok(table) => drop(config_tx.send_replace(ProxyConfig::Table(Arc::new(table)))),
             Err(_) => tracing::error!("cannot read the routes; upgrade this node"),
         }
     }
     Ok(())
 }
 
-async fn announce(
+async fn send_reports(
     channel: Channel,
     mut reported: watch::Receiver<Option<ProxyReport>>,
 ) -> Result<(), Status> {
@@ -132,21 +106,21 @@ async fn announce(
 async fn supervise(
     tasks: &Tasks,
     addresses: Addresses,
-    mut told: watch::Receiver<Told>,
+    mut config: watch::Receiver<ProxyConfig>,
     report: &watch::Sender<Option<ProxyReport>>,
 ) -> Infallible {
     let supervisor = Arc::new(Mutex::new(Supervisor::new(tasks.dir.clone(), addresses)));
     loop {
-        let order = told.borrow_and_update().clone();
-        let Told::Table(table) = &order else {
-            if matches!(order, Told::Disabled) {
+        let current = config.borrow_and_update().clone();
+        let ProxyConfig::Table(table) = &current else {
+            if matches!(current, ProxyConfig::Disabled) {
                 supervisor
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .stop();
                 report.send_replace(None);
             }
-            let _the_sender_outlives_this = told.changed().await;
+            let _the_sender_outlives_this = config.changed().await;
             continue;
         };
         let wanted = Wanted {
@@ -182,6 +156,6 @@ async fn supervise(
         if has_failed {
             sleep(FAILURE_PAUSE).await;
         }
-        let _either_way = timeout(PERIOD, told.changed()).await;
+        let _either_way = timeout(PERIOD, config.changed()).await;
     }
 }

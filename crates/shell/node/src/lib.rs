@@ -1,47 +1,56 @@
-//! One supervisor for a machine: the agent always, the manager when the certificate says so.
+//! A node: it always runs the agent, and runs a manager while its certificate has that role.
 //!
-//! [`Node::start`] founds, joins or goes on with a cluster and returns when the node serves. From
-//! then on one task watches what the cluster says of this node: it renews the certificate when it
-//! is due or the role changes, starts and stops the manager as the role demands, and remembers
-//! where the managers are.
+//! [`Node::start`] creates, joins or resumes a cluster. A supervisor task then reconciles the node
+//! with the cluster: it renews the certificate when it is due or the role changes, starts and stops
+//! the manager, and saves the managers' addresses.
+//!
+//! The parts are modules of one crate because they share [`NodeConfig`] and [`NodeError`].
 
-mod absence;
 mod addresses;
-mod backups;
+mod audit;
 mod config;
 mod connect;
 mod data_path;
+mod departure;
 mod discovery;
+mod encryption_at_rest;
 mod error;
 mod handle;
 mod identity;
-mod image_copies;
-mod image_source;
 mod images;
 mod ingress;
+mod keep_alive;
 mod leave;
 mod node;
+mod not_ready;
 mod observability;
-mod protect;
+mod prometheus;
 mod reader;
 mod recovery;
+mod saved_state;
 mod serve;
+mod session;
 mod supervisor;
-mod waiting;
+mod unlocker;
+mod volumes;
 
-pub use absence::{Handover, NoHandover, StandIn, TaskProcess, Unannounced};
 pub use addresses::Addresses;
+pub use audit::AUDIT_TARGET;
 pub use backup_runner::GUARD_COMMAND;
-pub use config::{AddressPool, DataPathOptions, Memory, NodeConfig, RestoreOptions, Runner, Start};
+pub use config::{
+    AddressPool, DataPathOptions, ExecutorSettings, NodeConfig, RestoreOptions, Start,
+};
 pub use dataplane::{LazyPlane, USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
+pub use departure::AnnounceError;
 pub use error::NodeError;
 pub use handle::{Handle, LocalChannel, LocalManager};
+pub use identity::bootstrap::{NewCluster, found};
 pub use identity::enroll::first as enroll;
-pub use identity::found::{Founded, found};
+pub use keep_alive::{Handover, KeepAlive, KeepAliveNotNeeded, TaskProcess};
 pub use leave::{Left, leave};
 pub use node::{Node, Ready, Status};
-pub use observability::audit::AUDIT_TARGET;
 pub use reader::{Commits, Feed, Reader};
 pub use recovery::locked::Locked;
-pub use recovery::restore::{Backup, Restored, describe_survivor};
-pub use recovery::unlocker::{LOCKED, Unlocker};
+pub use recovery::restore::{Restored, StateBackup, describe_survivor};
+pub use saved_state::SavedState;
+pub use unlocker::{LOCKED, Unlocker};

@@ -1,4 +1,4 @@
-//! A node from its start to its end.
+//! Starts, wires up and stops a node.
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use agent::{Agent, AgentState, Peer};
 use manager::Origin;
-use manager::force::Force;
+use manager::force_new_cluster::ForceOptions;
 use pki::files::NodeCredentials;
 use seal::Protection;
 use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
@@ -20,57 +20,59 @@ use transport::{Credentials, Leader, LocalListener};
 use types::node::{NodeDescription, TlsInfo};
 use types::{ClusterId, NodeId, NodeRole};
 
-use crate::absence::Handover;
 use crate::addresses::Addresses;
-use crate::backups::Backups;
-use crate::config::{Memory, NodeConfig, RestoreOptions, Start};
+use crate::config::{NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
-use crate::handle::Handle;
-use crate::identity::{comeback, enroll, files, found, key_files, skew};
+use crate::handle::{Handle, RunningManager};
+use crate::identity::{bootstrap, clock_skew, enroll, expired, files, key_files};
+use crate::images::source::ManagerImageSource;
+use crate::keep_alive::Handover;
+use crate::not_ready::{MOVED_HINT, no_leader, no_session};
 use crate::observability::{metrics, usage};
-use crate::recovery::restore::{Backup, Restored};
+use crate::recovery::restore::{Restored, StateBackup};
 use crate::recovery::{locked, repair};
-use crate::supervisor::{Bearing, Supervisor};
-use crate::waiting::{IF_MOVED, no_leader, no_session};
+use crate::saved_state::SavedState;
+use crate::supervisor::Supervisor;
+use crate::volumes::runner::VolumeRunner;
 use crate::{data_path, ingress};
 
-/// How long a new node may take to serve.
-const READY_MAX: Duration = Duration::from_secs(60);
+/// How long a new node may take to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// When a node that is not ready first says what it waits for: ten times what is usual.
+/// The delay before a node first reports that it is not ready: ten times the usual startup time.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
-/// How often it says so again.
+/// The interval between further reports.
 const NOTICE_PERIOD: Duration = Duration::from_secs(10);
 
-/// A node that serves.
+/// Describes a node that has become ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ready {
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster_id: ClusterId,
-    /// Itself.
+    /// The node ID.
     pub node_id: NodeId,
     /// Its role.
     pub role: NodeRole,
-    /// Where its manager is reached.
+    /// The advertise address.
     pub advertise_addr: String,
-    /// The other IPv4 addresses of the machine, where it chose that one by itself.
+    /// The machine's other IPv4 addresses, if the advertise address was detected.
     pub other_addrs: Vec<String>,
-    /// Join tokens (worker, manager), where this node leads a cluster it has just founded.
+    /// The worker and manager join tokens, if this node has just created the cluster.
     pub join_tokens: Option<(String, String)>,
-    /// The unlock key, where this node has just founded a cluster that locks its managers.
+    /// The unlock key, if this node has just created a cluster with autolock.
     pub unlock_key: Option<seal::Key>,
-    /// What was done, where this node has just restored a backup.
+    /// The summary of the restore, if this node has just restored a backup.
     pub restored: Option<Restored>,
 }
 
-/// What a running node is and does at the moment.
+/// The current status of a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// What its certificate says.
+    /// The identity in its certificate.
     pub identity: pki::Identity,
-    /// What keeps it from serving, if anything.
+    /// Why it is not ready, or `None` if it is.
     pub waiting_for: Option<String>,
 }
 
@@ -80,8 +82,8 @@ pub struct Node {
     task: JoinHandle<Result<(), NodeError>>,
     state: watch::Receiver<AgentState>,
     facts: watch::Receiver<Option<agent::SessionFacts>>,
-    bearing: watch::Receiver<Option<Bearing>>,
-    tables: watch::Receiver<Option<Arc<manager::ledger::Ledger>>>,
+    running_manager: watch::Receiver<Option<RunningManager>>,
+    store_watch: watch::Receiver<Option<Arc<manager::Ledger>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
     vault: storage::Vault,
@@ -90,24 +92,24 @@ pub struct Node {
     processes: agent::Processes,
     proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
-    founded: bool,
+    is_new_cluster: bool,
     resumed: bool,
     restored: Option<Restored>,
 }
 
-/// What a start mode yields.
-struct Beginning {
+/// The result of creating, joining, resuming or restoring a cluster.
+struct Startup {
     credentials: NodeCredentials,
     origin: Option<Origin>,
     managers: Vec<Peer>,
-    /// The manager's port, taken before anything was made that would have to be undone.
+    /// The manager's port. It is bound first, so that a conflict leaves nothing to undo.
     port: Option<TcpListener>,
     restored: Option<Restored>,
 }
 
-fn already(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
+fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
     match repair::cluster(dir)? {
-        // One that was killed before it had a cluster may have left its keys.
+        // An interrupted `init` or `join` may have left its keys.
         None => key_files::discard(dir.vault()),
         Some(cluster) => Err(NodeError::AlreadyMember {
             action,
@@ -124,29 +126,29 @@ fn peer(addr: &str) -> Peer {
     }
 }
 
-/// Founds, joins or goes on with a cluster. What the node was told is stored before its directory
-/// belongs to the cluster: one that is killed in between would not find the managers again.
+/// Creates, joins, resumes or restores a cluster. The configuration is saved before the directory
+/// is bound to the cluster. Otherwise a crash in between would lose the managers' addresses.
 async fn begin(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &mut Memory,
-) -> Result<Beginning, NodeError> {
+    saved: &mut SavedState,
+) -> Result<Startup, NodeError> {
     match &config.start {
         Start::Init => {
-            already(dir, "init")?;
+            require_no_cluster(dir, "init")?;
             let port = Some(addresses.bind()?);
-            memory.store(dir)?;
+            saved.store(dir)?;
             let protection = Protection {
                 unlock_key: config.unlock_key.clone(),
                 version: 0,
             };
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
-            let founded = found::found(dir, config.availability)?;
+            let new_cluster = bootstrap::found(dir, config.availability)?;
             let managers = vec![peer(&addresses.advertise)];
-            Ok(Beginning {
-                credentials: founded.node,
+            Ok(Startup {
+                credentials: new_cluster.node,
                 // The supervisor finds the seed on the disk, as after a crash.
                 origin: None,
                 managers,
@@ -155,19 +157,19 @@ async fn begin(
             })
         }
         Start::Join { token, addr } => {
-            already(dir, "join")?;
+            require_no_cluster(dir, "join")?;
             // A worker needs the port as soon as it is promoted.
             let port = addresses.bind()?;
             let credentials = enroll::first(addr, token, config.availability, None).await?;
-            // A founder that was killed may have left its root's key. A manager that has one and is
-            // not let in would found a cluster of its own.
-            found::finish(dir)?;
-            memory.store(dir)?;
+            // An interrupted `init` may have left a root key, with which a manager that fails to
+            // join would create its own cluster.
+            bootstrap::finish(dir)?;
+            saved.store(dir)?;
             files::store(dir, &credentials)?;
             dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
             let manager = credentials.identity.role == NodeRole::Manager;
             let origin = manager.then(|| Origin::Join(vec![addr.clone()]));
-            Ok(Beginning {
+            Ok(Startup {
                 credentials,
                 origin,
                 managers: vec![peer(addr)],
@@ -175,21 +177,22 @@ async fn begin(
                 restored: None,
             })
         }
-        // The supervisor stores what it was told: a node that has no room for that goes on.
+        // The supervisor saves the configuration later, so that a full disk does not prevent the
+        // start.
         &Start::Run {
             force_new_cluster,
             allow_second_cluster,
         } => {
             let managers = config.managers.clone();
-            let force = force_new_cluster.then_some(Force {
+            let force = force_new_cluster.then_some(ForceOptions {
                 managers,
                 allow_second_cluster,
             });
-            resume(dir, config, addresses, memory, force).await
+            resume(dir, config, addresses, saved, force).await
         }
         Start::Restore { file, options } => {
-            let backup = Backup::read(file, config.unlock_key.as_ref())?;
-            restore(dir, config, addresses, memory, (&backup, *options)).await
+            let backup = StateBackup::read(file, config.unlock_key.as_ref())?;
+            restore(dir, config, addresses, saved, (&backup, *options)).await
         }
     }
 }
@@ -198,12 +201,12 @@ async fn restore(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &mut Memory,
-    (backup, options): (&Backup, RestoreOptions),
-) -> Result<Beginning, NodeError> {
+    saved: &mut SavedState,
+    (backup, options): (&StateBackup, RestoreOptions),
+) -> Result<Startup, NodeError> {
     let port = Some(addresses.bind()?);
-    let (credentials, restored) = backup.restore(dir, config, memory, options).await?;
-    Ok(Beginning {
+    let (credentials, restored) = backup.restore(dir, config, saved, options).await?;
+    Ok(Startup {
         credentials,
         origin: Some(Origin::Restored),
         managers: vec![peer(&addresses.advertise)],
@@ -212,41 +215,41 @@ async fn restore(
     })
 }
 
-/// The stored credentials, or new ones where those are lost or have expired.
+/// Returns the stored credentials, or new ones if those are lost or expired.
 async fn credentials(
     dir: &StateDir,
     config: &NodeConfig,
-    memory: &Memory,
+    saved: &SavedState,
     is_forced: bool,
 ) -> Result<NodeCredentials, NodeError> {
-    let own = match files::load(dir).and_then(files::StoredFiles::check_but_clock) {
-        Ok(own) if comeback::has_expired(&own.identity) => own,
+    let own = match files::load(dir).and_then(files::StoredFiles::check_ignoring_expiry) {
+        Ok(own) if expired::has_expired(&own.identity) => own,
         Ok(own) => return Ok(own),
         Err(error) => return repair::credentials(dir, error).await,
     };
     if is_forced {
-        return comeback::from_log(dir, own).await;
+        return expired::from_log(dir, own).await;
     }
-    let mut managers = memory.others(own.identity.node_id);
+    let mut managers = saved.others(own.identity.node_id);
     managers.extend(config.managers.iter().cloned());
-    comeback::at_start(dir, own, managers).await
+    expired::at_start(dir, own, managers).await
 }
 
 async fn resume(
     dir: &StateDir,
     config: &NodeConfig,
     addresses: &Addresses,
-    memory: &Memory,
-    mut force: Option<Force>,
-) -> Result<Beginning, NodeError> {
-    let credentials = credentials(dir, config, memory, force.is_some()).await?;
+    saved: &SavedState,
+    mut force: Option<ForceOptions>,
+) -> Result<Startup, NodeError> {
+    let credentials = credentials(dir, config, saved, force.is_some()).await?;
     // The files may have been taken from another node's directory.
     dir.bind_cluster(&credentials.identity.cluster_id.to_string())?;
     let own = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
-        skew::check_manager(memory.others(own)).await?;
+        clock_skew::check_manager(saved.others(own)).await?;
     }
-    let mut managers: Vec<_> = memory.peers().collect();
+    let mut managers: Vec<_> = saved.peers().collect();
     if let Some(known) = managers.iter_mut().find(|peer| peer.node == Some(own)) {
         known.addr.clone_from(&addresses.advertise);
     }
@@ -258,13 +261,13 @@ async fn resume(
         managers.push(peer(&addresses.advertise));
     }
     if let Some(force) = &mut force {
-        force.managers.extend(memory.others(own));
+        force.managers.extend(saved.others(own));
         if credentials.identity.role == NodeRole::Worker {
             tracing::warn!("this node is a worker: --force-new-cluster has no effect");
         }
     }
     let origin = force.map(Origin::ForceNewCluster);
-    Ok(Beginning {
+    Ok(Startup {
         credentials,
         origin,
         managers,
@@ -273,9 +276,8 @@ async fn resume(
     })
 }
 
-/// The agent's database. Like a running agent, one that starts goes on without it where it cannot
-/// be used, for want of room most likely. What it holds is then soon out of date, and could start
-/// again what is long gone: it is removed.
+/// Opens the agent's database. If that fails, most likely on a full disk, the agent runs without
+/// it. The database is then deleted, because its stale contents could restart old tasks.
 fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
     let path = dir.worker().join("tasks.db");
     let error = match LocalDb::open(&path) {
@@ -303,40 +305,40 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
     Ok(None)
 }
 
-/// The state directory, and what a node that goes on remembers.
-fn open(config: &NodeConfig) -> Result<(StateDir, Memory), NodeError> {
+/// Opens the state directory, and loads the saved state if the start mode uses it.
+fn open(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeError> {
     if !matches!(config.start, Start::Run { .. }) {
         let dir = StateDir::open(&config.state_dir)?;
-        let memory = match config.start {
-            Start::Restore { options, .. } if !options.drill => Memory::load(&dir)?,
-            _ => Memory::default(),
+        let saved = match config.start {
+            Start::Restore { options, .. } if !options.drill => SavedState::load(&dir)?,
+            _ => SavedState::default(),
         };
-        return Ok((dir, memory));
+        return Ok((dir, saved));
     }
     files::must_exist(&config.state_dir)?;
     let dir = StateDir::open(&config.state_dir)?;
     locked::unlock(&dir, config.unlock_key.as_ref())?;
-    let memory = repair::memory(&dir)?;
-    Ok((dir, memory))
+    let saved = repair::saved(&dir)?;
+    Ok((dir, saved))
 }
 
-/// Adds what a node is told with this start to what it remembers.
-fn note(memory: &mut Memory, config: &NodeConfig, addresses: &Addresses) {
+/// Merges this start's configuration into the saved state.
+fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Addresses) {
     if let Some(addr) = config
         .given_managers()
         .find(|addr| *addr != addresses.advertise)
     {
-        memory.joined_through = addr.to_owned();
+        saved.joined_through = addr.to_owned();
     }
     if config.address_pool.is_some() {
-        memory.address_pool.clone_from(&config.address_pool);
+        saved.address_pool.clone_from(&config.address_pool);
     }
     if matches!(config.start, Start::Init) {
-        memory.data_path_port = config.data_path.port;
-        memory.encrypts_traffic = config.data_path.encrypt;
+        saved.data_path_port = config.data_path.port;
+        saved.encrypts_traffic = config.data_path.encrypt;
     }
-    memory.runner.clone_from(&config.runner);
-    addresses.remember(memory);
+    saved.runner.clone_from(&config.runner);
+    addresses.save_to(saved);
 }
 
 /// The join token is a secret, and a node that has its certificate does not need it.
@@ -365,7 +367,7 @@ fn amend(
     })
 }
 
-/// Starts the agent, or stops what the supervisor has begun.
+/// Starts the agent. On failure, stops everything that the supervisor has started.
 async fn start_agent(
     config: agent::Config,
     routed: &Arc<ingress::Tasks>,
@@ -380,23 +382,37 @@ async fn start_agent(
     Err(NodeError::Agent(error))
 }
 
+fn serve_metrics(
+    listener: Option<tokio::net::TcpListener>,
+    supervisor: &Supervisor,
+    traffic: Arc<ingress::Traffic>,
+) -> impl Future<Output = Infallible> + use<> {
+    let identity = supervisor.credentials.identity();
+    let subject = metrics::Subject {
+        cluster: identity.cluster_id,
+        node: identity.node_id,
+    };
+    let (store, manager) = (supervisor.store_watch(), supervisor.running_manager());
+    metrics::serve(listener, subject, store, manager, traffic)
+}
+
 impl Node {
-    /// Starts a node; it serves once [`Node::ready`] returns.
+    /// Starts a node. Use [`Node::ready`] to wait until it is ready.
     ///
     /// # Errors
-    /// In one sentence: what was attempted, what is wrong, what to do.
+    /// If the configuration or the state directory is unusable, or joining the cluster fails.
     pub async fn start(mut config: NodeConfig) -> Result<Self, NodeError> {
-        let (dir, mut memory) = open(&config)?;
-        let addresses = Addresses::settle(&config, &memory)?;
+        let (dir, mut saved) = open(&config)?;
+        let addresses = Addresses::resolve(&config, &saved)?;
         let metrics = metrics::bind(config.metrics_addr).await?;
         drop(LocalListener::bind(&config.control_socket).await?);
-        data_path::settle(&config, &addresses, &mut memory)?;
-        note(&mut memory, &config, &addresses);
-        let data_path = memory.data_path_addr.clone();
-        // Boxed, for the sake of those who wait for a whole node.
-        let beginning = Box::pin(begin(&dir, &config, &addresses, &mut memory)).await?;
-        let credentials = Credentials::new(beginning.credentials)?;
-        memory.node_id = credentials.identity().node_id.to_string();
+        data_path::resolve(&config, &addresses, &mut saved)?;
+        merge_config(&mut saved, &config, &addresses);
+        let data_path = saved.data_path_addr.clone();
+        // Boxed to keep this future small.
+        let startup = Box::pin(begin(&dir, &config, &addresses, &mut saved)).await?;
+        let credentials = Credentials::new(startup.credentials)?;
+        saved.node_id = credentials.identity().node_id.to_string();
         forget_token(&mut config.start);
         let config = Arc::new(config);
         let machine = connect::machine(dir.root());
@@ -404,8 +420,8 @@ impl Node {
         let connect = Arc::new(connect);
         let (database, vault, worker) = (database(&dir)?, dir.vault().clone(), dir.worker());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
-        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, memory);
-        Box::pin(supervisor.begin(beginning.origin, beginning.port)).await?;
+        let mut supervisor = Supervisor::new(dir, shared, creds, addrs, saved);
+        Box::pin(supervisor.begin(startup.origin, startup.port)).await?;
         let identity = credentials.identity();
         let routed = ingress::Tasks::new(&worker, &*config.executor);
         let agent = agent::Config {
@@ -413,35 +429,33 @@ impl Node {
             executor: config.executor.clone(),
             database,
             connect: connect.clone(),
-            managers: beginning.managers,
+            managers: startup.managers,
             amend: amend(&config, supervisor.stored_tls()),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
-        let (cluster, node) = (identity.cluster_id, identity.node_id);
-        let images = crate::image_source::Managers::new(node, connect.clone(), agent.facts());
+        let images = ManagerImageSource::new(identity.node_id, connect.clone(), agent.facts());
         config.executor.fetch_images_from(images);
-        let subject = metrics::Subject { cluster, node };
-        let (tables, traffic) = (supervisor.tables(), routed.traffic.clone());
-        let metrics = metrics::serve(metrics, subject, tables, supervisor.bearing(), traffic);
+        let metrics = serve_metrics(metrics, &supervisor, routed.traffic.clone());
         let (stop, departure) = (CancellationToken::new(), agent.departure());
-        let (state, bearing) = (agent.state(), supervisor.bearing());
-        let (tables, facts, processes) = (supervisor.tables(), agent.facts(), agent.processes());
-        let backups = Backups::start(&config, &worker, (&agent, connect), &stop);
+        let (state, running_manager) = (agent.state(), supervisor.running_manager());
+        let (store_watch, facts, processes) =
+            (supervisor.store_watch(), agent.facts(), agent.processes());
+        let volume_runner = VolumeRunner::start(&config, &worker, (&agent, connect), &stop);
         let ingress = Box::pin(ingress::run(routed, addresses.listen, agent.channel()));
         let usage = usage::run(config.executor.clone(), processes.clone(), agent.channel());
         let report = data_path::report(config.plane.clone(), data_path, agent.channel());
-        let supervised = Box::pin(beside(supervisor.run(agent, stop.clone()), usage));
-        let work = beside(backups.during(supervised), Box::pin(report));
-        let task = tokio::spawn(beside(beside(work, ingress), metrics));
+        let supervised = Box::pin(with_background(supervisor.run(agent, stop.clone()), usage));
+        let work = with_background(volume_runner.during(supervised), Box::pin(report));
+        let task = tokio::spawn(with_background(with_background(work, ingress), metrics));
         Ok(Self {
             stop,
             task,
             state,
             facts,
-            bearing,
-            tables,
+            running_manager,
+            store_watch,
             credentials,
             addresses,
             vault,
@@ -450,35 +464,37 @@ impl Node {
             processes,
             proxy_dir: ingress::dir(&worker),
             departure,
-            founded: matches!(config.start, Start::Init),
+            is_new_cluster: matches!(config.start, Start::Init),
             resumed: matches!(config.start, Start::Run { .. }),
-            restored: beginning.restored,
+            restored: startup.restored,
         })
     }
 
-    /// Waits until the node serves: its agent has a session, its manager knows a leader and votes.
-    /// While that takes its time, it tells what it waits for, in the log and through `tell`. A node
-    /// that resumes waits as long as it takes: the others may be down, and its tasks go on. So does
-    /// a new manager as long as the log keeps coming.
+    /// Waits until the agent has a session and, on a manager, until it votes and knows a leader.
+    /// Meanwhile, it reports what it is waiting for in the log and through the callback.
+    ///
+    /// A resumed node waits indefinitely, because the others may be down while its tasks keep
+    /// running. A new manager waits for as long as its log makes progress.
     ///
     /// # Errors
-    /// If a new node takes too long, or the node ends before.
-    pub async fn ready(&mut self, mut tell: impl FnMut(&Status)) -> Result<Ready, NodeError> {
-        let (bearing, state) = (self.bearing.clone(), self.state.clone());
-        let served = served(bearing, state, self.credentials.clone());
-        tokio::pin!(served);
-        let mut patience = Patience::new();
+    /// If a new node times out, or the node exits first.
+    pub async fn ready(&mut self, mut on_waiting: impl FnMut(&Status)) -> Result<Ready, NodeError> {
+        let (running_manager, state) = (self.running_manager.clone(), self.state.clone());
+        let until_ready = until_ready(running_manager, state, self.credentials.clone());
+        tokio::pin!(until_ready);
+        let mut timer = ReadyTimer::new();
         loop {
             tokio::select! {
-                () = &mut served => break,
-                () = tokio::time::sleep_until(patience.next) => {
+                () = &mut until_ready => break,
+                () = tokio::time::sleep_until(timer.next) => {
                     let Some(waiting_for) = self.waiting_for() else { break };
-                    patience.pass(self.bearing.borrow().as_ref());
-                    if patience.is_over() && !self.resumed {
-                        return Err(NodeError::NotReady { secs: READY_MAX.as_secs(), waiting_for });
+                    timer.tick(self.running_manager.borrow().as_ref());
+                    if timer.is_expired() && !self.resumed {
+                        let secs = READY_TIMEOUT.as_secs();
+                        return Err(NodeError::NotReady { secs, waiting_for });
                     }
                     tracing::warn!(waiting_for, "not ready yet");
-                    tell(&self.status());
+                    on_waiting(&self.status());
                 }
                 ended = &mut self.task => return Err(flatten(ended).err().unwrap_or_else(|| {
                     NodeError::ManagerFailed("it ended before it was ready".into())
@@ -493,19 +509,23 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
             join_tokens: self.join_tokens(),
-            unlock_key: self.vault.unlock_key().filter(|_| self.founded),
+            unlock_key: self.vault.unlock_key().filter(|_| self.is_new_cluster),
             restored: self.restored.clone(),
         })
     }
 
     fn join_tokens(&self) -> Option<(String, String)> {
-        let tables = self.tables.borrow().clone().filter(|_| self.founded)?;
-        let state = tables.state();
+        let store_watch = self
+            .store_watch
+            .borrow()
+            .clone()
+            .filter(|_| self.is_new_cluster)?;
+        let state = store_watch.state();
         let tokens = &state.cluster()?.root_ca.join_tokens;
         Some((tokens.worker.clone(), tokens.manager.clone()))
     }
 
-    /// What the node is and does now.
+    /// Returns the current status.
     pub fn status(&self) -> Status {
         Status {
             identity: pki::Identity::clone(&self.credentials.identity()),
@@ -513,21 +533,21 @@ impl Node {
         }
     }
 
-    /// What keeps the node from being ready.
+    /// Returns why the node is not ready.
     fn waiting_for(&self) -> Option<String> {
-        if comeback::has_expired(&self.credentials.identity()) {
+        if expired::has_expired(&self.credentials.identity()) {
             return Some(format!(
                 "this node's certificate has expired, and no leader has given it another yet; \
-                 {IF_MOVED}"
+                 {MOVED_HINT}"
             ));
         }
-        let bearing = self.bearing.borrow().clone();
-        if let Some(Bearing {
+        let running_manager = self.running_manager.borrow().clone();
+        if let Some(RunningManager {
             leader,
             voter_progress,
             other_root,
             ..
-        }) = &bearing
+        }) = &running_manager
         {
             if let Some(why) = voter_progress.waits_for(&self.addresses.advertise) {
                 return Some(why);
@@ -543,7 +563,7 @@ impl Node {
                 reason: Some(reason),
             } => reason.clone(),
             AgentState::Connecting { last: Some(why) } => no_session(why),
-            AgentState::Connected { .. } if is_manager == bearing.is_some() => return None,
+            AgentState::Connected { .. } if is_manager == running_manager.is_some() => return None,
             AgentState::Connected { .. } => {
                 "the node does not have the role yet that the cluster gave it".to_owned()
             }
@@ -551,57 +571,57 @@ impl Node {
         })
     }
 
-    /// The tables of this node's manager, while it has one.
-    pub fn tables(&self) -> watch::Receiver<Option<Arc<manager::ledger::Ledger>>> {
-        self.tables.clone()
+    /// Watches the local manager's store, which is `None` while no manager runs.
+    pub fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
+        self.store_watch.clone()
     }
 
-    /// The keys of its state directory, by which this process can start it again.
+    /// Returns the state directory's keys, with which this process can restart the node.
     pub fn vault(&self) -> &storage::Vault {
         &self.vault
     }
 
-    /// The node for other servers of this process.
+    /// Returns a handle for other servers in this process.
     pub fn handle(&self) -> Handle {
         Handle {
             credentials: self.credentials.clone(),
             advertise_addr: self.addresses.advertise.clone(),
             facts: self.facts.clone(),
-            bearing: self.bearing.clone(),
+            running_manager: self.running_manager.clone(),
             executor: Arc::downgrade(&self.executor),
             plane: Arc::downgrade(&self.plane),
             proxy_dir: self.proxy_dir.clone(),
         }
     }
 
-    /// What a stand-in needs while this node is stopped.
+    /// Returns the state for a keep-alive process.
     ///
     /// # Errors
-    /// Why it would have nothing to do.
-    pub async fn handover(&self) -> Result<Handover, crate::NoHandover> {
+    /// If no keep-alive process is needed.
+    pub async fn handover(&self) -> Result<Handover, crate::KeepAliveNotNeeded> {
         let (executor, managers) = (self.executor.as_ref(), self.handle().managers());
         let tasks = self.processes.list().await;
         Handover::of(&self.credentials, executor, &self.plane, managers, &tasks)
     }
 
-    /// Has the managers mark this node as down because its machine shuts down, which takes its
-    /// tasks out of load balancing. Tries until a leader confirms it.
+    /// Asks the managers to mark this node as down before its machine shuts down, which takes its
+    /// tasks out of load balancing. Retries until a leader confirms it.
     ///
     /// # Errors
-    /// Why it is not announced.
-    pub async fn announce_shutdown(&self) -> Result<(), crate::Unannounced> {
+    /// If no manager is known, or the tasks should restart here with their data.
+    pub async fn announce_shutdown(&self) -> Result<(), crate::AnnounceError> {
         let (own, tasks) = (
             self.credentials.identity().node_id,
             self.processes.list().await,
         );
-        crate::absence::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
+        crate::departure::announce_shutdown(&self.departure, own, &self.handle().managers(), &tasks)
             .await
     }
 
-    /// Waits until the node ends by itself.
+    /// Waits until the node exits on its own.
     ///
     /// # Errors
-    /// Why it cannot go on.
+    /// Returns the error that stopped the node.
     pub async fn ended(&mut self) -> Result<(), NodeError> {
         flatten((&mut self.task).await)
     }
@@ -609,16 +629,16 @@ impl Node {
     /// Stops the node; its tasks keep running.
     ///
     /// # Errors
-    /// Why it could not go on, if it had ended before.
+    /// If the node had already failed.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.stop.cancel();
         flatten(self.task.await)
     }
 }
 
-/// Runs a server for as long as `work`, on a task of its own: it answers while that waits for a
-/// disk that hangs. Its port is free when this returns.
-async fn beside<T>(
+/// Runs `server` until `work` completes. It has its own task, so it responds even while `work`
+/// blocks on a hung disk. Its port is released when this returns.
+async fn with_background<T>(
     work: impl Future<Output = T>,
     server: impl Future<Output = Infallible> + Send + 'static,
 ) -> T {
@@ -629,21 +649,21 @@ async fn beside<T>(
     ended
 }
 
-/// Done once the node serves, as what it is by then: its manager may end or begin meanwhile. Never
-/// if the node ends before, which its task tells.
-async fn served(
-    mut bearing: watch::Receiver<Option<Bearing>>,
+/// Completes when the node is ready in its current role, which may change meanwhile. Never
+/// completes if the node exits first.
+async fn until_ready(
+    mut running_manager: watch::Receiver<Option<RunningManager>>,
     state: watch::Receiver<AgentState>,
     credentials: Arc<Credentials>,
 ) {
     let mut renewed = credentials.changes();
     loop {
         renewed.mark_unchanged();
-        let manager = bearing.borrow_and_update().clone();
+        let manager = running_manager.borrow_and_update().clone();
         let is_settled = manager.is_some() == (credentials.identity().role == NodeRole::Manager);
         let changed = tokio::select! {
-            () = serves(manager, state.clone()), if is_settled => return,
-            changed = bearing.changed() => changed,
+            () = components_ready(manager, state.clone()), if is_settled => return,
+            changed = running_manager.changed() => changed,
             changed = renewed.changed() => changed,
         };
         if changed.is_err() {
@@ -652,17 +672,17 @@ async fn served(
     }
 }
 
-/// Done once the manager, if there is one, and the agent serve.
-async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>) {
+/// Completes when the agent and the manager, if any, are ready.
+async fn components_ready(manager: Option<RunningManager>, mut state: watch::Receiver<AgentState>) {
     let mut known = true;
-    if let Some(Bearing {
+    if let Some(RunningManager {
         mut leader,
         mut voter_progress,
         ..
     }) = manager
     {
-        voter_progress.taken().await;
-        // What `wait_for` returns locks the value: it must not live on across the next wait.
+        voter_progress.wait_until_voter().await;
+        // `wait_for` returns a lock guard, which must not be held across the next await.
         known = leader.wait_for(|l| *l != Leader::Unknown).await.is_ok();
     }
     let connected = |s: &AgentState| matches!(s, AgentState::Connected { .. });
@@ -672,35 +692,35 @@ async fn serves(manager: Option<Bearing>, mut state: watch::Receiver<AgentState>
     }
 }
 
-/// How long a node has been getting ready, and when it says so next.
-struct Patience {
+/// The readiness deadline, and the time of the next progress report.
+struct ReadyTimer {
     next: Instant,
-    give_up: Instant,
+    deadline: Instant,
     applied: u64,
 }
 
-impl Patience {
+impl ReadyTimer {
     fn new() -> Self {
         let now = Instant::now();
         Self {
             next: now + NOTICE_AFTER,
-            give_up: now + READY_MAX,
+            deadline: now + READY_TIMEOUT,
             applied: 0,
         }
     }
 
-    /// A moment for a notice has come. A log that keeps coming renews the patience.
-    fn pass(&mut self, manager: Option<&Bearing>) {
+    /// Schedules the next report, and extends the deadline if the log has made progress.
+    fn tick(&mut self, manager: Option<&RunningManager>) {
         self.next = Instant::now() + NOTICE_PERIOD;
         let applied = manager.map_or(0, |manager| manager.voter_progress.applied());
         if applied > self.applied {
             self.applied = applied;
-            self.give_up = self.give_up.max(Instant::now() + READY_MAX);
+            self.deadline = self.deadline.max(Instant::now() + READY_TIMEOUT);
         }
     }
 
-    fn is_over(&self) -> bool {
-        Instant::now() >= self.give_up
+    fn is_expired(&self) -> bool {
+        Instant::now() >= self.deadline
     }
 }
 
@@ -720,7 +740,7 @@ mod tests {
     fn a_node_starts_without_a_database_that_cannot_be_opened_and_has_a_fresh_one_the_next_time() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = StateDir::open(temporary.path()).unwrap();
-        // A folder in the place of the file refuses to be opened, as a disk without room does.
+        // A directory in place of the file makes opening fail, as a full disk would.
         let path = dir.worker().join("tasks.db");
         std::fs::create_dir_all(path.join("db")).unwrap();
         assert!(database(&dir).unwrap().is_none());

@@ -9,7 +9,7 @@ use control::ControlError;
 use control::access::{Principal, masked_commit};
 use manager::clock;
 use manager::control_api::access::Masks;
-use manager::ledger::{Cursor, FeedItem, Ledger};
+use manager::{Cursor, FeedItem, Ledger};
 use store::{Commit, Resume, State};
 use types::access::Login;
 
@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// The cluster state as one peer may see it.
 #[derive(Clone)]
 pub struct Reader {
-    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) store: Arc<Ledger>,
     /// `None` for a peer on a local socket.
     pub(crate) login: Option<Login>,
     pub(crate) masks: Masks,
@@ -33,7 +33,7 @@ pub struct Commits {
     pub state: Arc<State>,
 }
 
-/// The commits to come, as a peer may see them.
+/// Future commits, as a peer may see them.
 pub struct Feed {
     reader: Reader,
     cursor: Cursor,
@@ -44,15 +44,15 @@ impl Reader {
         Principal::of(state, self.login, clock::now())
     }
 
-    /// This manager's state, however old it is.
+    /// Returns this manager's state, which may be stale.
     ///
     /// # Errors
     /// If the peer's credential is no longer valid.
     pub fn state(&self) -> Result<Arc<State>> {
-        self.mask(self.ledger.state())
+        self.mask(self.store.state())
     }
 
-    /// A state that was read for several peers, as this one may see it.
+    /// Masks a shared state for this peer.
     ///
     /// # Errors
     /// As [`Self::state`].
@@ -61,19 +61,19 @@ impl Reader {
         Ok(self.masks.visible(state, principal))
     }
 
-    /// The ledger itself, if nothing is hidden from the peer.
+    /// Returns the store itself, if nothing is hidden from the peer.
     pub fn unrestricted(&self) -> Option<Arc<Ledger>> {
-        let principal = self.principal(&self.ledger.state()).ok()?;
-        (principal == Principal::Unrestricted).then(|| self.ledger.clone())
+        let principal = self.principal(&self.store.state()).ok()?;
+        (principal == Principal::Unrestricted).then(|| self.store.clone())
     }
 
-    /// The commits that are still kept, if they are wanted, and the feed of those that follow.
+    /// Returns the retained commits if `wants_past` is set, and a feed of future commits.
     ///
     /// # Errors
     /// As [`Self::state`].
     pub fn follow(self, wants_past: bool) -> Result<(Commits, Feed)> {
-        let (state, cursor) = self.ledger.subscribe();
-        let past = wants_past.then(|| history(&self.ledger, cursor.seen()));
+        let (state, cursor) = self.store.subscribe();
+        let past = wants_past.then(|| history(&self.store, cursor.seen()));
         let past = self.visible(past.unwrap_or_default(), state)?;
         Ok((
             past,
@@ -106,12 +106,12 @@ impl Feed {
     }
 }
 
-/// All commits up to a version that are still kept; the oldest is found by bisection.
-fn history(ledger: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
+/// Returns all retained commits up to a version. The oldest is found by binary search.
+fn history(store: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
     let (mut low, mut high, mut kept) = (0, upto, Vec::new());
     while low < high {
         let middle = low.midpoint(high);
-        match ledger.history(middle, upto) {
+        match store.history(middle, upto) {
             Resume::Commits(commits) => (high, kept) = (middle, commits),
             Resume::Compacted => low = middle + 1,
         }

@@ -1,4 +1,4 @@
-//! Serving: the control socket always, the manager's port while there is a manager.
+//! The node's gRPC servers: the control socket, and the TLS port while a manager runs.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -21,23 +21,23 @@ use wire::swarm::v1::doctor_server::DoctorServer;
 use wire::swarm::v1::images_server::ImagesServer;
 use wire::swarm::v1::lock_server::LockServer;
 
+use crate::audit::AuditLayer;
 use crate::error::NodeError;
-use crate::images::Images;
-use crate::observability::audit::AuditLayer;
+use crate::images::resolve::Images;
 use crate::observability::doctor::Doctor;
-use crate::recovery::unlocker::{LOCKED, LockApi, Unlocker};
+use crate::unlocker::{LOCKED, LockApi, Unlocker};
 
 /// How long open calls may take to end when a server stops.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// A server that runs until it is stopped.
-pub(crate) struct Serving {
+pub(crate) struct ServerHandle {
     stop: CancellationToken,
     closer: Closer,
     task: JoinHandle<()>,
 }
 
-impl Serving {
+impl ServerHandle {
     fn start<L>(server: Server, incoming: Incoming, layer: L, routes: Routes) -> Self
     where
         L: Layer<Routes> + Clone + Send + Sync + 'static,
@@ -61,13 +61,13 @@ impl Serving {
         Self { stop, closer, task }
     }
 
-    /// Stops accepting, lets open calls end for a moment, then closes every connection. Afterwards
-    /// another server can have the address.
+    /// Stops accepting, gives open calls a grace period, and closes all connections. The address is
+    /// free when this returns.
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         if tokio::time::timeout(GRACE, &mut self.task).await.is_err() {
             self.closer.close();
-            // What does not end now ends with the process.
+            // A task that misses this deadline ends with the process.
             let _late = tokio::time::timeout(GRACE, self.task).await;
         }
         self.closer.freed().await;
@@ -77,30 +77,30 @@ impl Serving {
 /// Serves a manager on its port.
 ///
 /// # Errors
-/// If the port cannot be gone on with.
+/// If the bound port cannot be used.
 pub(crate) fn manager(
     manager: &Manager,
     credentials: Arc<Credentials>,
     port: std::net::TcpListener,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = Listener::over(port, credentials.clone())?.of_cluster(manager.view());
-    let gate = (
+    let authorization = (
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),
     );
     let server = transport::server_builder();
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         server,
         listener.incoming(),
-        gate,
+        authorization,
         manager.routes(),
     ))
 }
 
-/// Serves a manager on the control socket, and what operators ask of its machine.
+/// Serves the manager and the node's local services on the control socket.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// If the socket cannot be created.
 pub(crate) async fn control(
     manager: &Manager,
     credentials: Arc<Credentials>,
@@ -108,38 +108,38 @@ pub(crate) async fn control(
     images: Images,
     vault: storage::Vault,
     doctor: Doctor,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
-    let gate = (
+    let authorization = (
         AuditLayer::default(),
         GateLayer::new(credentials, manager.view()),
     );
     let routes = manager.routes().with(ImagesServer::new(images));
     let routes = routes.with(LockServer::new(LockApi::Running(vault)));
     let routes = routes.with(DoctorServer::new(doctor));
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
-        gate,
+        authorization,
         routes,
     ))
 }
 
-/// What the control socket of a worker serves.
+/// Returns the services of a worker's control socket.
 pub(crate) fn doctor_routes(doctor: Doctor) -> Routes {
     Routes::default().with(DoctorServer::new(doctor))
 }
 
-/// Answers on the control socket of a node that is no manager: `swarmctl doctor` from `routes`, and
-/// everything else with where the managers are.
+/// Serves a worker's control socket. `routes` handles `swarmctl doctor`, and all other calls fail
+/// with the managers' addresses.
 ///
 /// # Errors
-/// If the socket cannot be made.
-pub(crate) async fn no_control(
+/// If the socket cannot be created.
+pub(crate) async fn worker_control(
     path: &Path,
     managers: watch::Receiver<Vec<String>>,
     routes: Routes,
-) -> Result<Serving, NodeError> {
+) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let text = move || {
         let text = "this node is not a manager; run this command on a manager";
@@ -153,7 +153,7 @@ pub(crate) async fn no_control(
         text: Arc::new(text),
         except: "/swarm.v1.Doctor/",
     };
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
         layer,
@@ -161,18 +161,18 @@ pub(crate) async fn no_control(
     ))
 }
 
-/// Answers on the control socket of a locked manager: it takes the key, and refuses all else.
+/// Serves a locked manager's control socket, which rejects every call except `Unlock`.
 ///
 /// # Errors
-/// If the socket cannot be made.
-pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, NodeError> {
+/// If the socket cannot be created.
+pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
         kind: wire::Refusal::Locked,
         text: Arc::new(|| LOCKED.to_owned()),
         except: "/swarm.v1.Lock/Unlock",
     };
-    Ok(Serving::start(
+    Ok(ServerHandle::start(
         transport::local_server_builder(),
         listener.incoming(),
         (AuditLayer::default(), refuse),
@@ -180,12 +180,12 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<Serving, N
     ))
 }
 
-/// Answers every call, but those of one method or service, with one refusal.
+/// Rejects all calls except those of one method or service.
 #[derive(Clone)]
 struct RefuseLayer {
     kind: wire::Refusal,
     text: Arc<dyn Fn() -> String + Send + Sync>,
-    /// How the paths begin that are served.
+    /// The path prefix of the calls that are served.
     except: &'static str,
 }
 
@@ -228,11 +228,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn the_socket_of_a_server_that_was_stopped_can_be_had_at_once() {
+    async fn stopped_server_releases_its_socket_at_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("control.sock");
         for round in 0..200 {
-            let serving = no_control(&path, watch::channel(Vec::new()).1, Routes::default()).await;
+            let serving =
+                worker_control(&path, watch::channel(Vec::new()).1, Routes::default()).await;
             let serving = serving.unwrap_or_else(|e| panic!("round {round}: {e}"));
             serving.stop().await;
         }

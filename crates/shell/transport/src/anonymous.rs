@@ -1,8 +1,8 @@
-//! Calls of peers without a certificate: anybody who reaches the port may make them.
+//! Limits calls without a certificate, which anyone who reaches the port can make.
 //!
-//! They are few at a time, short and soon over. Request and answer are kept here until they are
-//! whole: a follower has one connection to the leader for all its agents, and nobody may hold a
-//! place on it by not ending the one, or room by not reading the other.
+//! Their concurrency, size and duration are bounded, and both the request and the response are
+//! fully buffered. A follower forwards all of its agents' calls over one connection, so an
+//! anonymous peer must not tie up a stream or the flow-control window by stalling.
 
 use std::time::Duration;
 
@@ -14,31 +14,28 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-/// Calls under way at one time; others wait for their turn. One that is lawful takes milliseconds.
+/// The most concurrent calls. Further ones wait. A legitimate call takes milliseconds.
 const CALLS_MAX: usize = 64;
-/// A call is over by then, its turn included. Nodes that join, stock engines as well, ask for 5 s
-/// and then again.
+/// The timeout of a call, including its wait. Joining nodes and stock engines retry after 5 s.
 const CALL_MS_MAX: u64 = 10_000;
-/// Longest request, and longest answer. A request for a certificate and its answer have some 2 KiB.
+/// The size limit of requests and responses. Those for a certificate are about 2 KiB.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// Answers calls of peers without a certificate.
+/// Applies the limits to anonymous calls.
 #[derive(Debug)]
 pub(crate) struct AnonymousCalls {
-    places: Semaphore,
+    permits: Semaphore,
 }
-
-// === impl AnonymousCalls ===
 
 impl Default for AnonymousCalls {
     fn default() -> Self {
-        let places = Semaphore::new(CALLS_MAX);
-        Self { places }
+        let permits = Semaphore::new(CALLS_MAX);
+        Self { permits }
     }
 }
 
 impl AnonymousCalls {
-    /// Has a call answered once all of it is here, and hands the answer on once all of that is.
+    /// Buffers the request, runs the handler, and buffers the response.
     pub(crate) async fn answer<F, E>(
         &self,
         request: Request<Body>,
@@ -48,16 +45,16 @@ impl AnonymousCalls {
         F: Future<Output = Result<Response<Body>, E>>,
     {
         let answered = async {
-            // Nobody closes the semaphore.
-            let _place = self.places.acquire().await;
+            // The semaphore is never closed.
+            let _permit = self.permits.acquire().await;
             let (head, body) = request.into_parts();
-            let body = match whole(body).await {
+            let body = match buffered(body).await {
                 Ok(body) => body,
                 Err(status) => return Ok(status.into_http()),
             };
             let answer = answer(Request::from_parts(head, body)).await?;
             let (head, body) = answer.into_parts();
-            Ok(match whole(body).await {
+            Ok(match buffered(body).await {
                 Ok(body) => Response::from_parts(head, body),
                 Err(status) => status.into_http(),
             })
@@ -65,25 +62,25 @@ impl AnonymousCalls {
         let limit = Duration::from_millis(CALL_MS_MAX);
         match timeout(limit, answered).await {
             Ok(answered) => answered,
-            Err(_) => Ok(late().into_http()),
+            Err(_) => Ok(timed_out().into_http()),
         }
     }
 }
 
-fn late() -> Status {
+fn timed_out() -> Status {
     let limit = CALL_MS_MAX / 1_000;
     Status::deadline_exceeded(format!(
         "a call without a certificate was not over within {limit} s; try again"
     ))
 }
 
-async fn whole(body: Body) -> Result<Body, Status> {
-    // An answer of headers alone must stay one: that is how errors are told.
+async fn buffered(body: Body) -> Result<Body, Status> {
+    // A headers-only response must stay that way, because gRPC reports errors in that form.
     if body.is_end_stream() {
         return Ok(body);
     }
     match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(whole) => Ok(Body::new(whole)),
+        Ok(buffered) => Ok(Body::new(buffered)),
         Err(error) if error.is::<LengthLimitError>() => Err(Status::resource_exhausted(format!(
             "a call without a certificate may carry {BODY_BYTES_MAX} bytes, and this one \
                  carries more"
@@ -107,7 +104,7 @@ mod tests {
 
     type Answer = Result<Response<Body>, Infallible>;
 
-    /// A body that sends this and then nothing, without an end.
+    /// Returns a body that sends `data` and then hangs.
     fn unfinished(data: &'static [u8]) -> Body {
         let frames = tokio_stream::once(Ok::<_, Status>(Frame::data(Bytes::from_static(data))));
         Body::new(StreamBody::new(frames.chain(tokio_stream::pending())))
@@ -115,14 +112,14 @@ mod tests {
 
     async fn code_of(request: Body, answer: Body) -> Option<Code> {
         let answer = |_| async { Answer::Ok(Response::new(answer)) };
-        let strangers = AnonymousCalls::default();
-        let answered = strangers.answer(Request::new(request), answer);
+        let calls = AnonymousCalls::default();
+        let answered = calls.answer(Request::new(request), answer);
         let answered = answered.await.expect("infallible");
         Status::from_header_map(answered.headers()).map(|status| status.code())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_stranger_does_not_end_or_makes_too_long_is_ended() {
+    async fn rejects_unfinished_and_oversized_bodies() {
         let late = Some(Code::DeadlineExceeded);
         assert_eq!(code_of(unfinished(b"a"), Body::empty()).await, late);
         assert_eq!(code_of(Body::empty(), unfinished(b"a")).await, late);
@@ -133,14 +130,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_is_handed_its_answer_as_it_was() {
-        let strangers = AnonymousCalls::default();
+    async fn returns_the_response_unchanged() {
+        let calls = AnonymousCalls::default();
         let status = Status::not_found("no such node");
         let refused = |_| async { Answer::Ok(status.into_http()) };
-        let answered = strangers.answer(Request::new(Body::empty()), refused);
+        let answered = calls.answer(Request::new(Body::empty()), refused);
         let answer = answered.await.expect("infallible");
-        let told = Status::from_header_map(answer.headers()).expect("a status");
-        assert_eq!(told.message(), "no such node");
+        let received = Status::from_header_map(answer.headers()).expect("a status");
+        assert_eq!(received.message(), "no such node");
         assert!(answer.body().is_end_stream(), "more than headers");
 
         let mut trailers = HeaderMap::new();
@@ -153,7 +150,7 @@ mod tests {
         let frames = tokio_stream::iter(frames.map(Ok::<_, Status>));
         let body = Body::new(StreamBody::new(frames));
         let granted = |_| async { Answer::Ok(Response::new(body)) };
-        let answered = strangers.answer(Request::new(Body::empty()), granted);
+        let answered = calls.answer(Request::new(Body::empty()), granted);
         let body = answered.await.expect("infallible").into_body();
         let body = body.collect().await.expect("whole");
         assert_eq!(body.trailers(), Some(&trailers));

@@ -1,4 +1,4 @@
-//! An accepted connection and who is at its other end.
+//! An accepted connection and the identity of its peer.
 
 use std::future::Future;
 use std::io;
@@ -22,38 +22,38 @@ use crate::credentials::Credentials;
 use crate::network::Stream;
 use crate::revocation::{self, Members};
 
-/// A peer has this long after its handshake to say something. Keep-alive probes begin only then.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A peer without a certificate has this long from then on: joining takes two short calls.
-const ANONYMOUS_LIFE: Duration = Duration::from_secs(30);
+/// A peer must send data within this time after the handshake. Keep-alive pings start only then.
+const FIRST_DATA_TIMEOUT: Duration = Duration::from_secs(10);
+/// The lifetime of an anonymous connection after its first data. Joining takes two short calls.
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(30);
 
-/// Who is at the other end; found in the extensions of every request.
+/// The peer of a connection. It is stored in the extensions of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerInfo {
-    /// Showed no certificate.
+    /// Presented no certificate.
     Anonymous {
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
-    /// Showed a certificate that was verified when the connection was made.
+    /// Presented a node certificate, which was verified during the handshake.
     Node {
-        /// What the certificate says.
+        /// The identity in the certificate.
         identity: Arc<Identity>,
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
     /// Presented a token or a certificate on the port for users.
     User {
-        /// Its digest. The gate decides whether it is valid.
+        /// The credential's digest, which the authorization layer validates.
         login: types::access::Login,
-        /// Whose it was when the call arrived, for the audit log.
+        /// The user's name when the call arrived, for the audit log.
         name: Option<Arc<str>>,
-        /// Where it calls from.
+        /// The remote address.
         addr: SocketAddr,
     },
-    /// Came in through the local socket.
+    /// Connected through the local socket.
     Local {
-        /// The user of the process there, by the kernel's word.
+        /// The peer's user ID, as reported by the kernel.
         uid: Option<u32>,
     },
 }
@@ -64,21 +64,21 @@ pub struct Connection {
     io: Io,
     peer: PeerInfo,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// When it is closed, if that is settled.
+    /// When to close the connection, if it has a time limit.
     deadline: Option<Pin<Box<Sleep>>>,
-    has_spoken: bool,
+    has_sent_data: bool,
     _permit: Option<Permit>,
     _revocation: Option<AbortOnDropHandle<()>>,
 }
 
-/// Closes all connections of a listener, also those it has handed out.
+/// Closes all connections that a listener has accepted.
 ///
-/// A server that shuts down waits for its connections; streams that nobody ends would hold it up
-/// for ever. After its grace period it closes them with this.
+/// A graceful shutdown waits for open connections, so endless streams would block it. The server
+/// uses this after its grace period.
 #[derive(Clone, Debug, Default)]
 pub struct Closer {
     token: CancellationToken,
-    /// The task that accepts; it owns the listener.
+    /// The accept task, which owns the listener.
     pub(crate) accepting: TaskTracker,
 }
 
@@ -88,11 +88,9 @@ enum Io {
     Local(UnixStream),
 }
 
-// === impl PeerInfo ===
-
 impl PeerInfo {
-    /// Where it calls from; `None` on the local socket. A listener on `[::]` sees IPv4 addresses
-    /// inside of IPv6 ones: here they are what they are everywhere else.
+    /// Returns the remote address, or `None` on the local socket. IPv4-mapped addresses from a
+    /// listener on `[::]` are converted to IPv4.
     #[must_use]
     pub fn addr(&self) -> Option<SocketAddr> {
         let mut addr = match self {
@@ -104,16 +102,13 @@ impl PeerInfo {
     }
 }
 
-// === impl Closer ===
-
 impl Closer {
     /// Closes every connection now; new ones are closed as soon as they are used.
     pub fn close(&self) {
         self.token.cancel();
     }
 
-    /// Waits until the listener has let go of its address, so that the next one can have it. The
-    /// server must have been told to stop.
+    /// Waits until the listener has released its address. The server must already be stopping.
     pub async fn freed(&self) {
         self.accepting.wait().await;
     }
@@ -124,10 +119,9 @@ impl Closer {
     }
 }
 
-// === impl Connection ===
-
 impl Connection {
-    /// A finished handshake; fails if the peer's certificate is no node's, or there is no room.
+    /// Wraps a TLS stream. Fails if the certificate is not a node's, or the listener is at
+    /// capacity.
     pub(crate) fn tls(
         stream: TlsStream<Stream>,
         addr: SocketAddr,
@@ -165,8 +159,8 @@ impl Connection {
             io: Io::Tls(Box::new(stream)),
             peer,
             closed: Box::pin(close.cancelled_owned()),
-            deadline: Some(Box::pin(sleep(SILENCE_MAX))),
-            has_spoken: false,
+            deadline: Some(Box::pin(sleep(FIRST_DATA_TIMEOUT))),
+            has_sent_data: false,
             _permit: Some(permit),
         })
     }
@@ -178,13 +172,13 @@ impl Connection {
             peer: PeerInfo::Local { uid },
             closed: Box::pin(closer.token().cancelled_owned()),
             deadline: None,
-            has_spoken: false,
+            has_sent_data: false,
             _permit: None,
             _revocation: None,
         }
     }
 
-    /// Who is at the other end.
+    /// Returns the peer.
     #[must_use]
     pub fn peer(&self) -> &PeerInfo {
         &self.peer
@@ -215,9 +209,9 @@ impl AsyncRead for Connection {
             Io::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Io::Local(stream) => Pin::new(stream).poll_read(cx, buf),
         };
-        if buf.filled().len() > filled && !std::mem::replace(&mut this.has_spoken, true) {
+        if buf.filled().len() > filled && !std::mem::replace(&mut this.has_sent_data, true) {
             let is_anonymous = matches!(this.peer, PeerInfo::Anonymous { .. });
-            this.deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_LIFE)));
+            this.deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_LIFETIME)));
         }
         if let Some(deadline) = &mut this.deadline
             && deadline.as_mut().poll(cx).is_ready()
@@ -252,7 +246,7 @@ impl AsyncWrite for Connection {
         }
     }
 
-    /// Else an HTTP server copies each body into a buffer of the connection, and keeps that.
+    /// Without vectored writes, the HTTP server copies each body into a buffer that it never frees.
     fn is_write_vectored(&self) -> bool {
         matches!(self.io, Io::Local(_))
     }
@@ -279,7 +273,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_peer_without_a_certificate_is_closed_soon_if_silent_and_later_if_not() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        for (words, life) in [("", SILENCE_MAX), ("PRI", ANONYMOUS_LIFE)] {
+        for (words, life) in [("", FIRST_DATA_TIMEOUT), ("PRI", ANONYMOUS_LIFETIME)] {
             let (ours, mut theirs) = UnixStream::pair().expect("sockets");
             theirs.write_all(words.as_bytes()).await.expect("written");
             if !words.is_empty() {
@@ -289,7 +283,7 @@ mod tests {
                 peer: PeerInfo::Anonymous {
                     addr: ([10, 0, 0, 5], 99).into(),
                 },
-                deadline: Some(Box::pin(sleep(SILENCE_MAX))),
+                deadline: Some(Box::pin(sleep(FIRST_DATA_TIMEOUT))),
                 ..Connection::local(ours, &Closer::default())
             };
             let start = tokio::time::Instant::now();
@@ -299,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_node_has_its_own_address_also_where_ipv6_is_listened_on() {
+    fn converts_ipv4_mapped_addresses() {
         let shown = |from: &str| {
             let addr = from.parse().expect("an address");
             let addr = PeerInfo::Anonymous { addr }.addr();

@@ -1,16 +1,15 @@
-//! A node's credentials, shared by listeners and channels and replaceable while they work.
+//! A node's credentials, which listeners and channels share. They can be replaced while in use.
 //!
 //! Handshakes take the configuration current at their start. Sessions are never resumed: a resumed
 //! session would skip the check of the peer's certificate against the present roots and time.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use pki::Identity;
 use pki::chain::RootBundle;
 use pki::files::{CredentialsError, NodeCredentials};
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::PrivateKeyDer;
@@ -19,9 +18,10 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::network::{Network, NetworkChoice};
-use crate::verify::{AnyServer, ClientVerifier, ServerVerifier};
+use crate::verify::{AnyServer, ClientVerifier, ServerVerifier, provider};
 
-/// Application protocol of every connection; grpc-go clients refuse a server that does not say so.
+/// The ALPN protocol of every connection. grpc-go clients reject a server that does not negotiate
+/// it.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 
 /// Shared credentials of a node.
@@ -32,7 +32,7 @@ pub struct Credentials {
     network: NetworkChoice,
 }
 
-/// Credentials at one moment.
+/// One generation of credentials.
 #[derive(Debug)]
 pub struct Snapshot {
     node: NodeCredentials,
@@ -41,10 +41,10 @@ pub struct Snapshot {
     pub(crate) client: Arc<ClientConfig>,
 }
 
-/// Why credentials cannot be taken into use; the ones before stay.
+/// Why credentials were rejected. The previous ones remain in use.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
-    /// Files and present do not fit.
+    /// The files do not match each other or are not currently valid.
     #[error(transparent)]
     Check(#[from] CredentialsError),
     /// The TLS library refuses them.
@@ -52,10 +52,8 @@ pub enum ReplaceError {
     Tls(String),
 }
 
-// === impl Credentials ===
-
 impl Credentials {
-    /// Takes checked credentials into use.
+    /// Builds the TLS configurations for verified credentials.
     ///
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library does not support the kind of key.
@@ -63,8 +61,7 @@ impl Credentials {
         Self::over(None, node)
     }
 
-    /// As [`Credentials::new`], for a node of a simulated network: its listeners and dialers are on
-    /// that.
+    /// Like [`Credentials::new`], but listeners and dialers use a simulated network.
     ///
     /// # Errors
     /// As [`Credentials::new`].
@@ -84,18 +81,18 @@ impl Credentials {
         }))
     }
 
-    /// The network on which the credentials are shown.
+    /// Returns the network for listeners and dialers.
     pub(crate) fn network(&self) -> NetworkChoice {
         self.network.clone()
     }
 
-    /// Takes new credentials into use for every handshake from now on. Connections that exist stay,
-    /// unless they were accepted with a certificate of a root that is gone.
+    /// Uses new credentials for all future handshakes. Existing connections stay open, unless their
+    /// peer's root is no longer trusted.
     ///
     /// # Errors
     /// As [`Credentials::new`]; then nothing changes.
     pub fn replace(&self, node: NodeCredentials) -> Result<(), ReplaceError> {
-        // The send lock keeps two replacements from taking one number.
+        // The sender's lock gives concurrent replacements distinct generations.
         let mut result = Ok(());
         self.generation
             .send_if_modified(|generation| match Snapshot::new(node, *generation + 1) {
@@ -112,10 +109,10 @@ impl Credentials {
         result
     }
 
-    /// Trusts other roots from now on, if the node's own certificate leads to one of them.
+    /// Replaces the trusted roots. The node's own certificate must chain to one of them.
     ///
     /// # Errors
-    /// [`ReplaceError::Check`] if it does not, or the bytes are no roots; then nothing changes.
+    /// [`ReplaceError::Check`] if it does not, or the PEM is invalid. Nothing changes then.
     pub fn replace_roots(&self, roots_pem: &[u8]) -> Result<(), ReplaceError> {
         let current = self.current();
         let NodeCredentials { chain, key, .. } = &current.node;
@@ -123,26 +120,24 @@ impl Credentials {
         self.replace(node)
     }
 
-    /// What handshakes use now.
+    /// Returns the current credentials.
     #[must_use]
     pub fn current(&self) -> Arc<Snapshot> {
         self.current.load_full()
     }
 
-    /// Who this node is, by its current certificate.
+    /// Returns the identity in the current certificate.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.current.load().node.identity.clone()
     }
 
-    /// A count that grows with every replacement, to wait for one.
+    /// Watches the generation, which increases with every replacement.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.generation.subscribe()
     }
 }
-
-// === impl Snapshot ===
 
 impl Snapshot {
     fn new(node: NodeCredentials, generation: u64) -> Result<Self, ReplaceError> {
@@ -162,19 +157,11 @@ impl Snapshot {
         &self.node
     }
 
-    /// How often credentials were replaced before.
+    /// Returns the number of earlier replacements.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
-}
-
-/// The one crypto provider of the process.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER
-        .get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
-        .clone()
 }
 
 fn server_config(node: &NodeCredentials) -> Result<ServerConfig, ReplaceError> {
@@ -203,7 +190,7 @@ fn client_config(node: &NodeCredentials) -> Result<ClientConfig, ReplaceError> {
     Ok(h2_without_resumption(config))
 }
 
-/// Trusts the given roots and shows no certificate: for the first certificate request.
+/// Trusts `roots` and presents no certificate. Used for the first certificate request.
 pub(crate) fn joining_config(roots: RootBundle) -> Result<ClientConfig, ReplaceError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(rustls::DEFAULT_VERSIONS)
@@ -214,7 +201,7 @@ pub(crate) fn joining_config(roots: RootBundle) -> Result<ClientConfig, ReplaceE
     Ok(h2_without_resumption(config))
 }
 
-/// Trusts anybody: for the download of the root, whose digest is checked afterwards.
+/// Trusts any server. Used to download the root, whose digest is verified afterwards.
 pub(crate) fn trusting_config() -> Result<ClientConfig, ReplaceError> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(rustls::DEFAULT_VERSIONS)

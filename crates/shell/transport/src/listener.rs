@@ -23,12 +23,12 @@ use crate::handshakes::Handshakes;
 use crate::network::{Port, Stream};
 use crate::revocation::Members;
 
-/// A peer that has not finished its handshake by then is dropped.
+/// The TLS handshake timeout.
 const HANDSHAKE_MS_MAX: u64 = 5_000;
 /// Connections that are ready but not yet taken by the server. The server takes them at once, so a
 /// few are enough.
 const READY_MAX: usize = 16;
-/// Pause after the system refuses to accept, for example out of file descriptors.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY_MS: u64 = 100;
 
 /// A bound TCP port that speaks TLS with the node's current credentials.
@@ -40,7 +40,7 @@ pub struct Listener {
     addr: SocketAddr,
 }
 
-/// Connections that are ready; dropping it closes the port, which [`Closer::freed`] waits for.
+/// A stream of accepted connections. Dropping it closes the port; see [`Closer::freed`].
 #[derive(Debug)]
 pub struct Incoming {
     ready: mpsc::Receiver<Connection>,
@@ -51,7 +51,7 @@ pub struct Incoming {
 /// Why an address cannot be listened on.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process has it.
+    /// Another process is using the port.
     #[error(
         "cannot listen on {addr}: the port is in use by another process; stop it or choose another \
          address"
@@ -60,7 +60,7 @@ pub enum BindError {
         /// The address.
         addr: String,
     },
-    /// No such address here.
+    /// This machine does not have the address.
     #[error("cannot listen on {addr}: this machine has no such address")]
     NoSuchAddress {
         /// The address.
@@ -74,20 +74,18 @@ pub enum BindError {
         /// The path.
         addr: String,
     },
-    /// Anything else the system says.
+    /// Any other I/O error.
     #[error("cannot listen on {addr}: {source}")]
     System {
         /// The address.
         addr: String,
-        /// The system's word.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-// === impl BindError ===
-
 impl BindError {
-    /// The error of an address that could not be bound.
+    /// Classifies the I/O error from binding `addr`.
     #[must_use]
     pub fn new(addr: String, source: io::Error) -> Self {
         match source.kind() {
@@ -98,13 +96,11 @@ impl BindError {
     }
 }
 
-// === impl Listener ===
-
 impl Listener {
     /// Binds an address; port 0 takes a free one.
     ///
     /// # Errors
-    /// [`BindError`] in one sentence.
+    /// If the address is in use or unavailable.
     pub async fn bind(addr: SocketAddr, credentials: Arc<Credentials>) -> Result<Self, BindError> {
         let failed = |source| BindError::new(addr.to_string(), source);
         let tcp = Port::bind(&credentials.network(), addr)
@@ -113,11 +109,10 @@ impl Listener {
         Self::on(tcp, credentials).map_err(failed)
     }
 
-    /// Takes over a port that was bound before there were credentials. Who connected meanwhile is
-    /// served.
+    /// Adopts a port that was bound before the credentials existed, with its pending connections.
     ///
     /// # Errors
-    /// [`BindError`] if the system refuses to go on with it.
+    /// If the socket cannot be registered with the runtime.
     pub fn over(
         bound: std::net::TcpListener,
         credentials: Arc<Credentials>,
@@ -141,7 +136,7 @@ impl Listener {
         })
     }
 
-    /// Has it close the connections of nodes that are removed from this cluster.
+    /// Makes the listener close the connections of nodes that are removed from the cluster.
     #[must_use]
     pub fn of_cluster(self, view: impl ClusterView) -> Self {
         let members = Members(Some(Arc::new(view)));
@@ -165,29 +160,29 @@ impl Listener {
         let capacity = Capacity::of_process();
         let mut handshakes = Handshakes::new(capacity.handshakes());
         let mut warnings = Throttle::default();
-        let strangers = Arc::new(Mutex::new(Throttle::default()));
+        let root_warnings = Arc::new(Mutex::new(Throttle::default()));
         loop {
             let (stream, addr) = match self.tcp.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    if warnings.passes() {
+                    if warnings.allows() {
                         warn!(%error, addr = %self.addr, "cannot accept a connection");
                     }
                     tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
                     continue;
                 }
             };
-            handshakes.make_room().await;
+            handshakes.wait_for_capacity().await;
             let trust = (self.credentials.clone(), self.members.clone());
             let (ready, closer, capacity) = (ready.clone(), closer.clone(), capacity.clone());
-            let strangers = strangers.clone();
+            let root_warnings = root_warnings.clone();
             handshakes.begin(addr.ip(), async move {
                 match handshake(trust, stream, addr, &closer, &capacity).await {
                     // The server is gone only when it shuts down.
                     Ok(connection) => drop(ready.send(connection).await),
                     Err(error)
                         if DialError::tls("", &error, clock::now()).is_other_root()
-                            && strangers.lock().is_ok_and(|mut seen| seen.passes()) =>
+                            && root_warnings.lock().is_ok_and(|mut seen| seen.allows()) =>
                     {
                         warn!(peer = %addr, "rejected a node that uses a different root CA");
                     }
@@ -216,10 +211,8 @@ async fn handshake(
     Connection::tls(stream, addr, closer, capacity, trust)
 }
 
-// === impl Incoming ===
-
 impl Incoming {
-    /// Runs an accept loop that ends with the result.
+    /// Spawns an accept loop, which runs until the returned stream is dropped.
     pub(crate) fn start<F>(accept: impl FnOnce(mpsc::Sender<Connection>, Closer) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

@@ -1,38 +1,45 @@
 //! Certificate checks inside TLS handshakes: `pki` decides, the TLS library checks signatures.
 //!
-//! A peer whose certificate leads to a root but does not read as a node's is refused here, so that
-//! no code behind a connection ever meets a certificate without an identity.
+//! A certificate that chains to a root but has no node identity is rejected here, so that later
+//! code never has to handle one.
 
 use pki::chain::{ChainError, RootBundle, Usage};
 use pki::renewal::ClockProblem;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock;
-use crate::credentials::provider;
 
-/// Checks clients: no certificate, or a node's.
+/// The one crypto provider of the process.
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
+    PROVIDER
+        .get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
+        .clone()
+}
+
+/// Accepts clients with a node certificate or with none.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     roots: RootBundle,
 }
 
-/// Checks servers: a node's certificate that carries the expected name.
+/// Accepts servers whose node certificate has the expected name.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     roots: RootBundle,
 }
 
-/// Checks only that the server holds the key of whatever certificate it shows.
+/// Accepts any server that has the key of the certificate that it presents.
 #[derive(Debug)]
 pub(crate) struct AnyServer;
 
@@ -48,19 +55,19 @@ impl ServerVerifier {
     }
 }
 
-/// The TLS library's word for a refusal; it decides which alert the peer gets.
-fn refusal(error: ChainError, now: UnixTime) -> Error {
+/// Converts a verification error to the TLS error that selects the peer's alert.
+fn tls_error(error: ChainError, now: UnixTime) -> Error {
     let seconds = now.as_secs();
-    let moment = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+    let unix_time = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
     let reason = match error {
         ChainError::Clock(ClockProblem::Expired { by }) => CertificateError::ExpiredContext {
             time: now,
-            not_after: moment(seconds.saturating_sub(by.as_secs())),
+            not_after: unix_time(seconds.saturating_sub(by.as_secs())),
         },
         ChainError::Clock(ClockProblem::NotYetValid { by }) => {
             CertificateError::NotValidYetContext {
                 time: now,
-                not_before: moment(seconds.saturating_add(by.as_secs())),
+                not_before: unix_time(seconds.saturating_add(by.as_secs())),
             }
         }
         ChainError::UnknownAuthority => CertificateError::UnknownIssuer,
@@ -102,12 +109,12 @@ macro_rules! handshake_signatures {
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        // Nodes that are about to join have none.
+        // Joining nodes have no certificate yet.
         false
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // No hints: clients then show the certificate they have, whichever root it is from.
+        // Without hints, clients present their certificate whichever root issued it.
         &[]
     }
 
@@ -124,7 +131,7 @@ impl ClientCertVerifier for ClientVerifier {
                 clock::of_handshake(now),
                 Usage::Client,
             )
-            .map_err(|error| refusal(error, now))?;
+            .map_err(|error| tls_error(error, now))?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -147,7 +154,7 @@ impl ServerCertVerifier for ServerVerifier {
                 clock::of_handshake(now),
                 Usage::Server,
             )
-            .map_err(|error| refusal(error, now))?;
+            .map_err(|error| tls_error(error, now))?;
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         Ok(ServerCertVerified::assertion())
     }

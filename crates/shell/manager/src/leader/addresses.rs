@@ -1,39 +1,38 @@
-//! Addresses of managers follow what each of them says of its own.
+//! Records address changes of managers in the raft membership.
 //!
-//! A manager that came back at another address tells it with every call to the others, under its
-//! own certificate. They answer it there at once; the leader records it in the log, from which
-//! agents and operators have it.
+//! A manager sends its current address with every authenticated raft call. Its peers use that
+//! address at once. The leader also writes it to the log, from which agents and operators get it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Member, RaftId};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use replica::Handle;
 use replica::net::Addresses;
 use store::State;
 use tokio::sync::watch;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 use crate::services::membership::is_reachable;
 
-/// How often the members are compared with what they say: they change without a commit.
+/// The polling interval. Members change without a commit.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Members whose record differs from what they say, this one among them.
+/// Returns the members, including this one, whose recorded address differs from the advertised one.
 fn outdated(
     members: &BTreeMap<RaftId, Member>,
     (own_id, own): (RaftId, &str),
     moved: &Addresses,
 ) -> Vec<Member> {
-    let says = |id: &RaftId| match *id == own_id {
+    let advertised_addr = |id: &RaftId| match *id == own_id {
         true => Some(own),
         false => moved.get(id).map(String::as_str),
     };
     let members = members.iter();
     let differs = |(id, member): (&RaftId, &Member)| {
-        let addr = says(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
+        let addr = advertised_addr(id).filter(|addr| *addr != member.addr && is_reachable(addr))?;
         Some(Member {
             addr: addr.to_owned(),
             ..member.clone()
@@ -54,13 +53,17 @@ impl Controller for AddressRecorder {
 
     async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
         drop(state);
-        let said = self.moved.borrow_and_update().clone();
+        let advertised = self.moved.borrow_and_update().clone();
         let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));
-        for member in outdated(&status.membership.members, (status.id, &self.own), &said) {
+        for member in outdated(
+            &status.membership.members,
+            (status.id, &self.own),
+            &advertised,
+        ) {
             let (node, addr) = (member.node_id.clone(), member.addr.clone());
             match self.handle.update_addr(member).await {
                 Ok(_) => tracing::info!(node, addr, "a manager has another address"),
-                // Another change of the members may be in flight.
+                // Another membership change may be in flight.
                 Err(error) => {
                     tracing::debug!(node, addr, %error, "an address is not recorded yet");
                     next = Next::RETRY;
@@ -103,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_says_of_itself_is_recorded_and_the_leaders_own_too() {
+    fn records_advertised_addresses_including_the_leaders() {
         assert!(recorded("a:1", &[]).is_empty());
         assert!(recorded("a:1", &[(2, "b:1")]).is_empty(), "as it was");
         assert_eq!(recorded("a:1", &[(2, "x:1")]), [(2, "x:1".to_owned())]);
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_dial_is_not_recorded() {
+    fn ignores_invalid_addresses() {
         for bad in ["", "b", "b:0", "0.0.0.0:1", ":1"] {
             assert!(recorded("a:1", &[(2, bad)]).is_empty(), "{bad:?}");
         }

@@ -1,14 +1,14 @@
-//! Carries out what [`autoscale::Controller`] decides.
+//! Applies the decisions of [`autoscale::Controller`].
 
 use std::sync::Arc;
 
 use autoscale::{Change, Order, PERIOD, is_watched};
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
 use types::Task;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 use crate::services::scaling::Scaling;
 use crate::services::usage::UsageTable;
 
@@ -29,13 +29,13 @@ impl Autoscaler {
         }
     }
 
-    /// An order that the log does not take is decided again.
-    async fn carry_out(&self, ledger: &Ledger, order: Order) {
+    /// If the write fails, the next pass decides again.
+    async fn execute(&self, store: &Ledger, order: Order) {
         let edit = |draft: &mut Draft| {
             let step = order.step(draft.state()).ok_or(())?;
             draft.add(step).map_err(drop)
         };
-        if ledger.write(edit).await.is_err() {
+        if store.write(edit).await.is_err() {
             return;
         }
         let service = &order.service.spec.annotations.name;
@@ -53,13 +53,13 @@ impl Autoscaler {
 impl Controller for Autoscaler {
     const NAME: &'static str = "autoscaler";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
-        // The first service to watch gets one period to be measured.
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+        // After an idle period, collect measurements for one period first.
         if std::mem::take(&mut self.is_idle) {
             return Next::after(PERIOD);
         }
         let cpu = |task: &Task| Some(self.usage.task(task.node_id?, task.id)?.nano_cpus);
-        let (orders, has_work) = aside(state.services().len(), || {
+        let (orders, has_work) = blocking_if_large(state.services().len(), || {
             let orders = self.scaling.plan(&state, &cpu);
             (orders, state.services().iter().any(|s| is_watched(s)))
         });
@@ -68,7 +68,7 @@ impl Controller for Autoscaler {
             return Next::IDLE.or_change(is_of_watched_service);
         }
         for order in orders {
-            self.carry_out(ledger, order).await;
+            self.execute(store, order).await;
         }
         Next::after(PERIOD)
     }
@@ -76,7 +76,7 @@ impl Controller for Autoscaler {
     async fn woken(&mut self) {
         match self.is_idle {
             true => std::future::pending().await,
-            false => self.scaling.called().await,
+            false => self.scaling.wake_requested().await,
         }
     }
 }

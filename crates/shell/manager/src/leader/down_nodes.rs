@@ -1,15 +1,15 @@
-//! Carries out what [`control::down_nodes`] decides.
+//! Removes the nodes that [`control::down_nodes`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use control::down_nodes::{self, DownNodes};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Change, Draft, State};
 use tokio::time::Instant;
 
-use super::controller::{Controller, Next};
+use crate::controller::{Controller, Next};
 
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
@@ -33,15 +33,15 @@ impl DownNodeRemoval {
 impl Controller for DownNodeRemoval {
     const NAME: &'static str = "removal of down nodes";
 
-    async fn reconcile(&mut self, ledger: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
         if down_nodes::limit(&state).is_none() {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
         let now = manager_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
-            // What was not written is due again.
-            if let Ok(true) = ledger.write(remove).await {
+            // The next pass retries a failed write.
+            if let Ok(true) = store.write(remove).await {
                 let name = state.node_name(id);
                 tracing::info!(node = %id, name, "removed a node that was down");
             }

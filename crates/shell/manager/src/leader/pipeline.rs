@@ -7,29 +7,29 @@ use leadership::Pipeline;
 use leadership::stages::MakeStages;
 use manager_store::clock::{Steady, sleep_until};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Head, Leadership, Ledger, Proposal};
+use manager_store::{Head, Leadership, Ledger, Proposal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// After a pass that found nothing to do, the next one waits so long. Many small writes then share
-/// one, and none of them has to wake this thread.
+/// The minimum delay after an idle pass. Many small writes then share one pass, and do not each
+/// wake this thread.
 const IDLE_PAUSE: Duration = Duration::from_millis(3);
 
-/// Runs the stages until the leadership is over. A pass may take long: give it a thread of its own.
+/// Runs the stages until the leadership ends. A pass may take long, so use a dedicated thread.
 ///
-/// `proposals` takes what was proposed, so that a refused one is noticed.
+/// All proposals are sent to `proposals`, whose receiver must await them to detect refusals.
 pub async fn run(
-    ledger: &Ledger,
+    store: &Ledger,
     leadership: Leadership,
-    make: Arc<MakeStages>,
+    create_stages: Arc<MakeStages>,
     proposals: &mpsc::Sender<Proposal>,
 ) {
-    let Some(Head { state, clock, .. }) = ledger.head(leadership, 0) else {
+    let Some(Head { state, clock, .. }) = store.head(leadership, 0) else {
         return;
     };
-    let pipeline = Pipeline::new(make, state, clock.now());
+    let pipeline = Pipeline::new(create_stages, state, clock.now());
     let mut driver = Driver {
-        ledger,
+        store,
         leadership,
         proposals,
         pipeline,
@@ -39,12 +39,12 @@ pub async fn run(
         if !has_planned {
             tokio::time::sleep(IDLE_PAUSE).await;
         }
-        driver.rest().await;
+        driver.wait_for_work().await;
     }
 }
 
 struct Driver<'a> {
-    ledger: &'a Ledger,
+    store: &'a Ledger,
     leadership: Leadership,
     proposals: &'a mpsc::Sender<Proposal>,
     pipeline: Pipeline,
@@ -52,8 +52,8 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Waits until something changed that was not seen yet, or the next pass is due.
-    async fn rest(&mut self) {
+    /// Waits until the head advances or the next pass is due.
+    async fn wait_for_work(&mut self) {
         let due = self.pipeline.next_pass(self.clock.now());
         let due = due.map(|at| self.clock.instant(at));
         if due.is_some_and(|due| due <= Instant::now()) {
@@ -62,23 +62,23 @@ impl Driver<'_> {
         let seen = self.pipeline.head().version();
         tokio::select! {
             biased;
-            () = self.ledger.head_moved(self.leadership, seen) => {}
+            () = self.store.wait_for_head(self.leadership, seen) => {}
             () = sleep_until(due) => {}
         }
     }
 
-    /// `None` when the leadership is over.
+    /// Returns `None` if the leadership has ended.
     fn catch_up(&mut self) -> Option<()> {
         let head = self
-            .ledger
+            .store
             .head(self.leadership, self.pipeline.head().version())?;
         self.pipeline
-            .catch_up(head.state, head.news, self.clock.now());
+            .catch_up(head.state, head.commits, self.clock.now());
         Some(())
     }
 
-    /// Runs every stage once, and says whether any had something to do. `None` when the leadership
-    /// is over.
+    /// Runs every stage once, and returns whether any planned a step. Returns `None` if the
+    /// leadership has ended.
     async fn pass(&mut self) -> Option<bool> {
         let mut has_planned = false;
         self.catch_up()?;
@@ -90,13 +90,13 @@ impl Driver<'_> {
                 continue;
             }
             has_planned = true;
-            let (proposals, dropped) = self.ledger.propose_plan(self.leadership, plan)?;
+            let (proposals, dropped) = self.store.propose_plan(self.leadership, plan)?;
             tracing::debug!(stage = stage.name(), planned, dropped, "planned");
             for proposal in proposals {
                 // The receiver ends with the leadership, and so does this loop.
                 let _gone = self.proposals.send(proposal).await;
             }
-            self.ledger.is_roomy(self.leadership).await;
+            self.store.wait_for_capacity(self.leadership).await;
             self.catch_up()?;
         }
         Some(has_planned)
@@ -113,22 +113,22 @@ mod tests {
     use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
 
     use super::*;
-    use manager_store::ledger::Log;
+    use manager_store::Log;
 
     const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
-    /// When the stage below wants to look again after its first look.
+    /// The delay after which the test stage requests a second pass.
     const LATER: Duration = Duration::from_secs(60);
 
     /// A log that keeps everything in flight.
-    struct Silent;
+    struct PendingLog;
 
-    impl Log for Silent {
+    impl Log for PendingLog {
         fn propose(&self, _: Leadership, _: Bytes) -> Proposal {
             Box::pin(std::future::pending())
         }
     }
 
-    /// Counts its looks, and wants one more after a while.
+    /// A stage that counts its passes, and requests one more after `LATER`.
     struct Counting(Arc<AtomicUsize>);
 
     impl Stage for Counting {
@@ -157,29 +157,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stages_look_when_something_changed_or_their_moment_has_come_and_never_else() {
-        let ledger = Ledger::new(State::default(), Box::new(Silent), |_| Bytes::new());
-        ledger.lead(LEADERSHIP);
-        let looks = Arc::new(AtomicUsize::new(0));
+    async fn stages_run_only_after_a_change_or_their_wake_time() {
+        let store = Ledger::new(State::default(), Box::new(PendingLog), |_| Bytes::new());
+        store.become_leader(LEADERSHIP);
+        let passes = Arc::new(AtomicUsize::new(0));
         let (proposals, _outcomes) = mpsc::channel(1);
-        let (of_run, counter) = (ledger.clone(), looks.clone());
+        let (of_run, counter) = (store.clone(), passes.clone());
         let running = tokio::spawn(async move {
-            let make = move |_: &State, _: Timestamp| {
+            let create_stages = move |_: &State, _: Timestamp| {
                 let stage: Box<dyn Stage> = Box::new(Counting(counter.clone()));
                 vec![stage]
             };
-            run(&of_run, LEADERSHIP, Arc::new(make), &proposals).await;
+            run(&of_run, LEADERSHIP, Arc::new(create_stages), &proposals).await;
         });
         let after = async |span: Duration| {
             tokio::time::advance(span).await;
             tokio::task::yield_now().await;
-            looks.load(Ordering::Relaxed)
+            passes.load(Ordering::Relaxed)
         };
         assert_eq!(after(Duration::ZERO).await, 1);
         assert_eq!(after(LATER / 2).await, 1);
         assert_eq!(after(LATER).await, 2);
         assert_eq!(after(LATER * 60).await, 2);
-        let written = ledger.propose_plan(LEADERSHIP, {
+        let written = store.propose_plan(LEADERSHIP, {
             let mut plan = Plan::default();
             let create = store::Action::Create(extension().into());
             plan.push(store::Step::unguarded(create));
@@ -187,7 +187,7 @@ mod tests {
         });
         assert!(written.is_some());
         assert_eq!(after(Duration::ZERO).await, 3);
-        ledger.follow();
+        store.step_down();
         running.await.unwrap();
     }
 }

@@ -1,6 +1,6 @@
-//! Serves `swarm.v1.Alerts`, and tells webhooks when the list of problems changes.
+//! Serves `swarm.v1.Alerts`, and notifies webhooks when the list of problems changes.
 
-mod post;
+mod webhook_url;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,9 +12,9 @@ use control::webhook::{self, Pending};
 use futures_util::future::join_all;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{FeedItem, Ledger};
-use manager_store::load::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
+use manager_store::{FeedItem, Ledger};
 use serde_json::{Value, json};
 use store::State;
 use tonic::{Request, Response, Status};
@@ -23,17 +23,17 @@ use types::id::WebhookId;
 use types::webhook::Webhook;
 use wire::swarm::v1 as pb;
 
-use self::post::Url;
+use self::webhook_url::Url;
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
-/// How often the leader looks for problems, and tries a failed delivery again.
+/// How often the leader checks for problems and retries failed deliveries.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Most problems in an answer or a report.
+/// The most problems in a response or a notification.
 const PROBLEMS_MAX: usize = 1_000;
 
-/// Most characters of a report's text. Discord takes 2,000.
+/// The length limit of a notification's text. Discord allows 2,000 characters.
 const TEXT_CHARS_MAX: usize = 1_900;
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -42,7 +42,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub struct Alerts {
     control: ControlApi,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     own: NodeId,
     /// Why the last delivery to a webhook failed.
@@ -51,11 +51,11 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub(crate) fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
-        let control = ControlApi::new(ledger.clone(), quorum.clone());
+    pub(crate) fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
+        let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             control,
-            ledger,
+            store,
             quorum,
             own,
             errors: Arc::default(),
@@ -71,7 +71,7 @@ impl Alerts {
         let mut problems = Vec::new();
         for member in &mut members {
             let report = reports.get(&member.raft_id);
-            // Only the leader hears of everybody through the log; the others ask.
+            // Only the leader tracks all members through raft. Followers rely on polling.
             member.reachable |= !leads && report.is_some();
             let own = report.iter().flat_map(|report| &report.problems);
             problems.extend(own.map(|problem| (member.node_id, problem.clone())));
@@ -85,13 +85,13 @@ impl Alerts {
 
     /// All problems, the critical ones first.
     pub fn problems(&self) -> Vec<pb::Problem> {
-        let (state, managers) = (self.ledger.state(), self.managers());
-        aside(state.tasks().len(), || {
+        let (state, managers) = (self.store.state(), self.managers());
+        blocking_if_large(state.tasks().len(), || {
             problems::list(&state, &managers, clock::now())
         })
     }
 
-    /// What has happened to tasks since this manager started.
+    /// Returns the task counters since this manager started.
     pub fn counted(&self) -> Counters {
         self.counters().clone()
     }
@@ -102,12 +102,12 @@ impl Alerts {
 
     /// Keeps the counters up to date until it is dropped.
     pub(crate) async fn count(self) {
-        let (state, mut cursor) = self.ledger.subscribe();
+        let (state, mut cursor) = self.store.subscribe();
         self.counters().follow_services(&state);
         drop(state);
-        while let Some(news) = cursor.next().await {
+        while let Some(update) = cursor.next().await {
             let mut counters = self.counters();
-            match news {
+            match update {
                 FeedItem::Afresh(state) => counters.follow_services(&state),
                 FeedItem::Commits(commits, _) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
@@ -121,14 +121,14 @@ impl Alerts {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the webhooks whenever this manager leads, until it is dropped.
+    /// Notifies the webhooks while this manager is the leader, until the future is dropped.
     pub(crate) async fn notify(self) {
         let mut pending = BTreeMap::<WebhookId, Pending>::new();
         loop {
             tokio::time::sleep(PERIOD).await;
             let (webhooks, leads) = (
-                self.ledger.state().webhooks().clone(),
-                self.ledger.leadership().is_some(),
+                self.store.state().webhooks().clone(),
+                self.store.leadership().is_some(),
             );
             pending.retain(|id, _| leads && webhooks.contains(*id));
             self.errors()
@@ -152,7 +152,7 @@ impl Alerts {
     }
 
     async fn deliver(&self, webhook: &Webhook, current: &[pb::Problem], due: BTreeSet<String>) {
-        let body = report(&self.ledger.state(), &webhook.reported, current, &due);
+        let body = report(&self.store.state(), &webhook.reported, current, &due);
         if let Err(error) = Box::pin(send(webhook, &body)).await {
             if self.errors().insert(webhook.id, error.clone()).is_none() {
                 let webhook = &webhook.annotations.name;
@@ -163,7 +163,7 @@ impl Alerts {
         self.errors().remove(&webhook.id);
         // If this fails the report is sent again, which is better than losing one.
         let record = |draft: &mut _| webhook::delivered(draft, webhook.id, due);
-        let _repeated = self.ledger.write(record).await;
+        let _repeated = self.store.write(record).await;
     }
 }
 
@@ -175,8 +175,8 @@ async fn send(webhook: &Webhook, body: &Value) -> Result<(), String> {
     url_of(webhook)?.post(body.to_string()).await
 }
 
-/// Chat services read markup and mentions in a text, and names are chosen by users.
-fn inert(text: &str) -> String {
+/// Neutralizes markup and mentions, which chat services would interpret in user-chosen names.
+fn escape_markup(text: &str) -> String {
     let plain = |c| match c {
         '<' | '[' => '(',
         '>' | ']' => ')',
@@ -187,7 +187,7 @@ fn inert(text: &str) -> String {
     text.chars().map(plain).collect()
 }
 
-/// The body that takes a receiver from the problems `before` to those `after`.
+/// Builds the notification for a change from the problems `before` to the problems `after`.
 fn report(
     state: &State,
     before: &BTreeSet<String>,
@@ -207,15 +207,15 @@ fn report(
         } else {
             "Warning"
         };
-        text += &format!("\n{word}: {}", inert(&problem.message));
+        text += &format!("\n{word}: {}", escape_markup(&problem.message));
     }
     text.extend(
         resolved
             .iter()
-            .map(|key| format!("\nResolved: {}", inert(key))),
+            .map(|key| format!("\nResolved: {}", escape_markup(key))),
     );
     let text: String = text.chars().take(TEXT_CHARS_MAX).collect();
-    let shown = |problem: &&pb::Problem| {
+    let to_json = |problem: &&pb::Problem| {
         json!({
             "key": problems::key(problem),
             "kind": problem.kind,
@@ -231,7 +231,7 @@ fn report(
         "cluster": state.cluster().map(|cluster| cluster.id.to_string()),
         "text": text,
         "content": text,
-        "problems": all.iter().map(shown).collect::<Vec<_>>(),
+        "problems": all.iter().map(to_json).collect::<Vec<_>>(),
         "resolved": resolved,
     })
 }
@@ -280,7 +280,7 @@ impl pb::alerts_server::Alerts for Alerts {
         request: Request<pb::WebhookRequest>,
     ) -> Reply<pb::WebhookResponse> {
         let state = self.control.read().await?;
-        let webhook = webhook::find(&state, &request.get_ref().name).or_refuse()?;
+        let webhook = webhook::find(&state, &request.get_ref().name).or_status()?;
         let mut current = self.problems();
         current.truncate(PROBLEMS_MAX);
         let keys = current.iter().map(problems::key).collect();

@@ -1,11 +1,11 @@
-//! SwarmKit's services of the certificate authority, and what [`authority`] needs of a manager.
+//! Serves SwarmKit's `CA` and `NodeCA`, and connects [`authority`] to the replicated store.
 
 use std::sync::Arc;
 
 use authority::{Authority, Host};
+use manager_store::Ledger;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
 use storage::Vault;
 use store::{Draft, State};
 use tonic::metadata::AsciiMetadataValue;
@@ -16,30 +16,29 @@ use types::{Entropy, Timestamp};
 use wire::api;
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::{OrRefuse, refusal, write_status};
+use crate::services::control_api::status::{OrStatus, error_status, write_status};
 use control::{ControlError, crud};
 
 /// Serves certificates.
 #[derive(Clone)]
 pub struct CaApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     root_pem: Arc<[u8]>,
     control: ControlApi,
     vault: Vault,
-    pub(crate) authority: Arc<Authority<LedgerHost>>,
+    pub(crate) authority: Arc<Authority<StoreHost>>,
 }
 
 impl CaApi {
-    /// Serves from a manager's tables; `root_pem` answers joiners before the tables hold the
-    /// cluster object.
+    /// Creates the service. `root_pem` is served until the cluster object exists.
     pub fn new(
-        authority: Authority<LedgerHost>,
+        authority: Authority<StoreHost>,
         root_pem: Arc<[u8]>,
         control: ControlApi,
         vault: Vault,
     ) -> Self {
         Self {
-            ledger: authority.host.0.clone(),
+            store: authority.host.0.clone(),
             root_pem,
             control,
             vault,
@@ -48,11 +47,11 @@ impl CaApi {
     }
 }
 
-/// The ledger, as the certificate authority uses it.
-pub struct LedgerHost(pub Arc<Ledger>);
+/// Adapts the replicated store for the CA.
+pub struct StoreHost(pub Arc<Ledger>);
 
-impl Host for LedgerHost {
-    fn tables(&self) -> Arc<State> {
+impl Host for StoreHost {
+    fn state(&self) -> Arc<State> {
         self.0.state()
     }
 
@@ -63,8 +62,8 @@ impl Host for LedgerHost {
         self.0.write(edit).await.map_err(write_status)
     }
 
-    fn refusal(error: ControlError) -> Status {
-        refusal(error)
+    fn error_status(error: ControlError) -> Status {
+        error_status(error)
     }
 
     fn now() -> Timestamp {
@@ -90,7 +89,7 @@ impl api::ca_server::Ca for CaApi {
         &self,
         _: Request<api::GetRootCaCertificateRequest>,
     ) -> Result<Response<api::GetRootCaCertificateResponse>, Status> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         let stored = state.cluster().map(|c| c.root_ca.ca_cert.clone());
         let pem = stored.unwrap_or_else(|| self.root_pem.to_vec());
         let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
@@ -104,7 +103,7 @@ impl api::ca_server::Ca for CaApi {
         _: Request<api::GetUnlockKeyRequest>,
     ) -> Result<Response<api::GetUnlockKeyResponse>, Status> {
         let state = self.control.read().await?;
-        Ok(crate::services::keys::shown(&state, &self.vault).await)
+        Ok(crate::services::unlock_key::get(&state, &self.vault).await)
     }
 }
 
@@ -115,15 +114,15 @@ impl api::node_ca_server::NodeCa for CaApi {
         request: Request<api::IssueNodeCertificateRequest>,
     ) -> Result<Response<api::IssueNodeCertificateResponse>, Status> {
         let subject = Caller::of(&request)?.subject;
-        let is_own = request.metadata().contains_key(OWN_AGENT_LABEL);
+        let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
         let request = request.into_inner();
         let availability = availability(request.availability())?;
         let (authority, csr) = (&self.authority, request.csr);
         let node = match subject {
-            Some(subject) => authority.renew(subject.node_id, csr, is_own).await?,
+            Some(subject) => authority.renew(subject.node_id, csr, is_swarmd).await?,
             None => {
                 authority
-                    .first(&request.token, csr, availability, is_own)
+                    .issue_first(&request.token, csr, availability, is_swarmd)
                     .await?
             }
         };
@@ -138,9 +137,9 @@ impl api::node_ca_server::NodeCa for CaApi {
         request: Request<api::NodeCertificateStatusRequest>,
     ) -> Result<Response<api::NodeCertificateStatusResponse>, Status> {
         let id = request.into_inner().node_id;
-        let (mut state, mut cursor) = self.ledger.subscribe();
+        let (mut state, mut cursor) = self.store.subscribe();
         loop {
-            let node = crud::find(state.nodes(), &id).or_refuse()?;
+            let node = crud::find(state.nodes(), &id).or_status()?;
             if !matches!(
                 node.certificate.state,
                 IssuanceState::Unknown | IssuanceState::Renew | IssuanceState::Pending

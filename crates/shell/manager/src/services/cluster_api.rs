@@ -1,14 +1,15 @@
-//! What SwarmKit's API lacks: status of the managers, paged lists, progress, explanations.
+//! Serves `swarm.v1.Cluster`, which adds manager status, paged lists, progress and scheduling
+//! explanations to SwarmKit's API.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use manager_store::entropy::SystemEntropy;
 use manager_store::health::Problem;
-use manager_store::ledger::{Cursor, FeedItem, Ledger};
-use manager_store::load::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
-use manager_store::report::Report;
+use manager_store::report::ManagerReport;
+use manager_store::{Cursor, FeedItem, Ledger};
 use store::{Draft, State};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -19,8 +20,8 @@ use types::{NodeId, ServiceId};
 use wire::{api, swarm::v1 as pb};
 
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::{OrRefuse, write_status};
-use crate::{backup, level};
+use crate::services::control_api::status::{OrStatus, write_status};
+use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
 use control::progress::Progress;
@@ -32,31 +33,31 @@ use control::standalone;
 /// Messages waiting for a slow reader.
 const QUEUE: usize = 4;
 
-/// Shortest time between two progress messages: people read no faster.
+/// The minimum interval between progress messages. Users cannot read faster.
 const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
 
-/// After a change of the service or of a node, progress takes a look at every task. With this much
-/// more time for each, that is about a tenth of a processor, however large the service is.
+/// A change of the service or of a node forces a recount of all tasks. This delay per task limits
+/// that work to about 10% of a CPU, whatever the size of the service.
 const PROGRESS_PERIOD_PER_TASK: Duration = Duration::from_micros(10);
 
-/// Time between two messages about a removal, but for the last.
+/// The interval between progress messages of a removal. The last one is sent at once.
 const REMOVAL_PERIOD: Duration = Duration::from_millis(300);
 
 /// Serves `swarm.v1.Cluster`.
 #[derive(Clone)]
 pub struct ClusterApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     control: ControlApi,
     node_id: NodeId,
 }
 
 impl ClusterApi {
-    /// Serves for the manager on `node_id`.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
-        let control = ControlApi::new(ledger.clone(), quorum.clone());
+    /// Creates the service for the manager on `node_id`.
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
+        let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
-            ledger,
+            store,
             quorum,
             control,
             node_id,
@@ -64,7 +65,7 @@ impl ClusterApi {
     }
 }
 
-fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb::Member {
+fn member(member: &Member, report: ManagerReport, state: &State, by_leader: bool) -> pb::Member {
     use pb::member::{Reachability, Role};
     let role = match (member.leader, member.voter) {
         (true, _) => Role::Leader,
@@ -74,7 +75,7 @@ fn member(member: &Member, report: Report, state: &State, by_leader: bool) -> pb
     let reachability = match (member.reachable, by_leader) {
         (true, _) => Reachability::Reachable,
         (false, true) => Reachability::Unreachable,
-        // Only the leader hears of everybody.
+        // Only the leader tracks all members.
         (false, false) => Reachability::Unspecified,
     };
     let node = state.nodes().get(member.node_id);
@@ -102,15 +103,15 @@ async fn watch_service(
     use pb::service_progress::Phase;
     let mut progress = Progress::new(id);
     loop {
-        let (tasks, counts_anew) = (state.tasks().len(), progress.counts_anew());
-        let message = aside(tasks, || progress.message(&state, rows));
-        let counted = message.tasks_desired.min(tasks as u64) * u64::from(counts_anew);
+        let (tasks, needs_recount) = (state.tasks().len(), progress.counts_anew());
+        let message = blocking_if_large(tasks, || progress.message(&state, rows));
+        let counted = message.tasks_desired.min(tasks as u64) * u64::from(needs_recount);
         let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
         let phase = message.phase();
         let settled = matches!(phase, Phase::Converged | Phase::Failed | Phase::Paused);
         let is_last = phase == Phase::Removed || (settled && until_settled);
         if out.capacity() == 0 {
-            // A client that does not read must not keep these tables in memory.
+            // A stalled client must not keep an old state in memory.
             (progress, state) = (Progress::new(id), Arc::default());
         }
         if out.send(Ok(message)).await.is_err() || is_last {
@@ -118,18 +119,18 @@ async fn watch_service(
         }
         let due = Instant::now() + pause.max(PROGRESS_PERIOD_MIN);
         loop {
-            // The tables come with the first of their commits.
-            let is_abreast = cursor.seen() == state.version();
-            if is_abreast {
+            // The state may be newer than the commits that have been read so far.
+            let is_caught_up = cursor.seen() == state.version();
+            if is_caught_up {
                 progress.keep_up(&state);
             }
-            let news = tokio::select! {
+            let update = tokio::select! {
                 biased;
                 () = out.closed() => return,
-                () = sleep_until(due), if is_abreast && progress.has_news() => break,
-                news = cursor.next() => news,
+                () = sleep_until(due), if is_caught_up && progress.has_news() => break,
+                update = cursor.next() => update,
             };
-            match news {
+            match update {
                 Some(FeedItem::Commits(commits, newest)) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| progress.observe(change));
@@ -143,28 +144,28 @@ async fn watch_service(
 }
 
 async fn watch_removal(
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     mut cursor: Cursor,
     mut removal: Removal,
     out: mpsc::Sender<Result<pb::RemovalProgress, Status>>,
 ) {
     loop {
-        let progress = removal.progress(&ledger.state());
+        let progress = removal.progress(&store.state());
         let is_last = progress.tasks_running == 0;
         if out.send(Ok(progress)).await.is_err() || is_last {
             return;
         }
         let due = Instant::now() + REMOVAL_PERIOD;
         while !removal.is_over()
-            && let Ok(news) = tokio::time::timeout_at(due, cursor.next()).await
+            && let Ok(update) = tokio::time::timeout_at(due, cursor.next()).await
         {
-            match news {
+            match update {
                 Some(FeedItem::Commits(commits, _)) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| removal.observe(change));
                 }
                 Some(FeedItem::Afresh(state)) => {
-                    aside(state.tasks().len(), || removal.count(&state))
+                    blocking_if_large(state.tasks().len(), || removal.count(&state))
                 }
                 None => return,
             }
@@ -178,14 +179,14 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         let members = self.quorum.members();
-        let standing = self.quorum.standing();
+        let raft_status = self.quorum.raft_status();
         let leader = members.iter().find(|m| m.leader);
         let leads = leader.is_some_and(|m| m.node_id == self.node_id);
         let mut reports = self.quorum.reports();
-        let own = reports.entry(standing.raft_id).or_default();
-        let differ = self.ledger.differ_since().map(Problem::TablesDiffer);
+        let own = reports.entry(raft_status.raft_id).or_default();
+        let differ = self.store.diverged_since().map(Problem::StateDiverged);
         own.problems.extend(differ.as_ref().map(Into::into));
         let disk = own.disk.clone();
         let shown = |m: &Member| {
@@ -203,11 +204,11 @@ impl pb::cluster_server::Cluster for ClusterApi {
                 .unwrap_or_default(),
             node_id: self.node_id.to_string(),
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
-            term: standing.term,
-            commit_index: standing.committed,
-            applied_index: standing.applied,
+            term: raft_status.term,
+            commit_index: raft_status.committed,
+            applied_index: raft_status.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
-            feature_level_waits_for: level::waits_for(&state, &*self.quorum),
+            feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
             remove_down_nodes_after_secs: control::down_nodes::limit(&state)
                 .map_or(0, |d| d.as_secs()),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
@@ -217,21 +218,21 @@ impl pb::cluster_server::Cluster for ClusterApi {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             has_quorum: has_quorum(&members, self.node_id),
             counts: Some(control::cluster::counts(&state)),
-            tables_differ_since: self.ledger.differ_since().unwrap_or_default(),
+            tables_differ_since: self.store.diverged_since().unwrap_or_default(),
             ..Default::default()
         }))
     }
 
-    type BackupStream = backup::Chunks;
+    type BackupStream = state_backup::Chunks;
 
     async fn backup(
         &self,
         _: Request<pb::BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         let state = self.control.read().await?;
-        Ok(Response::new(backup::chunks(
+        Ok(Response::new(state_backup::chunks(
             state,
-            &self.ledger,
+            &self.store,
             &*self.quorum,
         )))
     }
@@ -259,7 +260,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
         let leader = self.quorum.members().into_iter().find(|m| m.leader);
         Ok(Response::new(pb::TransferLeadershipResponse {
             leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
-            term: self.quorum.standing().term,
+            term: self.quorum.raft_status().term,
         }))
     }
 
@@ -269,7 +270,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RotateCertificateResponse>, Status> {
         let id = request.into_inner().node_id;
         let edit = |draft: &mut store::Draft| control::node::rotate(draft, &id);
-        let node = self.ledger.write(edit).await.map_err(write_status)?;
+        let node = self.store.write(edit).await.map_err(write_status)?;
         tracing::info!(node = %node.id, "asked for a new certificate");
         let node = control::node::shown(&node, &self.quorum.members());
         Ok(Response::new(pb::RotateCertificateResponse {
@@ -283,7 +284,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::SetNodeRemovalResponse>, Status> {
         let limit = Duration::from_secs(request.get_ref().after_secs);
         let edit = |draft: &mut store::Draft| control::down_nodes::set_limit(draft, limit);
-        let changed = self.ledger.write(edit).await.map_err(write_status)?;
+        let changed = self.store.write(edit).await.map_err(write_status)?;
         Ok(Response::new(pb::SetNodeRemovalResponse { changed }))
     }
 
@@ -312,11 +313,11 @@ impl pb::cluster_server::Cluster for ClusterApi {
         request: Request<pb::WatchRemovalRequest>,
     ) -> Result<Response<Self::WatchRemovalStream>, Status> {
         self.control.read().await?;
-        let (state, cursor) = self.ledger.subscribe();
+        let (state, cursor) = self.store.subscribe();
         let count = || Removal::new(&state, request.get_ref());
-        let removal = aside(state.tasks().len(), count);
+        let removal = blocking_if_large(state.tasks().len(), count);
         let (out, stream) = mpsc::channel(QUEUE);
-        tokio::spawn(watch_removal(self.ledger.clone(), cursor, removal, out));
+        tokio::spawn(watch_removal(self.store.clone(), cursor, removal, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -326,7 +327,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let task = control::task::find(&state, &request.task_id).or_refuse()?;
+        let task = control::task::find(&state, &request.task_id).or_status()?;
         Ok(Response::new(control::explain::of(
             &state,
             task,
@@ -343,14 +344,14 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<Self::WatchServiceStream>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let service = crud::find(state.services(), &request.service_id).or_refuse()?;
+        let service = crud::find(state.services(), &request.service_id).or_status()?;
         // Progress quotes the output of health checks.
-        let principal = crate::services::control_api::access::principal(&self.ledger.state())?;
-        principal.require_service(&state, service).or_refuse()?;
+        let principal = crate::services::control_api::access::principal(&self.store.state())?;
+        principal.require_service(&state, service).or_status()?;
         let id = service.id;
         let (out, stream) = mpsc::channel(QUEUE);
         let what = (id, request.tasks_max as usize, request.until_settled);
-        tokio::spawn(watch_service(self.ledger.subscribe(), what, out));
+        tokio::spawn(watch_service(self.store.subscribe(), what, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -358,12 +359,12 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         request: Request<pb::PlanServiceRequest>,
     ) -> Result<Response<pb::PlanServiceResponse>, Status> {
-        let change = control::plan::Change::read(request.into_inner()).or_refuse()?;
+        let change = control::plan::Change::read(request.into_inner()).or_status()?;
         let state = self.control.read().await?;
-        let rehearse = move || control::plan::of(&state, change, manager_store::clock::now());
-        let reply = tokio::task::spawn_blocking(rehearse).await;
+        let dry_run = move || control::plan::of(&state, change, manager_store::clock::now());
+        let reply = tokio::task::spawn_blocking(dry_run).await;
         let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
-        Ok(Response::new(reply.or_refuse()?))
+        Ok(Response::new(reply.or_status()?))
     }
 
     async fn check_changes(
@@ -410,20 +411,20 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RebalanceResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let asked = Asked::read(&state, &request).or_refuse()?;
+        let asked = Asked::read(&state, &request).or_status()?;
         let now = manager_store::clock::now();
         if request.stop {
             self.control.edit(rebalance::stop).await?;
             let state = self.control.read().await?;
             return Ok(Response::new(rebalance::plan(&state, asked, now)));
         }
-        let look = move || rebalance::plan(&state, asked, now);
-        let planned = tokio::task::spawn_blocking(look).await;
+        let plan = move || rebalance::plan(&state, asked, now);
+        let planned = tokio::task::spawn_blocking(plan).await;
         let mut reply =
             planned.map_err(|e| Status::internal(format!("the planning ended: {e}")))?;
         let moves = u32::try_from(reply.moves.len()).unwrap_or(u32::MAX);
         if !request.plan_only && moves > 0 {
-            // Dated by the draft: the pipeline compares it with the time of the leadership.
+            // Use the draft's time, which the pipeline compares with the leadership's clock.
             let ask = |draft: &mut Draft| {
                 let now = draft.state().time();
                 rebalance::ask(draft, asked, moves, now)
@@ -439,7 +440,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
 mod tests {
     use super::*;
 
-    /// Five voters of whom the first leads, as one of them sees them.
+    /// Returns five voters. The first is the leader.
     fn members(reachable: [bool; 5]) -> Vec<Member> {
         let member = |(i, reachable): (usize, bool)| Member {
             raft_id: i as u64 + 1,
@@ -458,8 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_hears_of_a_leader_knows_that_there_is_a_majority_and_nothing_of_the_others()
-    {
+    fn follower_infers_the_quorum_but_not_peer_reachability() {
         let by_follower = members([true, true, false, false, false]);
         assert!(has_quorum(&by_follower, id(2)));
         assert!(
@@ -468,9 +468,9 @@ mod tests {
         );
         assert!(!has_quorum(&by_follower[1..], id(2)), "nobody leads");
         let state = State::default();
-        let other = member(&by_follower[4], Report::default(), &state, false);
+        let other = member(&by_follower[4], ManagerReport::default(), &state, false);
         assert_eq!(other.reachability(), pb::member::Reachability::Unspecified);
-        let other = member(&by_follower[4], Report::default(), &state, true);
+        let other = member(&by_follower[4], ManagerReport::default(), &state, true);
         assert_eq!(other.reachability(), pb::member::Reachability::Unreachable);
     }
 }

@@ -1,10 +1,10 @@
-//! Joining and leaving the replicated log, and the health check that goes with it.
+//! Serves SwarmKit's `RaftMembership` and `Health`, through which managers join and leave.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use leadership::roles::{Unwelcome, may_join};
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use replica::net::Forks;
 use store::State;
@@ -18,29 +18,30 @@ use control::{Member, member::member_of, member::survives_without};
 /// Serves `RaftMembership` and `Health`.
 #[derive(Clone)]
 pub struct MembershipApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     forks: Arc<Forks>,
 }
 
 impl MembershipApi {
-    /// Serves for a manager.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
+    /// Creates the service.
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
         Self {
-            ledger,
+            store,
             quorum,
             forks: Arc::new(forks),
         }
     }
 
-    /// Whether a program that knows this level could read all that is in the log or on its way.
+    /// Checks that a manager that supports level `known` can read all entries, including those in
+    /// flight.
     async fn check_level(&self, known: u32) -> Result<(), Status> {
-        // A leader proposes no level that it does not know itself.
+        // A leader never proposes a level that it does not support.
         if known >= types::level::NEWEST {
             return Ok(());
         }
         let admit = |draft: &mut store::Draft| leadership::level::admit(draft.state(), known);
-        let admitted = self.ledger.write(admit).await;
+        let admitted = self.store.write(admit).await;
         admitted.map_err(|why| Status::failed_precondition(why.to_string()))
     }
 }
@@ -52,17 +53,17 @@ fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
     })
 }
 
-/// Whether others can dial it: a host and a port.
+/// Returns whether `addr` is a host and port that other managers could dial.
 pub(crate) fn is_reachable(addr: &str) -> bool {
     let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
     let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
-    let nowhere = addr
+    let is_unspecified = addr
         .parse::<SocketAddr>()
         .is_ok_and(|a| a.ip().is_unspecified());
-    port.is_some_and(|port| port != 0) && !nowhere
+    port.is_some_and(|port| port != 0) && !is_unspecified
 }
 
-/// An address that others can dial, with the host that the call came from where none is given.
+/// Validates an advertised address. An unspecified host is replaced with the caller's IP address.
 fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status> {
     let addr = with_host(addr, from);
     if !is_reachable(&addr) {
@@ -75,7 +76,7 @@ fn reachable_addr(addr: &str, from: Option<SocketAddr>) -> Result<String, Status
     Ok(addr)
 }
 
-fn shown(member: &Member) -> api::RaftMember {
+fn to_proto(member: &Member) -> api::RaftMember {
     let reachability = match member.reachable {
         true => api::raft_member_status::Reachability::Reachable,
         false => api::raft_member_status::Reachability::Unreachable,
@@ -101,26 +102,29 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
         let caller = Caller::of(&request)?;
         let node = caller.node_id()?;
         let addr = reachable_addr(&request.get_ref().addr, caller.remote_addr)?;
-        check_may_join(&self.ledger.state(), node)?;
-        let known = crate::level::known_to(&request);
+        check_may_join(&self.store.state(), node)?;
+        let known = crate::feature_level::caller_level(&request);
         self.check_level(known).await?;
         let joined = self
             .quorum
             .join(node, addr)
             .await
             .map_err(Status::failed_precondition)?;
-        // The level may have risen before the newcomer was seen. It never learns its id then.
+        // The level may have risen during the join. The new member then never learns its raft ID.
         if let Err(refusal) = self.check_level(known).await {
             let _or_when_it_asks_again = self.quorum.remove(joined).await;
             return Err(refusal);
         }
         let mut answer = Response::new(api::JoinResponse {
             raft_id: joined,
-            members: self.quorum.members().iter().map(shown).collect(),
+            members: self.quorum.members().iter().map(to_proto).collect(),
             removed_members: Vec::new(),
         });
-        crate::force::hand_on(&self.forks, answer.metadata_mut());
-        crate::services::keys::hand_on(&self.ledger.state(), answer.metadata_mut());
+        crate::force_new_cluster::add_to_join_response(&self.forks, answer.metadata_mut());
+        crate::services::unlock_key::add_to_join_response(
+            &self.store.state(),
+            answer.metadata_mut(),
+        );
         Ok(answer)
     }
 
@@ -153,7 +157,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
     }
 }
 
-/// An address whose host is unspecified takes the host that the call came from.
+/// Replaces an unspecified host with the caller's IP address.
 fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
     let Ok(parsed) = addr.parse::<SocketAddr>() else {
         return addr.to_owned();
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_dial_is_refused() {
+    fn rejects_invalid_addresses() {
         for bad in ["", "manager", ":2377", "10.0.0.1:0", "0.0.0.0:2377", "m:x"] {
             let refused = reachable_addr(bad, None).unwrap_err();
             assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{bad:?}");

@@ -3,15 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::usage::{Reading, Usage};
-use manager_store::ledger::Ledger;
-use manager_store::load::aside;
+use manager_store::Ledger;
+use manager_store::offload::blocking_if_large;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::{NodeId, TaskId};
 use wire::swarm::v1 as pb;
 
-/// What the nodes have reported to this manager while it led. Clones share it.
+/// The resource usage that nodes reported to this manager as the leader. Clones share the data.
 #[derive(Clone)]
 pub struct UsageTable {
     known: Arc<Mutex<Usage>>,
@@ -28,7 +28,7 @@ impl Default for UsageTable {
 }
 
 impl UsageTable {
-    /// The latest figure of a task; `None` if it is unknown or out of date.
+    /// Returns a task's latest sample, unless it is missing or out of date.
     pub fn task(&self, node: NodeId, task: TaskId) -> Option<Reading> {
         self.known().task(self.start.elapsed(), node, task)
     }
@@ -62,6 +62,9 @@ impl pb::usage_server::Usage for UsageApi {
                 .known()
                 .get(self.0.start.elapsed(), request.get_ref())
         };
-        Ok(Response::new(aside(self.1.state().tasks().len(), read)))
+        Ok(Response::new(blocking_if_large(
+            self.1.state().tasks().len(),
+            read,
+        )))
     }
 }

@@ -1,10 +1,10 @@
-//! What the gate in front of a manager's services needs to know of the cluster.
+//! The view of the cluster that the authorization layer uses.
 
 use std::sync::Arc;
 
-use authority::Knocks;
+use authority::UnknownNodes;
 use consensus::Role;
-use manager_store::ledger::Ledger;
+use manager_store::Ledger;
 use replica::{Disk, Status};
 use store::Change;
 use tokio::sync::watch;
@@ -16,28 +16,27 @@ use types::{ClusterId, NodeId};
 /// A manager's view of its cluster.
 pub struct View {
     cluster_id: ClusterId,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     leader: watch::Receiver<Leader>,
-    standings: watch::Receiver<u64>,
-    knocks: Arc<Knocks>,
+    access_changes: watch::Receiver<u64>,
+    unknown_nodes: Arc<UnknownNodes>,
 }
 
 impl View {
-    /// The view over a manager's tables, with the leader as [`follow_leader`] tells it and the
-    /// standings of nodes as [`follow_standings`] does.
+    /// Creates the view. [`track_leader`] and [`track_access_changes`] feed the two receivers.
     pub fn new(
         cluster_id: ClusterId,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         leader: watch::Receiver<Leader>,
-        standings: watch::Receiver<u64>,
-        knocks: Arc<Knocks>,
+        access_changes: watch::Receiver<u64>,
+        unknown_nodes: Arc<UnknownNodes>,
     ) -> Self {
         Self {
             cluster_id,
-            ledger,
+            store,
             leader,
-            standings,
-            knocks,
+            access_changes,
+            unknown_nodes,
         }
     }
 }
@@ -47,21 +46,21 @@ impl ClusterView for View {
         self.cluster_id
     }
 
-    fn standing(&self, node_id: NodeId) -> Standing {
-        let standing = control::node::standing(&self.ledger.state(), node_id);
-        if standing == Standing::Unknown && *self.leader.borrow() == Leader::Here {
-            self.knocks.note(node_id);
+    fn membership(&self, node_id: NodeId) -> Standing {
+        let membership = control::node::standing(&self.store.state(), node_id);
+        if membership == Standing::Unknown && *self.leader.borrow() == Leader::Here {
+            self.unknown_nodes.record(node_id);
         }
-        standing
+        membership
     }
 
     fn role(&self, login: Login) -> Option<types::access::Role> {
-        let state = self.ledger.state();
+        let state = self.store.state();
         Some(state.user_of(login, manager_store::clock::now())?.role)
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        self.standings.clone()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        self.access_changes.clone()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {
@@ -71,8 +70,8 @@ impl ClusterView for View {
 
 fn leader(status: &Status, ready: bool) -> Leader {
     if status.role == Role::Leader {
-        // Without room on its disk a leader whom nobody can relieve does not lead: it takes no
-        // writes, says why, and goes on answering reads.
+        // A leader that has a full disk and no successor rejects writes with the reason, but
+        // continues to serve reads.
         let reads = status.disk == Disk::Full && status.ready_term == Some(status.term);
         return match ready || reads {
             true => Leader::Here,
@@ -90,8 +89,8 @@ fn leader(status: &Status, ready: bool) -> Leader {
     })
 }
 
-/// Keeps `leader` at what the replica and the leadership say, until told to stop.
-pub async fn follow_leader(
+/// Publishes the current leader to `out`, until `stop` is cancelled.
+pub async fn track_leader(
     mut status: watch::Receiver<Arc<Status>>,
     mut ready: watch::Receiver<bool>,
     out: watch::Sender<Leader>,
@@ -112,16 +111,16 @@ pub async fn follow_leader(
     }
 }
 
-/// Counts in `out` the changes of what nodes may do, until told to stop.
-pub async fn follow_standings(
-    ledger: Arc<Ledger>,
+/// Increments `out` whenever a node's or user's access may have changed, until `stop` is cancelled.
+pub async fn track_access_changes(
+    store: Arc<Ledger>,
     out: watch::Sender<u64>,
     stop: CancellationToken,
 ) {
-    let (_, mut cursor) = ledger.subscribe();
+    let (_, mut cursor) = store.subscribe();
     loop {
         let changed = tokio::select! {
-            state = cursor.next_where(changes_standing) => state.is_some(),
+            state = cursor.next_where(affects_access) => state.is_some(),
             () = stop.cancelled() => false,
         };
         if !changed {
@@ -131,7 +130,7 @@ pub async fn follow_standings(
     }
 }
 
-fn changes_standing(change: &Change) -> bool {
+fn affects_access(change: &Change) -> bool {
     let Change::Node(diff) = change else {
         return matches!(change, Change::User(_));
     };

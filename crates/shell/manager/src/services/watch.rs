@@ -1,42 +1,41 @@
 //! The watch API: committed changes as a stream, from now on or from a version.
 //!
-//! The first message is empty and says that the watch stands; then there is one message for
-//! each transaction that has matching changes, or several if one would be too large: the last of
-//! them has the version. A watcher that falls behind is ended with `out of range` and has to list
-//! and watch again.
+//! The first message is empty and confirms the watch. Each transaction with matching changes then
+//! produces one message. A large one is split, and its last part carries the version. A watcher
+//! that falls behind gets `out of range`, and must list and watch again.
 
 use std::sync::Arc;
 
 use control::watch::Interest;
-use manager_store::ledger::{Cursor, FeedItem, Ledger};
+use manager_store::{Cursor, FeedItem, Ledger};
 use store::{Commit, Resume};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::api;
 
-use crate::services::control_api::status::OrRefuse;
+use crate::services::control_api::status::OrStatus;
 
-/// Messages waiting for a watcher before it holds up its own cursor.
+/// The number of buffered messages per watcher.
 const WATCH_QUEUE: usize = 16;
 
 /// Serves watches.
 #[derive(Clone)]
 pub struct WatchApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
 }
 
 impl WatchApi {
-    /// Serves watches of a manager's tables.
-    pub fn new(ledger: Arc<Ledger>) -> Self {
-        Self { ledger }
+    /// Creates the service.
+    pub fn new(store: Arc<Ledger>) -> Self {
+        Self { store }
     }
 }
 
 type Sender = mpsc::Sender<Result<api::WatchMessage, Status>>;
 
-/// Sends what comes after version `after`. A watcher may have seen more elsewhere than this manager
-/// has yet.
+/// Sends the commits after version `after`, which may be ahead of this manager if the client
+/// watched a different one before.
 async fn relay(
     interest: Interest,
     mut cursor: Cursor,
@@ -54,11 +53,11 @@ async fn relay(
                 return;
             }
         }
-        let news = tokio::select! {
-            news = cursor.next() => news,
+        let update = tokio::select! {
+            update = cursor.next() => update,
             () = out.closed() => return,
         };
-        commits = match news {
+        commits = match update {
             Some(FeedItem::Commits(commits, _)) => commits,
             Some(FeedItem::Afresh(_)) => {
                 let text = "the watcher fell behind; list the objects and watch again";
@@ -80,11 +79,11 @@ impl api::watch_server::Watch for WatchApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
         let resume_from = request.resume_from;
-        let interest = Interest::new(request).or_refuse()?;
-        let (_, cursor) = self.ledger.subscribe();
+        let interest = Interest::new(request).or_status()?;
+        let (_, cursor) = self.store.subscribe();
         let start = match resume_from {
             None => Vec::new(),
-            Some(version) => match self.ledger.history(version.index, cursor.seen()) {
+            Some(version) => match self.store.history(version.index, cursor.seen()) {
                 Resume::Commits(commits) => commits,
                 Resume::Compacted => {
                     let text = format!(

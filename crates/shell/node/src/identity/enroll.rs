@@ -1,8 +1,9 @@
-//! Getting certificates from the cluster: the first one for a token, later ones for the old one.
+//! Requests certificates: the first with a join token, and renewals with the current certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::{Backoff, full_jitter};
 use manager::clock;
 use manager::entropy::SystemEntropy;
 use pki::files::NodeCredentials;
@@ -19,26 +20,25 @@ use wire::api::ca_client::CaClient;
 use wire::api::node_ca_client::NodeCaClient;
 
 use crate::error::NodeError;
-use crate::identity::skew::Clocks;
+use crate::identity::clock_skew::Clocks;
 
-/// One RPC of the enrolment, as in SwarmKit.
-const CALL_MAX: Duration = Duration::from_secs(5);
+/// The timeout of each RPC, as in SwarmKit.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Rounds of asking whether the certificate is signed; it nearly always is at once.
+/// How often the certificate's status is polled. It is nearly always issued at once.
 const STATUS_ROUNDS_MAX: u32 = 6;
 
-/// How long a join is tried while the cluster is busy or has no leader.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
+/// How long a join is retried while the cluster is busy or has no leader.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The same while it is not known that a manager is at the address at all.
-const CONTACT_PATIENCE: Duration = Duration::from_secs(30);
+/// How long it is retried before the address is known to be a manager's.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same while nothing listens there: the manager may be restarting, or the address wrong.
-const LISTENER_PATIENCE: Duration = Duration::from_secs(5);
+/// How long it is retried while the port is closed. The manager may be restarting.
+const CLOSED_PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bounds of the pause before the second attempt, and before any. It is random below them, so that
-/// machines that came at once do not come back at once.
-const PAUSE_MS: std::ops::Range<u64> = 500..5_000;
+/// The delays between attempts. The jitter spreads out machines that join at the same time.
+const JOIN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
 fn identity(error: impl std::fmt::Display) -> NodeError {
     NodeError::Identity(error.to_string())
@@ -59,35 +59,34 @@ fn refused(addr: &str, status: &tonic::Status) -> NodeError {
     }
 }
 
-async fn timely<T>(
+async fn with_timeout<T>(
     addr: &str,
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<tonic::Response<T>, NodeError> {
-    match tokio::time::timeout(CALL_MAX, call).await {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(status)) => Err(refused(addr, &status)),
         Err(_) => Err(NodeError::Refused {
             addr: addr.to_owned(),
             text: format!(
                 "no answer within {} s; is it a manager?",
-                CALL_MAX.as_secs()
+                CALL_TIMEOUT.as_secs()
             ),
             transient: true,
         }),
     }
 }
 
-/// Repeats an attempt while it fails for a reason that may pass; `passes` says which failures to
-/// connect are such.
+/// Retries an operation after transient errors. `is_retryable` selects the transient dial errors.
 async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
-    patience: Duration,
-    passes: fn(&DialError) -> bool,
+    timeout: Duration,
+    is_retryable: fn(&DialError) -> bool,
     attempt: impl Fn() -> F,
 ) -> Result<T, NodeError> {
-    let (deadline, mut pause_ms) = (Instant::now() + patience, PAUSE_MS.start);
+    let (deadline, mut backoff) = (Instant::now() + timeout, JOIN_BACKOFF);
     let is_transient = |error: &NodeError| match error {
         NodeError::Refused { transient, .. } => *transient,
-        NodeError::Dial { source, .. } => passes(source),
+        NodeError::Dial { source, .. } => is_retryable(source),
         _ => false,
     };
     loop {
@@ -97,13 +96,12 @@ async fn retry<T, F: Future<Output = Result<T, NodeError>>>(
             }
             outcome => return outcome,
         }
-        tokio::time::sleep(Duration::from_millis(SystemEntropy.below(pause_ms))).await;
-        pause_ms = (pause_ms * 2).min(PAUSE_MS.end);
+        tokio::time::sleep(full_jitter(backoff.next_delay(), SystemEntropy.next_u64())).await;
     }
 }
 
-/// Whether a manager that answered a moment ago is overloaded or being restarted.
-fn is_away(error: &DialError) -> bool {
+/// Returns whether a previously reachable manager appears overloaded or restarting.
+fn is_temporarily_down(error: &DialError) -> bool {
     use DialError::{NotAManager, Other, Refused, Slow, Unreachable};
     matches!(
         error,
@@ -111,8 +109,8 @@ fn is_away(error: &DialError) -> bool {
     )
 }
 
-/// Downloads the cluster's root and checks it against the token before anything trusts it; also
-/// compares the clocks, before anything of this node is in the cluster.
+/// Downloads the root certificate and verifies it against the token. Also checks for clock skew,
+/// before the cluster has any record of this node.
 async fn download_root(
     addr: &str,
     token: &JoinToken,
@@ -122,7 +120,7 @@ async fn download_root(
     let channel = dial(&dialer, addr).await?;
     let mut client = CaClient::new(channel);
     let request = api::GetRootCaCertificateRequest {};
-    let reply = timely(addr, client.get_root_ca_certificate(request)).await?;
+    let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
     let root = reply.into_inner().certificate;
     token
@@ -142,11 +140,11 @@ async fn dial(dialer: &Dialer, addr: &str) -> Result<Channel, NodeError> {
     dialer.connect(addr).await.map_err(failed)
 }
 
-/// Joins with a token: returns the node's first credentials. The network is the system's unless
-/// another one is given.
+/// Joins with a token, and returns the node's first credentials. `network` replaces the system's
+/// network in simulations.
 ///
 /// # Errors
-/// In one sentence: the token, the address, the clock or the manager's refusal.
+/// If the token, the address or the clock is wrong, or the manager rejects the request.
 pub async fn first(
     addr: &str,
     token: &str,
@@ -159,8 +157,8 @@ pub async fn first(
     let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
-    let contact = || retry(CONTACT_PATIENCE, is_slow, download);
-    let roots = Box::pin(retry(LISTENER_PATIENCE, is_closed, contact)).await?;
+    let contact = || retry(CONTACT_TIMEOUT, is_slow, download);
+    let roots = Box::pin(retry(CLOSED_PORT_TIMEOUT, is_closed, contact)).await?;
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
     let availability = api::node_spec::Availability::from(availability).into();
     let request = |csr: Vec<u8>| api::IssueNodeCertificateRequest {
@@ -169,17 +167,17 @@ pub async fn first(
         availability,
         ..Default::default()
     };
-    // One for all attempts: managers know a machine that asks again by it.
+    // All attempts use the same CSR, by which managers recognize a retry.
     let keys = Csr::generate().map_err(identity)?;
     let attempt =
         || async { obtain(addr, dial(&dialer, addr).await?, &roots, &keys, request).await };
-    retry(JOIN_PATIENCE, is_away, attempt).await
+    retry(JOIN_TIMEOUT, is_temporarily_down, attempt).await
 }
 
-/// Renews the certificate through a manager, with a dialer that shows the old one.
+/// Renews the certificate through a manager. `dialer` must present the current certificate.
 ///
 /// # Errors
-/// In one sentence.
+/// If the manager is unreachable or rejects the request.
 pub(crate) async fn renew(
     dialer: &Dialer,
     addr: &str,
@@ -219,13 +217,13 @@ async fn obtain(
     let mut asked = tonic::Request::new(request(csr.clone()));
     let version = MetadataValue::from_static(env!("CARGO_PKG_VERSION"));
     asked.metadata_mut().insert(OWN_AGENT_LABEL, version);
-    let issued = timely(addr, client.issue_node_certificate(asked)).await?;
+    let issued = with_timeout(addr, client.issue_node_certificate(asked)).await?;
     let issued = issued.into_inner();
     for _ in 0..STATUS_ROUNDS_MAX {
         let asked = api::NodeCertificateStatusRequest {
             node_id: issued.node_id.clone(),
         };
-        let reply = timely(addr, client.node_certificate_status(asked)).await?;
+        let reply = with_timeout(addr, client.node_certificate_status(asked)).await?;
         if let Some(chain) = signed(addr, reply.into_inner(), &csr)? {
             return checked(roots, &chain, key.clone());
         }
@@ -238,7 +236,7 @@ async fn obtain(
     })
 }
 
-/// The chain, if the answer is for this request.
+/// Returns the chain if it was issued for `csr`.
 fn signed(
     addr: &str,
     reply: api::NodeCertificateStatusResponse,

@@ -1,4 +1,5 @@
-//! Measures this node for `swarmctl doctor`. It needs no leader, and judges nothing.
+//! Collects this node's diagnostics for `swarmctl doctor`, which evaluates them. No leader is
+//! needed.
 
 mod engine;
 mod machine;
@@ -9,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::BoxFuture;
+use manager::Ledger;
 use manager::clock;
-use manager::ledger::Ledger;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -32,7 +33,7 @@ const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
 pub(crate) struct Doctor {
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) credentials: Arc<Credentials>,
-    pub(crate) ledger: watch::Receiver<Option<Arc<Ledger>>>,
+    pub(crate) store: watch::Receiver<Option<Arc<Ledger>>>,
     pub(crate) managers: watch::Receiver<Vec<String>>,
     /// The advertised address, if it was chosen and no data path address was.
     pub(crate) advertised: Option<std::net::IpAddr>,
@@ -116,7 +117,7 @@ impl Doctor {
     }
 }
 
-/// Those of the ingress proxies that accept no connection.
+/// Returns the ingress proxies that accept no connection.
 async fn silent_proxies(addrs: &[String]) -> Vec<String> {
     let probe = |addr: std::net::SocketAddr| async move {
         let connected = timeout(MEASUREMENT_TIME_MAX, tokio::net::TcpStream::connect(addr)).await;
@@ -144,7 +145,7 @@ impl pb::doctor_server::Doctor for Doctor {
         &self,
         request: Request<pb::SurveyRequest>,
     ) -> Result<Response<pb::SurveyResponse>, Status> {
-        let state = self.ledger.borrow().as_ref().map(|ledger| ledger.state());
+        let state = self.store.borrow().as_ref().map(|store| store.state());
         let with_tasks = request.get_ref().with_tasks;
         let known = state.map(|state| survey::of_manager(&state, with_tasks));
         Ok(Response::new(pb::SurveyResponse {

@@ -1,11 +1,9 @@
 //! Metrics for Prometheus, with SwarmKit's names where it has them.
 
 mod alerts;
-mod routes;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +13,8 @@ use hyper::body::Bytes;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use manager::Ledger;
 use manager::health::Problem;
-use manager::ledger::Ledger;
 use store::State;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -26,8 +24,9 @@ use types::{ClusterId, NodeId, NodeState};
 
 use crate::error::NodeError;
 use crate::ingress::Traffic;
+use crate::prometheus::gauge;
 
-/// Who the metrics are of.
+/// The node that the metrics describe.
 #[derive(Clone, Copy)]
 pub(crate) struct Subject {
     /// Cluster.
@@ -36,19 +35,19 @@ pub(crate) struct Subject {
     pub node: NodeId,
 }
 
-type Tables = watch::Receiver<Option<Arc<Ledger>>>;
-type Bearing = watch::Receiver<Option<crate::supervisor::Bearing>>;
+type StoreWatch = watch::Receiver<Option<Arc<Ledger>>>;
+type ManagerWatch = watch::Receiver<Option<crate::handle::RunningManager>>;
 
-/// Pause after the system refuses to accept, for example out of file descriptors.
+/// The delay after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
-/// Connections at one time; the oldest makes room. Anybody may open them.
-const READERS_MAX: usize = 16;
+/// The most concurrent connections. They are unauthenticated, so the oldest is evicted.
+const CONNECTIONS_MAX: usize = 16;
 
-/// A connection has one request, and this long for it.
-const READER_LIFE: Duration = Duration::from_secs(10);
+/// The time limit of a connection, which serves one request.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Takes the address for metrics, if there is one.
+/// Binds the metrics address, if one is configured.
 ///
 /// # Errors
 /// If it cannot be listened on.
@@ -67,8 +66,8 @@ pub(crate) async fn bind(addr: Option<SocketAddr>) -> Result<Option<TcpListener>
 pub(crate) async fn serve(
     listener: Option<TcpListener>,
     subject: Subject,
-    tables: Tables,
-    bearing: Bearing,
+    store_watch: StoreWatch,
+    running_manager: ManagerWatch,
     traffic: Arc<Traffic>,
 ) -> Infallible {
     let Some(listener) = listener else {
@@ -85,18 +84,18 @@ pub(crate) async fn serve(
             }
         };
         readers.retain(|reader| !reader.is_finished());
-        if readers.len() >= READERS_MAX
+        if readers.len() >= CONNECTIONS_MAX
             && let Some(oldest) = readers.pop_front()
         {
             oldest.abort();
-            // Its descriptor is free only then.
+            // Wait until its file descriptor is closed.
             let _cancelled = oldest.await;
         }
         let reader = answer(
             stream,
             subject,
-            tables.clone(),
-            bearing.clone(),
+            store_watch.clone(),
+            running_manager.clone(),
             traffic.clone(),
         );
         readers.push_back(tokio::spawn(reader));
@@ -106,17 +105,23 @@ pub(crate) async fn serve(
 async fn answer(
     stream: TcpStream,
     subject: Subject,
-    tables: Tables,
-    bearing: Bearing,
+    store_watch: StoreWatch,
+    running_manager: ManagerWatch,
     traffic: Arc<Traffic>,
 ) {
     let service = service_fn(move |request| {
-        std::future::ready(respond(&request, subject, &tables, &bearing, &traffic))
+        std::future::ready(respond(
+            &request,
+            subject,
+            &store_watch,
+            &running_manager,
+            &traffic,
+        ))
     });
     let served = hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
-    if let Ok(Err(error)) = tokio::time::timeout(READER_LIFE, served).await {
+    if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, served).await {
         tracing::debug!(%error, "a reader of metrics went away");
     }
 }
@@ -124,19 +129,19 @@ async fn answer(
 fn respond<B>(
     request: &Request<B>,
     subject: Subject,
-    tables: &Tables,
-    bearing: &Bearing,
+    store_watch: &StoreWatch,
+    running_manager: &ManagerWatch,
     traffic: &Traffic,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match request.uri().path() {
         "/metrics" => {
-            let ledger = tables.borrow().clone();
-            let mut text = render(subject, ledger.as_deref());
-            if let (Some(ledger), Some(bearing)) = (ledger, &*bearing.borrow()) {
-                health(&mut text, &ledger, bearing.voter_progress.problems());
-                alerts::render(&mut text, &ledger.state(), &bearing.local.alerts);
+            let store = store_watch.borrow().clone();
+            let mut text = render(subject, store.as_deref());
+            if let (Some(store), Some(running_manager)) = (store, &*running_manager.borrow()) {
+                health(&mut text, &store, running_manager.voter_progress.problems());
+                alerts::render(&mut text, &store.state(), &running_manager.local.alerts);
             }
-            routes::render(&mut text, traffic);
+            crate::ingress::metrics::render(&mut text, traffic);
             (200, text)
         }
         _ => (404, "metrics are at /metrics\n".to_owned()),
@@ -151,7 +156,7 @@ fn respond<B>(
 }
 
 /// The metrics as text (Prometheus exposition format 0.0.4).
-fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
+fn render(subject: Subject, store: Option<&Ledger>) -> String {
     let mut out = String::new();
     let Subject { cluster, node } = subject;
     gauge(
@@ -160,25 +165,25 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
         "Constant 1.",
         [(format!("{{swarm_id=\"{cluster}\",node_id=\"{node}\"}}"), 1)],
     );
-    let is_manager = usize::from(ledger.is_some());
+    let is_manager = usize::from(store.is_some());
     gauge(
         &mut out,
         "swarm_node_manager",
         "1 on managers.",
         [(String::new(), is_manager)],
     );
-    let Some(ledger) = ledger else { return out };
-    let leads = usize::from(ledger.leadership().is_some());
+    let Some(store) = store else { return out };
+    let leads = usize::from(store.leadership().is_some());
     gauge(
         &mut out,
         "swarm_manager_leader",
         "1 on the leader.",
         [(String::new(), leads)],
     );
-    let state = ledger.state();
+    let state = store.state();
     nodes_and_tasks(&mut out, &state);
     objects(&mut out, &state);
-    backups(&mut out, &state);
+    crate::volumes::metrics::render(&mut out, &state);
     let version = usize::try_from(state.version()).unwrap_or(usize::MAX);
     let help = "Transactions applied to the cluster state.";
     gauge(
@@ -190,14 +195,14 @@ fn render(subject: Subject, ledger: Option<&Ledger>) -> String {
     out
 }
 
-fn health(out: &mut String, ledger: &Ledger, mut problems: Vec<Problem>) {
-    problems.extend(ledger.differ_since().map(Problem::TablesDiffer));
+fn health(out: &mut String, store: &Ledger, mut problems: Vec<Problem>) {
+    problems.extend(store.diverged_since().map(Problem::StateDiverged));
     let kinds = problems
         .iter()
         .map(|problem| (format!("{{kind=\"{}\"}}", problem.kind()), 1));
     let help = "1 for each problem that this manager has; `swarmctl cluster status` explains it.";
     gauge(out, "swarm_manager_problem", help, kinds);
-    let level = [(String::new(), ledger.state().feature_level() as usize)];
+    let level = [(String::new(), store.state().feature_level() as usize)];
     gauge(
         out,
         "swarm_manager_feature_level",
@@ -224,13 +229,13 @@ fn nodes_and_tasks(out: &mut String, state: &State) {
         .nodes()
         .iter()
         .filter(|n| n.status.state != NodeState::Down);
-    let troubled = up.filter_map(|n| types::network_status::trouble(n)).count();
+    let unhealthy = up.filter_map(|n| types::network_status::trouble(n)).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
     gauge(
         out,
         "swarm_manager_nodes_network_trouble",
         help,
-        [(String::new(), troubled)],
+        [(String::new(), unhealthy)],
     );
     let tasks = ALL_STATES.map(|s| (format!("{{state=\"{s}\"}}"), state.tasks().count(s)));
     let help = "Tasks by observed state.";
@@ -249,54 +254,12 @@ fn objects(out: &mut String, state: &State) {
     }
 }
 
-fn backups(out: &mut String, state: &State) {
-    let all = control::backup::health(state, manager::clock::now());
-    let labels = |health: &wire::swarm::v1::BackupHealth| {
-        let target = health.target.replace(['"', '\\', '\n'], "_");
-        let (volume, slot) = (&health.volume, health.slot);
-        format!("volume=\"{volume}\",slot=\"{slot}\",target=\"{target}\"")
-    };
-    let times = all.iter().map(|health| {
-        let secs = types::Timestamp(health.last_success_ns).secs();
-        (format!("{{{}}}", labels(health)), secs as usize)
-    });
-    let help = "When the last successful backup began; 0 if there is none.";
-    gauge(
-        out,
-        "swarm_backup_last_success_timestamp_seconds",
-        help,
-        times,
-    );
-    let troubled = all.iter().filter(|health| !health.problem.is_empty());
-    let problems = troubled.map(|h| (format!("{{{},kind=\"{}\"}}", labels(h), h.problem), 1));
-    let help = "1 for each backup that has failed, is overdue or cannot run.";
-    gauge(out, "swarm_backup_problem", help, problems);
-}
-
-/// The lines that precede the series of a metric.
-fn head(out: &mut String, name: &str, kind: &str, help: &str) {
-    // Writing to a string cannot fail.
-    let _infallible = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-}
-
-fn gauge(
-    out: &mut String,
-    name: &str,
-    help: &str,
-    values: impl IntoIterator<Item = (String, usize)>,
-) {
-    head(out, name, "gauge", help);
-    for (labels, value) in values {
-        let _infallible = writeln!(out, "{name}{labels} {value}");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_says_that_it_is_no_manager() {
+    fn worker_reports_that_it_is_not_a_manager() {
         let subject = Subject {
             cluster: ClusterId::MIN,
             node: NodeId::MIN,

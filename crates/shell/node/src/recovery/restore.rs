@@ -1,4 +1,4 @@
-//! A cluster comes back: from a backup, or from what a surviving manager holds.
+//! Restores the cluster state from a backup, and inspects the state of a surviving manager.
 
 mod directory;
 mod identity;
@@ -8,9 +8,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use manager::entropy::SystemEntropy;
-use manager::force;
-use manager::offline::{Replayed, last_entry};
-use manager::survey;
+use manager::force_new_cluster;
+use manager::offline::{ReplayedLog, last_entry};
+use manager::peer_status;
 use pki::files::NodeCredentials;
 use seal::{Key, Protection};
 use storage::StateDir;
@@ -20,17 +20,18 @@ use types::{Availability, NodeId, NodeRole};
 use wire::backup::Header;
 
 use self::directory::Previous;
-use crate::config::{Memory, NodeConfig, RestoreOptions};
+use crate::config::{NodeConfig, RestoreOptions};
 use crate::error::NodeError;
-use crate::identity::{files, found, key_files, skew};
+use crate::identity::{bootstrap, clock_skew, files, key_files};
 use crate::recovery::locked;
+use crate::saved_state::SavedState;
 
-/// What a restore has done, for its operator.
+/// The summary of a restore, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     /// When the backup was taken.
     pub taken_at: String,
-    /// Whether it has made another cluster, for trying the backup.
+    /// Whether the restore was a drill, which creates a separate cluster.
     pub is_drill: bool,
     /// The node that this machine was before and still is.
     pub kept_node: Option<NodeId>,
@@ -38,27 +39,27 @@ pub struct Restored {
     pub replaced: Option<PathBuf>,
 }
 
-/// A backup file, read and checked.
-pub struct Backup {
+/// A verified backup of the cluster state.
+pub struct StateBackup {
     header: Header,
-    tables: State,
+    state: State,
 }
 
-impl Backup {
-    /// Reads one.
+impl StateBackup {
+    /// Reads and verifies a backup file.
     ///
     /// # Errors
-    /// Unless it is whole, of a version that this one knows, and in clear or sealed with `key`.
+    /// If the file is damaged, has an unsupported version, or cannot be decrypted with `key`.
     pub fn read(path: &Path, key: Option<&Key>) -> Result<Self, NodeError> {
         let read = File::open(path)
             .map_err(Into::into)
             .and_then(|file| wire::backup::read(file, key));
         let file = path.display().to_string();
-        let (header, tables) = read.map_err(|why| NodeError::Backup { file, why })?;
-        Ok(Self { header, tables })
+        let (header, state) = read.map_err(|why| NodeError::Backup { file, why })?;
+        Ok(Self { header, state })
     }
 
-    /// What is in it, in lines for a person.
+    /// Returns a human-readable summary.
     pub fn describe(&self) -> String {
         let Header {
             taken_at,
@@ -66,54 +67,61 @@ impl Backup {
             managers,
             ..
         } = &self.header;
-        let (taken_at, managers) = (skew::shown(*taken_at), managers.join(", "));
-        let tables = describe(&self.tables);
-        format!("Taken:     {taken_at} by version {version}\n{tables}\nManagers:  {managers}")
+        let (taken_at, managers) = (clock_skew::format_time(*taken_at), managers.join(", "));
+        let state = describe(&self.state);
+        format!("Taken:     {taken_at} by version {version}\n{state}\nManagers:  {managers}")
     }
 
-    /// Makes the directory that of the only manager of these tables. A refusal changes nothing.
+    /// Restores the backup into `dir`, with this node as the only manager. A failed check changes
+    /// nothing.
     pub(crate) async fn restore(
         &self,
         dir: &StateDir,
         config: &NodeConfig,
-        memory: &mut Memory,
+        saved: &mut SavedState,
         options: RestoreOptions,
     ) -> Result<(NodeCredentials, Restored), NodeError> {
-        let cluster = self.tables.cluster().map(|cluster| cluster.id);
+        let cluster = self.state.cluster().map(|cluster| cluster.id);
         let cluster = cluster.filter(|_| !options.drill);
         let before = Previous::inspect(dir, cluster, config.unlock_key.as_ref(), options.force)?;
         let mut former = BTreeSet::new();
         let (own, seed, availability, kept) = if options.drill {
-            // Tasks of production would call what production calls.
-            let founded = found::generate(Availability::Drain)?;
-            (founded.node, Some(founded.seed), Availability::Drain, None)
+            // Drain the node, because the restored tasks would contact production systems.
+            let new_cluster = bootstrap::generate(Availability::Drain)?;
+            (
+                new_cluster.node,
+                Some(new_cluster.seed),
+                Availability::Drain,
+                None,
+            )
         } else {
             former.extend(self.header.managers.iter().cloned());
-            former.extend(memory.peers().map(|peer| peer.addr));
-            former.remove(&memory.advertise_addr);
+            former.extend(saved.peers().map(|peer| peer.addr));
+            former.remove(&saved.advertise_addr);
             if !options.allow_second_cluster {
                 self.require_lost(&former).await?;
             }
             let remembered = before
                 .remembered
-                .filter(|id| self.tables.nodes().contains(*id));
+                .filter(|id| self.state.nodes().contains(*id));
             let stated = before.node.or(remembered);
-            let kept = identity::of_machine(&self.tables, stated, config).await?;
+            let kept = identity::of_machine(&self.state, stated, config).await?;
             let id = kept.unwrap_or_else(|| NodeId::random(&mut SystemEntropy));
-            let own = found::recertify(&self.tables, id).await?;
+            let own = bootstrap::self_issue(&self.state, id).await?;
             (own, None, config.availability, kept)
         };
-        let tables = manager::backup::adopted(&self.tables, seed.as_ref(), &own, availability);
-        let tables = tables.map_err(|why| NodeError::Identity(why.to_string()))?;
+        let state =
+            manager::state_backup::restored_state(&self.state, seed.as_ref(), &own, availability);
+        let state = state.map_err(|why| NodeError::Identity(why.to_string()))?;
         let replaced = directory::begin(dir, cluster.zip(kept))?;
-        (memory.managers, memory.joined_through) = Default::default();
-        if let Err(error) = self.write(dir, memory, &own, tables, &former) {
+        (saved.managers, saved.joined_through) = Default::default();
+        if let Err(error) = self.write(dir, saved, &own, state, &former) {
             directory::abandon(dir, before.is_empty)?;
             return Err(error);
         }
         directory::finish(dir)?;
         let restored = Restored {
-            taken_at: skew::shown(self.header.taken_at),
+            taken_at: clock_skew::format_time(self.header.taken_at),
             is_drill: options.drill,
             kept_node: kept,
             replaced,
@@ -124,51 +132,54 @@ impl Backup {
     fn write(
         &self,
         dir: &StateDir,
-        memory: &Memory,
+        saved: &SavedState,
         own: &NodeCredentials,
-        tables: State,
+        state: State,
         former: &BTreeSet<String>,
     ) -> Result<(), NodeError> {
-        memory.store(dir)?;
-        if let Some(protection) = tables.cluster().and_then(|c| Protection::of(c)) {
+        saved.store(dir)?;
+        if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
             let adopted = dir.vault().adopt(&protection);
             adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
         }
-        let (id, addr) = (own.identity.node_id, memory.advertise_addr.clone());
-        manager::backup::write_log(dir, &self.header, tables, id, addr)?;
-        manager::former::remember(&dir.raft(), former).map_err(manager::StartError::from)?;
+        let (id, addr) = (own.identity.node_id, saved.advertise_addr.clone());
+        manager::state_backup::write_log(dir, &self.header, state, id, addr)?;
+        manager::former_managers::save(&dir.raft(), former).map_err(manager::StartError::from)?;
         files::store(dir, own)?;
         Ok(dir.bind_cluster(&own.identity.cluster_id.to_string())?)
     }
 
-    /// Asks the former managers, in the name of one of them: they answer no other node.
+    /// Checks that the former managers run no cluster. Uses the ID of one, since they reject other
+    /// nodes.
     async fn require_lost(&self, addrs: &BTreeSet<String>) -> Result<(), NodeError> {
-        let mut nodes = self.tables.nodes().iter();
+        let mut nodes = self.state.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager);
         let Some(former) = former.map(|node| node.id) else {
             return Ok(());
         };
         let dialer = Dialer::member(Credentials::new(
-            found::recertify(&self.tables, former).await?,
+            bootstrap::self_issue(&self.state, former).await?,
         )?);
-        match force::objection(&dialer, addrs, former).await {
+        match force_new_cluster::objection(&dialer, addrs, former).await {
             None => Ok(()),
             Some(alive) => Err(NodeError::NotLost(alive)),
         }
     }
 }
 
-/// What the state directory of a stopped manager holds, in lines for a person.
+/// Returns a human-readable summary of a stopped manager's state.
 ///
 /// # Errors
-/// If the manager runs, is locked with another key than `key`, or has no log that can be read.
+/// If the manager is running, cannot be unlocked with `key`, or has no readable log.
 pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, NodeError> {
     files::must_exist(state_dir)?;
     let dir = StateDir::open(state_dir)?;
     locked::unlock(&dir, key)?;
-    let (last, log) = (last_entry(&dir)?, Replayed::read(&dir)?);
+    let (last, log) = (last_entry(&dir)?, ReplayedLog::read(&dir)?);
     let named = |(id, addr): (String, String)| {
-        let name = id.parse().map_or(id, |id| survey::name(&log.tables, id));
+        let name = id
+            .parse()
+            .map_or(id, |id| peer_status::name(&log.state, id));
         format!("{name} ({addr})").escape_debug().to_string()
     };
     let managers: Vec<_> = log.managers().map(named).collect();
@@ -176,26 +187,26 @@ pub fn describe_survivor(state_dir: &Path, key: Option<&Key>) -> Result<String, 
         "Log:       term {}, index {}, last change {}\n{}\nManagers:  {}",
         last.term,
         last.index,
-        skew::shown(log.tables.time()),
-        describe(&log.tables),
+        clock_skew::format_time(log.state.time()),
+        describe(&log.state),
         managers.join(", ")
     ))
 }
 
-fn describe(tables: &State) -> String {
+fn describe(state: &State) -> String {
     format!(
         "Cluster:   {}, feature level {}\n\
          Objects:   {} nodes, {} services, {} tasks, {} networks, {} secrets, {} configs",
-        tables
+        state
             .cluster()
             .map(|cluster| cluster.id.to_string())
             .unwrap_or_default(),
-        tables.feature_level(),
-        tables.nodes().len(),
-        tables.services().len(),
-        tables.tasks().len(),
-        tables.networks().len(),
-        tables.secrets().len(),
-        tables.configs().len(),
+        state.feature_level(),
+        state.nodes().len(),
+        state.services().len(),
+        state.tasks().len(),
+        state.networks().len(),
+        state.secrets().len(),
+        state.configs().len(),
     )
 }

@@ -1,13 +1,13 @@
-//! Whole nodes against each other: what users and other nodes are promised.
+//! Tests of complete nodes in one process.
 
 mod api;
 mod exec;
 mod identity;
 mod logs;
+mod permissions;
 mod progress;
-mod refusals;
 mod roles;
 mod settings;
-mod standing;
+mod startup_errors;
 mod support;
 mod watch;

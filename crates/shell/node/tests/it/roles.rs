@@ -1,4 +1,4 @@
-//! Managers come and go: promoted, demoted, cut off from their disks, in every position.
+//! Promotion, demotion and loss of the raft log, on leaders and followers.
 
 use std::path::Path;
 
@@ -9,8 +9,8 @@ use wire::api;
 use wire::swarm::v1 as pb;
 
 use crate::support::{
-    Cluster, Machine, create, eventually, node, refused, run, running, service, set_role, soon,
-    spec,
+    Cluster, Machine, assert_refused, create, eventually, node, run, running, service, set_role,
+    spec, with_timeout,
 };
 
 async fn no_log_is_left(worker: &Machine) {
@@ -27,12 +27,12 @@ async fn no_log_is_left(worker: &Machine) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_lost() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let web = create(&mut control, spec("web", 6)).await.unwrap();
     let (mut second, two) = cluster.join("w2", NodeRole::Worker).await;
     let (mut third, three) = cluster.join("w3", NodeRole::Worker).await;
-    // A worker makes its socket only after its first session has begun.
+    // A worker creates its socket only after its first session has begun.
     eventually("the worker has its socket", async || {
         transport::connect_local(&second.socket()).await.ok()
     })
@@ -42,7 +42,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
         .await
         .list_nodes(api::ListNodesRequest::default())
         .await;
-    refused(
+    assert_refused(
         refusal,
         Code::FailedPrecondition,
         "this node is not a manager",
@@ -94,7 +94,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_was_killed_while_it_was_demoted_removes_the_log_when_it_is_back() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     for name in ["raft/log", "raft.retired-1/log"] {
@@ -109,7 +109,7 @@ async fn a_worker_that_was_killed_while_it_was_demoted_removes_the_log_when_it_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_leaders_keeps_everything() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (second, two) = cluster.join("m2", NodeRole::Manager).await;
     let (_third, _) = cluster.join("m3", NodeRole::Manager).await;
@@ -127,7 +127,7 @@ async fn a_change_of_leaders_keeps_everything() {
         .unwrap()
         .into_inner();
     assert_eq!(moved.leader_node_id, to);
-    // Through the former leader, which passes the calls on, and through the new one.
+    // Read through the former leader, which forwards, and through the new one.
     for machine in [&cluster.first, &second] {
         let mut control = machine.control().await;
         assert_eq!(service(&mut control, &web.id).await.spec, web.spec);
@@ -145,12 +145,12 @@ async fn a_change_of_leaders_keeps_everything() {
         node_id: types::NodeId::MIN.to_string(),
     };
     let unknown = client.transfer_leadership(unknown).await;
-    refused(unknown, Code::NotFound, "not a voting manager");
+    assert_refused(unknown, Code::NotFound, "not a voting manager");
 }
 
-/// A manager that is demoted while it is down, and so hears nothing of it, comes back as a worker.
+/// Demotes a stopped manager, and checks that it restarts as a worker.
 async fn demoted_while_down(keeps_its_log: bool) {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (_second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
@@ -181,7 +181,7 @@ async fn demoted_while_down(keeps_its_log: bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_was_demoted_and_lost_its_log_comes_back_as_a_worker() {
-    // As one does that dies between its removal from the log and its new certificate.
+    // This is the state after a crash between leaving the raft group and renewing the certificate.
     demoted_while_down(false).await;
 }
 
@@ -192,7 +192,7 @@ async fn a_manager_that_was_demoted_while_it_was_down_is_ready_as_a_worker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let (_second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
     let id = three.node_id.to_string();
@@ -212,7 +212,8 @@ async fn a_manager_that_lost_its_log_comes_back_as_a_new_member() {
     assert_ne!(before, after);
 }
 
-/// Not by a program: until that runs, its process holds the ports and locks of all other tests.
+/// Avoids spawning `cp`: between fork and exec, the child would hold the other tests' ports and
+/// locks.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -229,7 +230,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_again() {
-    let cluster = Cluster::found().await;
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, _) = cluster.join("m3", NodeRole::Manager).await;
@@ -238,7 +239,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
     let (log, old) = (third.state_dir().join("raft"), third.dir.path().join("old"));
     copy(&log, &old).unwrap();
     third.resume().await;
-    // Without the second one nothing is committed that the third does not have.
+    // With the second manager down, every commit needs the third.
     second.stop().await;
     create(&mut control, spec("web", 1)).await.unwrap();
     second.resume().await;
@@ -249,7 +250,7 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
         Err(error) => error,
         Ok(_) => {
             let ended = third.node.as_mut().unwrap().ended();
-            soon("its end", ended).await.unwrap_err()
+            with_timeout("its end", ended).await.unwrap_err()
         }
     };
     assert!(matches!(error, NodeError::OldCopy(_)), "{error:?}");
@@ -257,8 +258,8 @@ async fn a_manager_with_an_old_copy_of_its_log_stops_for_good_and_asks_to_join_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_more_failure_than_the_managers_bear_is_prevented() {
-    let cluster = Cluster::found().await;
+async fn rejects_a_demotion_that_would_lose_the_quorum() {
+    let cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, three) = cluster.join("m3", NodeRole::Manager).await;
@@ -273,13 +274,13 @@ async fn one_more_failure_than_the_managers_bear_is_prevented() {
     .await;
     let id = three.node_id.to_string();
     let demoted = set_role(&mut control, &id, NodeRole::Worker).await;
-    refused(demoted, Code::FailedPrecondition, "loss of quorum");
+    assert_refused(demoted, Code::FailedPrecondition, "loss of quorum");
     third.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_switched_off_comes_back_with_everything() {
-    let mut cluster = Cluster::found().await;
+    let mut cluster = Cluster::init().await;
     let mut control = cluster.control().await;
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     let (mut third, _) = cluster.join("m3", NodeRole::Manager).await;

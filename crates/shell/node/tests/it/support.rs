@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
-use node::{Node, NodeConfig, NodeError, Ready, Runner, Start};
+use node::{ExecutorSettings, Node, NodeConfig, NodeError, Ready, Start};
 use pki::PrivateKeyPem;
 use pki::files::{CHAIN_FILE, KEY_FILE, NodeCredentials, ROOT_FILE};
 use tonic::transport::Channel;
@@ -22,32 +22,32 @@ use wire::{api, swarm::v1 as pb};
 /// Nothing that a test waits for takes this long on a healthy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at a condition.
-const LOOK_PERIOD: Duration = Duration::from_millis(10);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits until `look` finds something.
-pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+/// Polls until the closure returns a value.
+pub(crate) async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let found = async {
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
-            tokio::time::sleep(LOOK_PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let found = tokio::time::timeout(DEADLINE, found).await;
     found.unwrap_or_else(|_| panic!("it never happened that {what}"))
 }
 
-/// Waits for something that must come.
-pub(crate) async fn soon<T>(what: &str, coming: impl Future<Output = T>) -> T {
+/// Awaits a future, and panics after `DEADLINE`.
+pub(crate) async fn with_timeout<T>(what: &str, coming: impl Future<Output = T>) -> T {
     let came = tokio::time::timeout(DEADLINE, coming).await;
     came.unwrap_or_else(|_| panic!("{what} never came"))
 }
 
-/// The status of a call that must be refused with `code`, for a reason that has `text` in it.
+/// Asserts that a call failed with `code` and a message that contains `text`.
 #[track_caller]
-pub(crate) fn refused<T: std::fmt::Debug>(
+pub(crate) fn assert_refused<T: std::fmt::Debug>(
     result: Result<T, Status>,
     code: Code,
     text: &str,
@@ -58,8 +58,8 @@ pub(crate) fn refused<T: std::fmt::Debug>(
     status
 }
 
-/// An address that nobody else takes, before it is bound or between two starts: each process has a
-/// host of its own in 127.128.0.0/10, and hands out each port once.
+/// Returns an address that stays free even while it is unbound. Each process has its own host in
+/// 127.128.0.0/10, and uses each port once.
 fn own_address() -> SocketAddr {
     static NEXT_PORT: AtomicU16 = AtomicU16::new(11_000);
     let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -107,7 +107,7 @@ impl Machine {
             control_socket: self.socket(),
             executor: Arc::new(SimExecutor::attach(self.engine.clone())),
             plane: Arc::default(),
-            runner: Runner::default(),
+            runner: ExecutorSettings::default(),
             hostname: Some(self.name.clone()),
             labels: Default::default(),
             availability: Availability::Active,
@@ -138,7 +138,7 @@ impl Machine {
     }
 
     pub(crate) async fn start(&mut self, start: Start) -> Ready {
-        let ready = soon("a ready node", self.try_start(start)).await;
+        let ready = with_timeout("a ready node", self.try_start(start)).await;
         ready.unwrap_or_else(|e| panic!("{} does not start: {e}", self.name))
     }
 
@@ -154,7 +154,7 @@ impl Machine {
 
     /// The error of a start that must fail.
     pub(crate) async fn fails(&mut self, start: Start) -> String {
-        let error = soon("a refusal", self.try_start(start)).await;
+        let error = with_timeout("a refusal", self.try_start(start)).await;
         error.expect_err("the start must fail").to_string()
     }
 
@@ -171,7 +171,7 @@ impl Machine {
         ClusterClient::new(self.channel().await)
     }
 
-    /// The credentials on its disk, as somebody who copied them would use them.
+    /// Loads a copy of the node's credentials from its disk.
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         let read = |name| {
             let path = self.state_dir().join("certificates").join(name);
@@ -199,7 +199,7 @@ pub(crate) fn join(token: &str, through: &Machine) -> Start {
     }
 }
 
-/// A cluster: its founder and its tokens.
+/// A cluster's first node and its join tokens.
 pub(crate) struct Cluster {
     pub first: Machine,
     pub ready: Ready,
@@ -208,7 +208,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn found() -> Self {
+    pub(crate) async fn init() -> Self {
         let mut first = Machine::new("m1");
         let ready = first.start(Start::Init).await;
         let (worker_token, manager_token) = ready.join_tokens.clone().expect("join tokens");
@@ -237,7 +237,7 @@ impl Cluster {
     /// Waits until the cluster has this many voters that answer.
     pub(crate) async fn voters(&self, seen_by: &Machine, count: usize) -> Vec<pb::Member> {
         eventually("all managers vote", async || {
-            // The socket is made anew when its node changes roles.
+            // The socket is recreated when the node's role changes.
             let channel = transport::connect_local(&seen_by.socket()).await.ok()?;
             let status = ClusterClient::new(channel)
                 .status(pb::StatusRequest {})
@@ -254,7 +254,7 @@ impl Cluster {
         .await
     }
 
-    /// A channel to the first manager with somebody's credentials.
+    /// Connects to the first manager with the given credentials.
     pub(crate) async fn dial(&self, credentials: Arc<Credentials>) -> Channel {
         let addr = self.first.listen.to_string();
         let channel = Dialer::member(credentials).connect(&addr).await;
@@ -336,7 +336,7 @@ pub(crate) async fn node(control: &mut ControlClient<Channel>, id: &str) -> api:
     reply.into_inner().node.expect("the node")
 }
 
-/// Changes a node's spec, again if it changed meanwhile.
+/// Updates a node's spec, and retries after version conflicts.
 pub(crate) async fn change_node(
     control: &mut ControlClient<Channel>,
     id: &str,
@@ -378,7 +378,7 @@ pub(crate) async fn remove_node(
     control.remove_node(request).await.map(drop)
 }
 
-/// Waits until so many tasks of a service run; returns them.
+/// Waits until `count` tasks of a service are running, and returns them.
 pub(crate) async fn running(
     control: &mut ControlClient<Channel>,
     service: &str,

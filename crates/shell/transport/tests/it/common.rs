@@ -1,5 +1,5 @@
-//! Clusters in one process: authorities, nodes with any kind of certificate, gated servers that say
-//! who called them, and raw HTTP/2 calls.
+//! Test support: CAs, arbitrary node certificates, echo servers behind the authorization layer, and
+//! raw HTTP/2 calls.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -55,9 +55,9 @@ pub(crate) fn cluster(number: u128) -> ClusterId {
     ClusterId::from_u128(number).expect("not zero")
 }
 
-/// What a test wants in a certificate.
+/// The parameters of a test certificate.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct CertificateSpec {
     pub node: u128,
     pub role: NodeRole,
     pub cluster: u128,
@@ -65,9 +65,9 @@ pub(crate) struct Wanted {
     pub validity: Duration,
 }
 
-pub(crate) fn worker(number: u128) -> Wanted {
+pub(crate) fn worker(number: u128) -> CertificateSpec {
     let role = NodeRole::Worker;
-    Wanted {
+    CertificateSpec {
         node: number,
         role,
         cluster: CLUSTER,
@@ -76,8 +76,8 @@ pub(crate) fn worker(number: u128) -> Wanted {
     }
 }
 
-pub(crate) fn manager(number: u128) -> Wanted {
-    Wanted {
+pub(crate) fn manager(number: u128) -> CertificateSpec {
+    CertificateSpec {
         role: NodeRole::Manager,
         ..worker(number)
     }
@@ -87,8 +87,8 @@ pub(crate) fn authority() -> RootCa {
     RootCa::generate(now().minus(HOUR * 48), Serial::new([5; 16])).expect("root")
 }
 
-/// Credentials that trust their own authority; nothing about them is checked.
-pub(crate) fn credentials(ca: &RootCa, wanted: Wanted) -> NodeCredentials {
+/// Returns unverified credentials that trust their own CA.
+pub(crate) fn credentials(ca: &RootCa, wanted: CertificateSpec) -> NodeCredentials {
     let (csr, key) = Csr::generate().expect("request");
     let csr = CheckedCsr::parse(csr.pem().as_bytes()).expect("own request");
     let order = CertificateOrder {
@@ -110,13 +110,13 @@ pub(crate) fn credentials(ca: &RootCa, wanted: Wanted) -> NodeCredentials {
     }
 }
 
-pub(crate) fn shared(ca: &RootCa, wanted: Wanted) -> Arc<Credentials> {
+pub(crate) fn shared(ca: &RootCa, wanted: CertificateSpec) -> Arc<Credentials> {
     Credentials::new(credentials(ca, wanted)).expect("usable for TLS")
 }
 
-/// What a manager knows, set by the test.
+/// A cluster view that the test controls.
 pub(crate) struct View {
-    standings: watch::Sender<u64>,
+    access_changes: watch::Sender<u64>,
     known: Mutex<BTreeMap<NodeId, Standing>>,
     pub leader: watch::Sender<Leader>,
 }
@@ -124,7 +124,7 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn new(leader: Leader) -> Arc<Self> {
         Arc::new(Self {
-            standings: watch::Sender::default(),
+            access_changes: watch::Sender::default(),
             known: Mutex::default(),
             leader: watch::Sender::new(leader),
         })
@@ -139,11 +139,11 @@ impl View {
         })
     }
 
-    /// Changes what the tables say of a node.
-    pub(crate) fn set_standing(&self, node_number: u128, standing: Standing) {
+    /// Sets a node's membership and role.
+    pub(crate) fn set_membership(&self, node_number: u128, membership: Standing) {
         let mut known = self.known.lock().expect("no panic");
-        known.insert(node(node_number), standing);
-        self.standings.send_modify(|version| *version += 1);
+        known.insert(node(node_number), membership);
+        self.access_changes.send_modify(|version| *version += 1);
     }
 }
 
@@ -152,15 +152,15 @@ impl ClusterView for View {
         cluster(CLUSTER)
     }
 
-    /// A node that the test says nothing of has every role that its certificate gives it.
-    fn standing(&self, node_id: NodeId) -> Standing {
+    /// By default, only a node's certificate limits its role.
+    fn membership(&self, node_id: NodeId) -> Standing {
         let known = self.known.lock().expect("no panic");
-        let said = known.get(&node_id).copied();
-        said.unwrap_or(Standing::Known(NodeRole::Manager))
+        let expected = known.get(&node_id).copied();
+        expected.unwrap_or(Standing::Known(NodeRole::Manager))
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        self.standings.subscribe()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        self.access_changes.subscribe()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {
@@ -189,8 +189,8 @@ pub(crate) async fn serve(credentials: Arc<Credentials>, leader: Leader) -> Runn
     serve_with(credentials, leader, echo(name)).await
 }
 
-/// A manager that takes calls and never answers, as one does whose power was cut: what it sends
-/// tells how many it took.
+/// Starts a manager that accepts calls and never responds, as after a power failure. The receiver
+/// counts the calls.
 pub(crate) async fn serve_silently(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -203,7 +203,7 @@ pub(crate) async fn serve_silently(
     (serve_with(credentials, leader, service).await, count)
 }
 
-/// A manager that never reads what tasks print and answers everything else.
+/// Starts a manager that never reads published logs, and echoes all other calls.
 pub(crate) async fn serve_without_reading_logs(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -221,7 +221,7 @@ pub(crate) async fn serve_without_reading_logs(
     serve_with(credentials, leader, service).await
 }
 
-/// A manager that takes only so many calls at one time on one connection.
+/// Starts a manager that allows `calls_max` concurrent calls per connection.
 pub(crate) async fn serve_few(
     credentials: Arc<Credentials>,
     leader: Leader,
@@ -260,10 +260,12 @@ where
         .expect("bind");
     let addr = listener.local_addr();
     let view = View::new(leader);
-    let gate = GateLayer::new(credentials.clone(), view.clone());
+    let authorization = GateLayer::new(credentials.clone(), view.clone());
     let incoming = listener.of_cluster(view.clone()).incoming();
     let closer = incoming.closer();
-    let served = server.layer(gate).serve_with_incoming(service, incoming);
+    let served = server
+        .layer(authorization)
+        .serve_with_incoming(service, incoming);
     let serving = tokio::spawn(served).abort_handle();
     Running {
         addr,
@@ -274,7 +276,8 @@ where
     }
 }
 
-/// Answers every call with its own body, headers that say who served whom, and trailers.
+/// Echoes each request's body, with trailers and with headers that identify the server and the
+/// caller.
 pub(crate) fn echo(
     name: String,
 ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
@@ -322,7 +325,7 @@ pub(crate) fn echo(
     })
 }
 
-/// An answer, read to its end.
+/// A fully read response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub headers: HeaderMap,
@@ -384,12 +387,12 @@ pub(crate) async fn call(channel: &Channel, method: &str) -> Result<Answer, Stat
     send(channel, request(method, Body::empty())).await
 }
 
-/// Everything that is waited for happens within this, or the test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of every wait in these tests.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits for something that must come.
-pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
-    let came = tokio::time::timeout(PATIENCE, coming).await;
+/// Awaits a future, and panics after the timeout.
+pub(crate) async fn with_timeout<T>(coming: impl Future<Output = T>) -> T {
+    let came = tokio::time::timeout(TIMEOUT, coming).await;
     came.expect("it never came")
 }
 
@@ -398,7 +401,7 @@ pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut probe: impl FnMut() -> F,
 ) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = probe().await {
             return found;

@@ -44,7 +44,7 @@ async fn a_listener_shows_its_new_certificate_without_a_restart() {
 }
 
 #[tokio::test]
-async fn a_root_rotation_never_closes_the_door() {
+async fn nodes_can_connect_throughout_a_root_rotation() {
     let (old, new) = (authority(), authority());
     let crossed = old
         .cross_sign(new.certificate_pem(), Serial::new([6; 16]))
@@ -97,7 +97,7 @@ async fn a_root_rotation_never_closes_the_door() {
 }
 
 #[tokio::test]
-async fn roots_that_would_lock_the_node_out_are_not_taken() {
+async fn rejects_roots_that_would_lock_the_node_out() {
     let own = shared(&authority(), worker(7));
     let error = own
         .replace_roots(authority().certificate_pem())
@@ -144,7 +144,7 @@ async fn a_connection_ends_when_its_node_is_removed() {
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let addr = server.addr.to_string();
     let dialers = [7, 8].map(|n| Dialer::member(shared(&ca, worker(n))));
-    // Through a relay that takes one connection, so that the end of that one is seen.
+    // Use a relay for a single connection, to observe when that connection closes.
     let relay = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("bind");
@@ -159,7 +159,7 @@ async fn a_connection_ends_when_its_node_is_removed() {
     let removed = dialers[0].connect(&via).await.expect("connect");
     let other = dialers[1].connect(&addr).await.expect("connect");
     call(&removed, HEARTBEAT).await.expect("before");
-    server.view.set_standing(7, transport::Standing::Removed);
+    server.view.set_membership(7, transport::Standing::Removed);
     let limit = std::time::Duration::from_secs(60);
     tokio::time::timeout(limit, relayed)
         .await

@@ -1,27 +1,28 @@
-//! Holds every read and write of the control API to the user on whose behalf it is made.
+//! Enforces the calling user's permissions on every read and write of the control API.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use control::ControlError;
 use control::access::{self, Masked, Outcome, Principal, Replay};
 use manager_store::clock;
-use manager_store::load::aside;
+use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
 use tonic::Status;
 use types::access::Login;
 
-use super::status::OrRefuse;
+use super::status::OrStatus;
 
-/// Masked states that are kept, for as many different sets of stacks.
+/// The size of the cache of masked states, which has one entry for each set of stacks.
 const MASKED_MAX: usize = 8;
 
-/// The principal of the call that is being answered. Outside of a call there is none.
+/// Returns the principal of the current call. Fails outside a call.
 pub(crate) fn principal(state: &State) -> Result<Principal, Status> {
-    Principal::of(state, transport::current_login()?, clock::now()).or_refuse()
+    Principal::of(state, transport::current_login()?, clock::now()).or_status()
 }
 
-/// Makes an edit for a user. One whose answer they may not have is refused and left in `replay`.
-pub(super) fn judged<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
+/// Runs an edit as a user. If its result could reveal hidden objects, the edit is rejected and
+/// stored in `replay`, to be repeated on the masked state.
+pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError> + Clone>(
     draft: &mut Draft,
     (login, edit): (Option<Login>, F),
     replay: &mut Option<Box<Replay<F>>>,
@@ -43,13 +44,13 @@ struct Entry {
     masked: Masked,
 }
 
-/// The latest masked states. One command reads many times, and a mask that follows an earlier one
-/// costs only the tasks that have changed since.
+/// A cache of masked states. One command reads many times, and updating a cached mask processes
+/// only the tasks that have changed.
 #[derive(Clone, Default)]
 pub struct Masks(Arc<Mutex<Vec<Arc<Entry>>>>);
 
 impl Masks {
-    /// The state as a principal may read it.
+    /// Returns the state that `principal` may read.
     pub fn visible(&self, state: Arc<State>, principal: Principal) -> Arc<State> {
         if principal == Principal::Unrestricted {
             return state;
@@ -60,7 +61,7 @@ impl Masks {
         if let Some(entry) = earlier.as_ref().filter(|e| e.source.ptr_eq(&source)) {
             return entry.masked.state().clone();
         }
-        aside(state.tasks().len(), || {
+        blocking_if_large(state.tasks().len(), || {
             let nothing = Masked::default();
             let base = earlier.as_ref().map_or(&nothing, |entry| &entry.masked);
             let masked = base.follow(&state, &principal);

@@ -1,8 +1,8 @@
-//! The control API: what users and tools ask of the cluster.
+//! The control API, through which users and tools manage the cluster.
 //!
-//! Every call runs on the leader; followers forward. A read first makes sure that the tables
-//! hold every write acknowledged before it began. A write is one transaction: it is checked
-//! against everything in flight and answered when it is committed.
+//! Every call runs on the leader, and followers forward. A read first waits until all previously
+//! acknowledged writes are applied. A write is one transaction: it is validated against the head
+//! and acknowledged when it commits.
 
 pub mod access;
 pub mod status;
@@ -15,29 +15,31 @@ use std::time::Duration;
 
 use control::{ANSWER_BYTES_MAX, ControlError};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Leadership, Ledger, ProposeFailure, WriteError};
-use manager_store::load::aside;
+use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
+use manager_store::{Leadership, Ledger, ProposeFailure, WriteError};
 use prost::Message;
 use store::{Draft, State};
 use tonic::{Response, Status};
 use types::cluster::{ClusterSpec, RootCa};
 
-use status::{refusal, write_status};
+use status::{error_status, write_status};
 
-/// Metadata of the answer to a read: the version of the tables that it was made from.
+/// The response metadata key for the version of the state that was read.
 pub const VERSION_KEY: &str = "swarm-version";
 
-/// How long a write waits for room on the disk before its caller is told.
-const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// How long a write waits for free disk space before it returns an error.
+const DISK_PROBLEM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a call waits before it is told of the managers' problems: `swarmctl` gives up at 10 s.
-const HELD_UP_AFTER: Duration = Duration::from_secs(8);
+/// A call that takes this long fails with the managers' problems, if any. `swarmctl` times out at
+/// 10 s.
+const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
-const DOUBT: &str = "the change was under way and may take effect then: look before trying again";
+const UNKNOWN_OUTCOME_HINT: &str =
+    "the change was under way and may take effect then: look before trying again";
 
-/// Refuses an answer that no client would take.
-fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
+/// Rejects a response that exceeds the clients' size limit.
+fn check_size<R: Message>(answer: R) -> Result<R, ControlError> {
     if answer.encoded_len() <= ANSWER_BYTES_MAX {
         return Ok(answer);
     }
@@ -48,20 +50,20 @@ fn fitting<R: Message>(answer: R) -> Result<R, ControlError> {
 /// Serves the control API of a leader.
 #[derive(Clone)]
 pub struct ControlApi {
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
-    /// What external authorities are shown when they are tried.
+    /// The client certificate for testing external CAs.
     pub(crate) credentials: Option<Arc<transport::Credentials>>,
     /// Knows which managers have which images.
     pub(crate) images: Option<Arc<crate::services::images::Peers>>,
 }
 
 impl ControlApi {
-    /// The control API over a manager's tables.
-    pub fn new(ledger: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
+    /// Creates the service.
+    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
         Self {
-            ledger,
+            store,
             quorum,
             masks: access::Masks::default(),
             credentials: None,
@@ -69,21 +71,21 @@ impl ControlApi {
         }
     }
 
-    /// The newest state as the caller may see it, with all that was acknowledged before this call.
+    /// Performs a linearizable read, and masks the state for the caller.
     pub(crate) async fn read(&self) -> Result<Arc<State>, Status> {
         let state = self.read_unmasked().await?;
         let principal = access::principal(&state)?;
         Ok(self.masks.visible(state, principal))
     }
 
-    /// The same with all secrets, for an answer that holds nothing that a viewer may not see.
+    /// Like `read`, but without masking. The response must contain only what a viewer may see.
     pub(crate) async fn read_unmasked(&self) -> Result<Arc<State>, Status> {
         let read = tokio::select! {
             read = self.quorum.read_barrier() => read,
-            problems = self.held_up() => Err(problems),
+            problems = self.read_stalled() => Err(problems),
         };
-        read.map_err(|why| refusal(ControlError::Read(why)))?;
-        Ok(self.ledger.state())
+        read.map_err(|why| error_status(ControlError::Read(why)))?;
+        Ok(self.store.state())
     }
 
     /// Reads the newest state.
@@ -94,7 +96,8 @@ impl ControlApi {
         self.view_of(usize::MAX, read).await
     }
 
-    /// The same for no more than so many rows, which an index finds: going aside would cost more.
+    /// Like `view`, for an indexed lookup of at most `rows_max` rows, which is cheaper to run
+    /// inline.
     async fn view_of<R>(
         &self,
         rows_max: usize,
@@ -102,8 +105,8 @@ impl ControlApi {
     ) -> Result<Response<R>, Status> {
         let state = self.read().await?;
         let rows = rows_max.min(state.tasks().len() + state.services().len());
-        let answer = aside(rows, || read(&state));
-        let mut answer = Response::new(answer.map_err(refusal)?);
+        let answer = blocking_if_large(rows, || read(&state));
+        let mut answer = Response::new(answer.map_err(error_status)?);
         answer
             .metadata_mut()
             .insert(VERSION_KEY, state.version().into());
@@ -116,18 +119,20 @@ impl ControlApi {
         edit: impl FnOnce(&mut Draft) -> Result<R, ControlError> + Clone,
     ) -> Result<Response<R>, Status> {
         let (login, mut replay) = (transport::current_login()?, None);
-        let edit = |draft: &mut Draft| access::judged(draft, (login, edit), &mut replay);
+        let edit = |draft: &mut Draft| access::authorized_edit(draft, (login, edit), &mut replay);
         let written = tokio::select! {
             biased;
-            written = self.ledger.write_confirmed(edit, |led| self.still_leads(led)) => written,
-            trouble = self.stuck() => return Err(Status::unknown(format!("{trouble}; {DOUBT}"))),
+            written = self.store.write_confirmed(edit, |led| self.still_leads(led)) => written,
+            problem = self.write_stalled() => {
+                return Err(Status::unknown(format!("{problem}; {UNKNOWN_OUTCOME_HINT}")));
+            }
         };
-        // Not before: a mask costs too much to be made while the ledger is locked.
+        // Replay only now, because masking is too expensive to run under the store's lock.
         if let (Err(WriteError::Refused(_)), Some(replay)) = (&written, replay) {
-            let answer = aside(self.ledger.state().tasks().len(), || replay.answer());
-            return answer.map(Response::new).map_err(refusal);
+            let answer = blocking_if_large(self.store.state().tasks().len(), || replay.answer());
+            return answer.map(Response::new).map_err(error_status);
         }
-        let failed = |error| match (error, self.quorum.standing().disk_trouble) {
+        let failed = |error| match (error, self.quorum.raft_status().disk_problem) {
             (WriteError::NotLeader, Some(why)) => WriteError::Log(ProposeFailure::Refused(why)),
             (error, _) => error,
         };
@@ -135,54 +140,54 @@ impl ControlApi {
         written.map(Response::new)
     }
 
-    /// The roots that go with new settings of the cluster, if those concern them.
+    /// Returns the root CA that results from a new cluster spec, if the spec affects it.
     async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
-        let (state, now) = (self.ledger.state(), manager_store::clock::now());
+        let (state, now) = (self.store.state(), manager_store::clock::now());
         let own = self.credentials.as_ref().map(|own| own.current());
-        let shown = own.as_ref().map(|own| own.node());
-        let roots = Box::pin(authority::prepare(
+        let client_credentials = own.as_ref().map(|own| own.node());
+        let roots = Box::pin(authority::prepare_root_change(
             &state,
             change,
-            shown,
+            client_credentials,
             now,
             &mut SystemEntropy,
         ))
         .await;
-        roots.map_err(refusal)
+        roots.map_err(error_status)
     }
 
-    /// Whether this manager leads now as it did in a leadership: a majority says so, and in no
-    /// later term.
+    /// Returns whether a quorum confirms that this manager still leads in the same term.
     async fn still_leads(&self, leadership: Leadership) -> bool {
-        self.quorum.read_barrier().await.is_ok() && self.quorum.standing().term == leadership.term
+        self.quorum.read_barrier().await.is_ok()
+            && self.quorum.raft_status().term == leadership.term
     }
 
-    /// Waits until a call has taken long and some manager knows why.
-    async fn held_up(&self) -> String {
+    /// Waits until a call is overdue and a manager reports a problem. Returns the problems.
+    async fn read_stalled(&self) -> String {
         loop {
-            tokio::time::sleep(HELD_UP_AFTER).await;
+            tokio::time::sleep(STALL_TIMEOUT).await;
             if let Some(problems) =
-                manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+                manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }
         }
     }
 
-    /// The same for a write, or until the disk has had no room for a while: what is under way then
-    /// waits for room. One timer does for both, since every write sets it.
-    async fn stuck(&self) -> String {
+    /// Like `read_stalled`, but also returns if a disk problem persists, which blocks writes in
+    /// flight. Both checks share one timer, because every write starts it.
+    async fn write_stalled(&self) -> String {
         let (mut waited, mut was_full) = (Duration::ZERO, false);
         loop {
-            tokio::time::sleep(STUCK_AFTER / 2).await;
-            waited += STUCK_AFTER / 2;
-            match self.quorum.standing().disk_trouble {
-                Some(trouble) if was_full => return trouble,
-                trouble => was_full = trouble.is_some(),
+            tokio::time::sleep(DISK_PROBLEM_TIMEOUT / 2).await;
+            waited += DISK_PROBLEM_TIMEOUT / 2;
+            match self.quorum.raft_status().disk_problem {
+                Some(problem) if was_full => return problem,
+                problem => was_full = problem.is_some(),
             }
-            if waited >= HELD_UP_AFTER
+            if waited >= STALL_TIMEOUT
                 && let Some(problems) =
-                    manager_store::survey::problems(&self.ledger.state(), &*self.quorum)
+                    manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }

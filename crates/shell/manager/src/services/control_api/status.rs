@@ -1,13 +1,13 @@
-//! How a gRPC client sees that a control call was refused.
+//! Converts errors of the control API to gRPC statuses.
 
 use control::ControlError;
-use manager_store::ledger::{ProposeFailure, WriteError};
+use manager_store::{ProposeFailure, WriteError};
 use store::{ApplyError, Dropped};
 use tonic::{Code, Status};
 use wire::Refusal;
 
-/// What a client sees of a refused call.
-pub fn refusal(e: ControlError) -> Status {
+/// Converts an error to a gRPC status.
+pub fn error_status(e: ControlError) -> Status {
     let code = match &e {
         ControlError::Field(_) | ControlError::Invalid(_) | ControlError::Argument(_) => {
             Code::InvalidArgument
@@ -30,7 +30,7 @@ pub fn refusal(e: ControlError) -> Status {
     Status::new(code, e.to_string())
 }
 
-/// Tools that were written for SwarmKit look for its phrases; they come first in the text.
+/// SwarmKit's phrases come first in each message, because existing tools match on them.
 fn store_status(dropped: &Dropped) -> Status {
     let Dropped::Action(error) = dropped else {
         let text = "the object changed meanwhile; read it again and repeat";
@@ -58,11 +58,11 @@ fn store_status(dropped: &Dropped) -> Status {
     }
 }
 
-/// What a client sees of a write that did not happen.
+/// Converts a write error to a gRPC status.
 pub fn write_status(error: WriteError<ControlError>) -> Status {
     match error {
         WriteError::NotLeader => Status::unavailable("this manager is not the leader; try again"),
-        WriteError::Refused(e) => refusal(e),
+        WriteError::Refused(e) => error_status(e),
         WriteError::TooLarge { .. } => Status::invalid_argument(error.to_string()),
         WriteError::Log(ProposeFailure::Refused(why)) => {
             Status::unavailable(format!("the write was not accepted: {why}"))
@@ -71,17 +71,17 @@ pub fn write_status(error: WriteError<ControlError>) -> Status {
     }
 }
 
-/// Turns a refusal of the rules into what a client sees.
-pub trait OrRefuse<T> {
-    /// The value, or the refusal as a status.
+/// Converts the error of a result to a gRPC status.
+pub trait OrStatus<T> {
+    /// Maps the error with [`error_status`].
     ///
     /// # Errors
-    /// The refusal.
-    fn or_refuse(self) -> Result<T, Status>;
+    /// If `self` is an error.
+    fn or_status(self) -> Result<T, Status>;
 }
 
-impl<T> OrRefuse<T> for Result<T, ControlError> {
-    fn or_refuse(self) -> Result<T, Status> {
-        self.map_err(refusal)
+impl<T> OrStatus<T> for Result<T, ControlError> {
+    fn or_status(self) -> Result<T, Status> {
+        self.map_err(error_status)
     }
 }

@@ -1,4 +1,4 @@
-//! Between the dispatcher's messages and the wire.
+//! Converts the dispatcher's messages to protobuf.
 
 use dispatcher::{
     AssignmentChange, AssignmentKind, Assignments, CallError, Code, Item, ItemId, SessionMessage,
@@ -9,7 +9,7 @@ use types::{NetworkId, Task};
 use wire::api;
 use wire::api::assignment::Item as Choice;
 
-/// Label of a network that every engine has by itself (SwarmKit's).
+/// SwarmKit's label for the networks that are built into every engine.
 const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 
 /// The status that a refused call or an ended stream carries.
@@ -42,7 +42,7 @@ pub(super) fn session_message(message: &SessionMessage) -> api::SessionMessage {
     }
 }
 
-/// Numbers travel as decimal text; before the first message it is empty.
+/// Sequence numbers are sent as decimal strings, and 0 as an empty string.
 fn number(n: u64) -> String {
     if n == 0 { String::new() } else { n.to_string() }
 }
@@ -64,8 +64,8 @@ pub(super) fn assignments(message: &Assignments) -> api::AssignmentsMessage {
 fn change(change: &AssignmentChange) -> api::AssignmentChange {
     use api::assignment_change::AssignmentAction as Action;
     let (choice, action) = match change {
-        AssignmentChange::Update(item) => (given(item), Action::Update),
-        AssignmentChange::Remove(id) => (named(*id), Action::Remove),
+        AssignmentChange::Update(item) => (full_item(item), Action::Update),
+        AssignmentChange::Remove(id) => (item_reference(*id), Action::Remove),
     };
     api::AssignmentChange {
         assignment: Some(api::Assignment { item: Some(choice) }),
@@ -73,39 +73,39 @@ fn change(change: &AssignmentChange) -> api::AssignmentChange {
     }
 }
 
-fn given(item: &Item) -> Choice {
+fn full_item(item: &Item) -> Choice {
     match item {
-        Item::Task(task) => Choice::Task(order(task)),
+        Item::Task(task) => Choice::Task(assigned_task(task)),
         Item::Secret(secret) => Choice::Secret(secret.as_ref().into()),
         Item::Config(config) => Choice::Config(config.as_ref().into()),
     }
 }
 
-/// A task as its node is told of it. Stock engines take log driver and networks from the task
-/// itself and never look for them in its spec.
-fn order(task: &Task) -> api::Task {
-    let (mut order, spec) = (api::Task::from(task), task.spec());
+/// Converts a task for an assignment. Stock engines read the log driver and the networks from the
+/// task itself, never from its spec.
+fn assigned_task(task: &Task) -> api::Task {
+    let (mut assigned, spec) = (api::Task::from(task), task.spec());
     // Routes are the only options that a node needs: it probes and drains the task for them.
-    let labels = &mut order.service_annotations.get_or_insert_default().labels;
+    let labels = &mut assigned.service_annotations.get_or_insert_default().labels;
     for (name, route) in &task.service_spec.options.routes {
         labels.insert(
             format!("{}{name}", types::route::LABEL_PREFIX),
             route.to_string(),
         );
     }
-    if order.log_driver.is_none() {
-        order.log_driver = spec.log_driver.as_ref().map(Into::into);
+    if assigned.log_driver.is_none() {
+        assigned.log_driver = spec.log_driver.as_ref().map(Into::into);
     }
-    if order.networks.is_empty() {
+    if assigned.networks.is_empty() {
         let wanted = spec.networks.iter().map(|n| n.target.as_str());
-        order.networks = wanted.filter_map(node_network).collect();
+        assigned.networks = wanted.filter_map(node_network).collect();
     }
-    order
+    assigned
 }
 
-/// The attachment to a network that every node has by itself; `None` if this is none.
+/// Returns the attachment to a predefined network, or `None` if `name` is not one.
 fn node_network(name: &str) -> Option<api::NetworkAttachment> {
-    // Any id will do that no other network has: engines find these by their names.
+    // Any unique ID works, because engines look these networks up by name.
     let (id, _) = (1..).zip(NODE_NETWORKS).find(|(_, known)| *known == name)?;
     let driver = if name == "none" { "null" } else { name };
     let driver = api::Driver {
@@ -124,7 +124,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
             driver_config: Some(driver.clone()),
             ..Default::default()
         }),
-        // Engines use both drivers without a look whether they are there, and would panic.
+        // Engines dereference both drivers without a nil check, and would panic.
         driver_state: Some(driver),
         ipam: Some(api::IpamOptions {
             driver: Some(api::Driver::default()),
@@ -139,7 +139,7 @@ fn node_network(name: &str) -> Option<api::NetworkAttachment> {
 }
 
 /// A removal names the object by its id alone.
-fn named(id: ItemId) -> Choice {
+fn item_reference(id: ItemId) -> Choice {
     match id {
         ItemId::Task(id) => Choice::Task(api::Task {
             id: id.to_string(),
@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    /// What an agent is sent of a task with this spec.
+    /// Returns the assignment for a task with this spec.
     fn sent(spec: TaskSpec) -> api::Task {
         let service_spec = ServiceSpec {
             task: spec,
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_of_the_node_is_sent_as_an_attachment_that_engines_take_for_their_own() {
+    fn sends_predefined_networks_as_attachments() {
         for (name, driver) in [("bridge", "bridge"), ("host", "host"), ("none", "null")] {
             let wanted = NetworkAttachmentConfig {
                 target: name.to_owned(),

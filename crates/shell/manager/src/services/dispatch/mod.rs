@@ -1,7 +1,7 @@
-//! The leader's side of all agents: carries the dispatcher's inputs and effects.
+//! Runs the dispatcher on the leader: feeds it inputs and executes its effects.
 //!
-//! One task owns the dispatcher for one term. Streams have room for one message; the dispatcher
-//! is told when it was taken, so that a slow agent is sent the newest state and never a backlog.
+//! One task owns the dispatcher for one leadership. Each stream buffers one message and notifies
+//! the dispatcher when it is read, so a slow agent receives the latest state and never a backlog.
 
 mod convert;
 mod rpc;
@@ -22,8 +22,8 @@ use futures_util::stream::FuturesUnordered;
 use leadership::member::announced;
 use manager_store::clock::{Steady, sleep_until};
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::{Cursor, FeedItem, Leadership, Ledger, Proposal};
 use manager_store::quorum::{BoxFuture, Quorum};
+use manager_store::{Cursor, FeedItem, Leadership, Ledger, Proposal};
 use store::{Change, State};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -34,17 +34,17 @@ use wire::api;
 
 use streams::Streams;
 
-/// Calls waiting for the dispatcher. It answers in microseconds; a full queue makes callers wait.
+/// The capacity of the call queue. Calls take microseconds, and a full queue blocks callers.
 const CALLS_QUEUE: usize = 1_024;
 
-/// How often the managers are looked at, beside every change: their list, and which are silent.
+/// The polling interval for the list of managers and their reachability.
 const MANAGERS_PERIOD: std::time::Duration = std::time::Duration::from_secs(1);
 
 type SessionOut = mpsc::Sender<Result<api::SessionMessage, Status>>;
 type AssignmentsOut = mpsc::Sender<Result<api::AssignmentsMessage, Status>>;
 type Reply = oneshot::Sender<Result<Answer, CallError>>;
 
-/// What an agent's call asks of the dispatcher.
+/// An agent's call to the dispatcher.
 enum Command {
     Session {
         node: NodeId,
@@ -86,12 +86,12 @@ pub struct DispatchApi {
 }
 
 impl DispatchApi {
-    /// Serves nobody yet.
+    /// Creates the service. It rejects calls until it is opened.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The same for a manager that was restored or forced just now: workers may be slow to find it.
+    /// Like `new`, after a restore or a forced new cluster. Workers get extra time to reconnect.
     pub fn after_recovery() -> Self {
         Self {
             recovered_at: Some(Instant::now()),
@@ -110,83 +110,82 @@ impl DispatchApi {
             .ok_or_else(|| Status::unavailable("this manager is not the leader"))
     }
 
-    /// Begins to take calls; they wait until [`DispatchApi::lead`] answers them.
-    pub fn open(&self) -> (Calls, Uninstall) {
+    /// Starts to queue calls for [`DispatchApi::lead`].
+    pub fn open(&self) -> (Calls, ServiceGuard) {
         let (calls, queue) = mpsc::channel(CALLS_QUEUE);
         self.install(Some(calls));
         let calls = Calls {
             queue,
             recovered_at: self.recovered_at,
         };
-        (calls, Uninstall(self.clone()))
+        (calls, ServiceGuard(self.clone()))
     }
 
     /// Runs the dispatcher of a leadership until it is dropped.
     pub async fn lead(
         calls: Calls,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         managers: Managers,
         leadership: Leadership,
         own: NodeId,
     ) {
-        if let Some(clock) = ledger.clock(leadership) {
-            let mut owner = Owner::new(ledger, managers, (leadership, clock), own);
+        if let Some(clock) = store.clock(leadership) {
+            let mut driver = Driver::new(store, managers, (leadership, clock), own);
             if let Some(at) = calls.recovered_at {
-                owner.core.follow_recovery(at.elapsed(), &owner.view);
+                driver.core.follow_recovery(at.elapsed(), &driver.view);
             }
-            owner.run(calls).await;
+            driver.run(calls).await;
         }
     }
 }
 
-/// The managers that agents are told of. A change is told at once: an agent that knows too few may
-/// not find the next leader.
+/// The managers that are announced to agents. Changes are sent at once, because an agent with an
+/// incomplete list may not find the next leader.
 pub struct Managers {
     quorum: Arc<dyn Quorum>,
     changes: watch::Receiver<Arc<Membership>>,
 }
 
 impl Managers {
-    /// The voters of a quorum, looked at again with every change.
+    /// Tracks the voters of `quorum`.
     pub fn new(quorum: Arc<dyn Quorum>, changes: watch::Receiver<Arc<Membership>>) -> Self {
         Self { quorum, changes }
     }
 
-    /// The voters, and the nodes whose managers did not answer lately.
-    fn look(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
+    /// Returns the voters, and the nodes whose managers are unreachable.
+    fn current(&self) -> (Arc<[Manager]>, BTreeSet<NodeId>) {
         let members = self.quorum.members();
         let silent = members.iter().filter(|m| !m.reachable && !m.leader);
         (announced(&members), silent.map(|m| m.node_id).collect())
     }
 }
 
-/// Calls of agents to the leader.
+/// The queue of agents' calls.
 pub struct Calls {
     queue: mpsc::Receiver<Command>,
     recovered_at: Option<Instant>,
 }
 
-/// Ends service when leadership ends, however it ends.
-pub struct Uninstall(DispatchApi);
+/// Closes the service when dropped, at the end of a leadership.
+pub struct ServiceGuard(DispatchApi);
 
-impl Drop for Uninstall {
+impl Drop for ServiceGuard {
     fn drop(&mut self) {
         self.0.install(None);
     }
 }
 
-/// An assignments stream that waits for the majority to confirm that this manager leads. Without
-/// it, a leader that was deposed and does not know it yet would send an old complete set, and the
-/// agent would stop what is not in it.
-struct Opening {
+/// An assignments stream that waits for a read barrier. Without the barrier, a deposed leader could
+/// send a stale complete set, and the agent would stop the tasks that are missing from it.
+struct PendingAssignments {
     node: NodeId,
     session: String,
     out: AssignmentsOut,
     confirmed: Result<(), String>,
 }
 
-struct Owner {
-    ledger: Arc<Ledger>,
+struct Driver {
+    store: Arc<Ledger>,
     members: Managers,
     leadership: Leadership,
     core: Dispatcher,
@@ -196,26 +195,26 @@ struct Owner {
     streams: Streams,
     calls: std::collections::BTreeMap<CallId, Reply>,
     settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
-    opening: FuturesUnordered<BoxFuture<'static, Opening>>,
+    opening: FuturesUnordered<BoxFuture<'static, PendingAssignments>>,
     next_call: u64,
 }
 
-impl Owner {
+impl Driver {
     fn new(
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         members: Managers,
         (leadership, clock): (Leadership, Steady),
         own: NodeId,
     ) -> Self {
-        let (view, cursor) = ledger.subscribe();
+        let (view, cursor) = store.subscribe();
         let leader_info = LeaderInfo {
             term: leadership.term,
             node: own,
-            managers: members.look().0,
+            managers: members.current().0,
         };
         let core = Dispatcher::new(leader_info, &view, clock.now());
         Self {
-            ledger,
+            store,
             members,
             leadership,
             core,
@@ -239,8 +238,8 @@ impl Owner {
                     Some(command) => self.command(command),
                     None => return,
                 },
-                news = self.cursor.next() => match news {
-                    Some(news) => self.news(news),
+                update = self.cursor.next() => match update {
+                    Some(update) => self.apply_update(update),
                     None => return,
                 },
                 Some(opening) = self.opening.next() => self.open_assignments(opening),
@@ -259,8 +258,8 @@ impl Owner {
         }
     }
 
-    fn news(&mut self, news: FeedItem) {
-        match news {
+    fn apply_update(&mut self, update: FeedItem) {
+        match update {
             FeedItem::Commits(commits, state) => {
                 self.view = state;
                 for commit in commits {
@@ -276,7 +275,7 @@ impl Owner {
     }
 
     fn check_managers(&mut self) {
-        let (managers, silent) = self.members.look();
+        let (managers, silent) = self.members.current();
         self.feed(Input::Managers(managers));
         self.feed(Input::Silent(silent));
     }
@@ -297,7 +296,7 @@ impl Owner {
                     node,
                     description,
                     session,
-                    addr: whereabouts(&self.members.quorum.members(), node, addr),
+                    addr: node_address(&self.members.quorum.members(), node, addr),
                     machine,
                 })
             }
@@ -341,7 +340,7 @@ impl Owner {
         let quorum = self.members.quorum.clone();
         self.opening.push(Box::pin(async move {
             let confirmed = quorum.read_barrier().await;
-            Opening {
+            PendingAssignments {
                 node,
                 session,
                 out,
@@ -350,8 +349,8 @@ impl Owner {
         }));
     }
 
-    fn open_assignments(&mut self, opening: Opening) {
-        let Opening {
+    fn open_assignments(&mut self, opening: PendingAssignments) {
+        let PendingAssignments {
             node,
             session,
             out,
@@ -362,7 +361,7 @@ impl Owner {
             let _gone = out.try_send(Err(Status::unavailable(why)));
             return;
         }
-        // The majority confirmed what is applied by now: the set must hold it.
+        // The complete set must include everything up to the read barrier.
         self.catch_up();
         let stream = self.streams.add_assignments(out);
         self.feed(Input::OpenAssignments {
@@ -373,8 +372,8 @@ impl Owner {
     }
 
     fn catch_up(&mut self) {
-        while let Some(news) = self.cursor.try_next() {
-            self.news(news);
+        while let Some(update) = self.cursor.try_next() {
+            self.apply_update(update);
         }
     }
 
@@ -387,15 +386,15 @@ impl Owner {
     fn feed(&mut self, input: Input) {
         let now = self.clock.now();
         for effect in self.core.handle(input, &self.view, now, &mut SystemEntropy) {
-            self.carry_out(effect);
+            self.execute(effect);
         }
     }
 
-    fn carry_out(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Answer { call, result } => {
                 if let Some(reply) = self.calls.remove(&call) {
-                    // The caller may have gone; its answer goes with it.
+                    // The caller may have disconnected.
                     let _gone = reply.send(result);
                 }
             }
@@ -419,7 +418,7 @@ impl Owner {
                 self.streams.close(stream, convert::status(&error));
             }
             Effect::Propose { batch, plan } => {
-                let proposals = self.ledger.propose_plan(self.leadership, plan);
+                let proposals = self.store.propose_plan(self.leadership, plan);
                 self.settling
                     .push(Box::pin(settle(batch, proposals.map(|(p, _)| p))));
             }
@@ -427,8 +426,7 @@ impl Owner {
     }
 }
 
-/// Logs that a node went or came back. A change of leaders, after which all nodes are unknown for a
-/// moment, is neither.
+/// Logs when a node goes down or returns. The unknown state after a leader change is not logged.
 fn log_presence(change: &Change) {
     let Change::Node(diff) = change else { return };
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
@@ -446,9 +444,9 @@ fn log_presence(change: &Change) {
     }
 }
 
-/// Where a node is that calls from `addr`. The agent of a manager calls it on loopback, which would
-/// say nothing of the node: the address that its manager is known by does.
-fn whereabouts(members: &[Member], node: NodeId, addr: String) -> String {
+/// Returns the address to record for a node that calls from `addr`. A manager's agent connects over
+/// loopback, so its raft address is used instead.
+fn node_address(members: &[Member], node: NodeId, addr: String) -> String {
     let ip = addr.parse::<IpAddr>();
     if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {
         return addr;
@@ -474,7 +472,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_whose_agent_calls_on_loopback_is_where_its_manager_is() {
+    fn replaces_a_managers_loopback_address_with_its_raft_address() {
         let member = |addr: &str| Member {
             raft_id: 1,
             node_id: NodeId::MIN,
@@ -484,7 +482,8 @@ mod tests {
             reachable: true,
             match_index: 0,
         };
-        let at = |members: &[Member], node, addr: &str| whereabouts(members, node, addr.to_owned());
+        let at =
+            |members: &[Member], node, addr: &str| node_address(members, node, addr.to_owned());
         let members = [member("10.0.0.1:2377")];
         for loopback in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
             assert_eq!(at(&members, NodeId::MIN, loopback), "10.0.0.1");

@@ -18,21 +18,21 @@ use wire::api::dispatcher_server::Dispatcher;
 
 use super::{Command, DispatchApi, Reply, convert};
 
-/// The host that the agent calls from, as the first manager saw it.
+/// Returns the agent's IP address, as seen by the manager that it connected to.
 fn host<T>(request: &Request<T>) -> Result<String, Status> {
     let addr = Caller::of(request)?.remote_addr;
     Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
 }
 
 impl DispatchApi {
-    async fn hand_over(&self, command: Command) -> Result<(), Status> {
+    async fn enqueue(&self, command: Command) -> Result<(), Status> {
         let sent = self.calls()?.send(command).await;
         sent.map_err(|_| Status::unavailable("this manager is no longer the leader"))
     }
 
-    async fn ask(&self, command: impl FnOnce(Reply) -> Command) -> Result<Answer, Status> {
+    async fn request(&self, command: impl FnOnce(Reply) -> Command) -> Result<Answer, Status> {
         let (reply, answer) = oneshot::channel();
-        self.hand_over(command(reply)).await?;
+        self.enqueue(command(reply)).await?;
         match answer.await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(convert::status(&error)),
@@ -41,14 +41,13 @@ impl DispatchApi {
     }
 }
 
-/// What agents are told when the leadership ends: SwarmKit's code and phrase, upon which stock
-/// engines and our own agents look for the next leader at once.
+/// The status at the end of a leadership. SwarmKit's code and phrase make stock engines and our
+/// agents reconnect at once.
 fn stopped() -> Status {
     Status::aborted("dispatcher is stopped: this manager no longer leads")
 }
 
-/// What an agent is sent, and the reason when nothing more comes because the dispatcher is gone. A
-/// stream that ends with an error of its own ends there.
+/// Streams `messages`, followed by the `stopped` status. An earlier error ends the stream first.
 fn until_stopped<T: Send + 'static>(
     messages: mpsc::Receiver<Result<T, Status>>,
 ) -> BoxStream<'static, Result<T, Status>> {
@@ -56,11 +55,11 @@ fn until_stopped<T: Send + 'static>(
     ReceiverStream::new(messages).chain(end).boxed()
 }
 
-/// Largest description of a node: far above what engines say of themselves, far below what one
-/// transaction takes.
+/// The size limit of a node description: far above real ones, and far below that of a transaction.
 const DESCRIPTION_BYTES_MAX: usize = 256 << 10;
 
-/// Most bytes of a text in a task's status. It is kept for every task, and shown in one line.
+/// The size limit of a message in a task status, which is stored for every task and shown on one
+/// line.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 fn shorten(text: &mut String) {
@@ -69,9 +68,9 @@ fn shorten(text: &mut String) {
     }
 }
 
-/// Updates that can be read; an unreadable one is skipped, for an error would end the session of
-/// a stock engine.
-fn readable(
+/// Decodes status updates. Invalid ones are skipped, because an error would end a stock engine's
+/// session.
+fn decode_updates(
     updates: Vec<api::update_task_status_request::TaskStatusUpdate>,
     metadata: &tonic::metadata::MetadataMap,
 ) -> Vec<(TaskId, TaskStatus)> {
@@ -83,7 +82,7 @@ fn readable(
         shorten(&mut status.err);
         match TaskStatus::try_from(status) {
             Ok(mut status) => {
-                once_each(&mut status.ports);
+                dedup_ports(&mut status.ports);
                 status.stated_reason = reason;
                 Some((id, status))
             }
@@ -96,8 +95,8 @@ fn readable(
     updates.into_iter().zip(reasons).filter_map(read).collect()
 }
 
-/// A Docker Engine reports a published port once for each address family, in equal words.
-fn once_each(ports: &mut Vec<PortConfig>) {
+/// Docker Engine reports an identical entry for each address family of a published port.
+fn dedup_ports(ports: &mut Vec<PortConfig>) {
     let mut seen = Vec::with_capacity(ports.len());
     ports.retain(|port| {
         let is_new = !seen.contains(port);
@@ -132,7 +131,7 @@ impl Dispatcher for DispatchApi {
             .transpose();
         let description = description.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let (out, stream) = mpsc::channel(1);
-        self.hand_over(Command::Session {
+        self.enqueue(Command::Session {
             node,
             description: description.map(Arc::new),
             session: request.session_id,
@@ -170,7 +169,7 @@ impl Dispatcher for DispatchApi {
                 reply,
             },
         };
-        match self.ask(command).await? {
+        match self.request(command).await? {
             Answer::Heartbeat { period } => Ok(Response::new(api::HeartbeatResponse {
                 period: Some(wire::convert::duration(period)),
             })),
@@ -184,8 +183,11 @@ impl Dispatcher for DispatchApi {
     ) -> Result<Response<api::UpdateTaskStatusResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (metadata, _, request) = request.into_parts();
-        let (session, updates) = (request.session_id, readable(request.updates, &metadata));
-        self.ask(|reply| Command::Status {
+        let (session, updates) = (
+            request.session_id,
+            decode_updates(request.updates, &metadata),
+        );
+        self.request(|reply| Command::Status {
             node,
             session,
             updates,
@@ -223,7 +225,7 @@ impl Dispatcher for DispatchApi {
         let node = Caller::of(&request)?.node_id()?;
         let session = request.into_inner().session_id;
         let (out, stream) = mpsc::channel(1);
-        self.hand_over(Command::Assignments { node, session, out })
+        self.enqueue(Command::Assignments { node, session, out })
             .await?;
         Ok(Response::new(until_stopped(stream)))
     }

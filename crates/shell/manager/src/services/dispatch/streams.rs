@@ -1,4 +1,4 @@
-//! The open streams of agents: each has room for one message, and says when there is room again.
+//! The open streams to agents. Each buffers one message, and signals when it can take the next.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ type Item<T> = Result<T, Status>;
 enum SendPermit {
     Session(OwnedPermit<Item<api::SessionMessage>>),
     Assignments(OwnedPermit<Item<api::AssignmentsMessage>>),
-    /// The agent has gone.
+    /// The agent has disconnected.
     Gone,
 }
 
@@ -25,30 +25,30 @@ impl SendPermit {
     /// Ends the stream with an error.
     fn end(self, status: Status) {
         match self {
-            Self::Session(room) => drop(room.send(Err(status))),
-            Self::Assignments(room) => drop(room.send(Err(status))),
+            Self::Session(permit) => drop(permit.send(Err(status))),
+            Self::Assignments(permit) => drop(permit.send(Err(status))),
             Self::Gone => {}
         }
     }
 }
 
-/// Open streams by number.
+/// The open streams, by ID.
 #[derive(Default)]
 pub(super) struct Streams {
     /// Streams that can take a message.
-    rooms: BTreeMap<StreamId, SendPermit>,
-    /// Streams that end when their last message was taken.
+    permits: BTreeMap<StreamId, SendPermit>,
+    /// Streams to close after their buffered message is read.
     ending: BTreeMap<StreamId, Status>,
-    /// Streams whose message was not taken yet.
+    /// Streams whose buffered message is unread.
     waiting: FuturesUnordered<BoxFuture<'static, (StreamId, SendPermit)>>,
-    /// Each is done when nobody reads a stream any more, also one that nothing is sent on.
+    /// Each future completes when its stream's receiver is dropped, even if the stream is idle.
     unread: FuturesUnordered<BoxFuture<'static, StreamId>>,
     next: u64,
 }
 
 impl Streams {
     pub(super) fn add_session(&mut self, out: SessionOut) -> StreamId {
-        let id = self.fresh(&out);
+        let id = self.register(&out);
         self.insert(
             id,
             out.try_reserve_owned()
@@ -57,7 +57,7 @@ impl Streams {
     }
 
     pub(super) fn add_assignments(&mut self, out: AssignmentsOut) -> StreamId {
-        let id = self.fresh(&out);
+        let id = self.register(&out);
         self.insert(
             id,
             out.try_reserve_owned()
@@ -65,7 +65,7 @@ impl Streams {
         )
     }
 
-    fn fresh<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
+    fn register<T: Send + 'static>(&mut self, out: &Sender<T>) -> StreamId {
         self.next += 1;
         let (id, out) = (StreamId(self.next), out.clone());
         self.unread.push(Box::pin(async move {
@@ -75,24 +75,24 @@ impl Streams {
         id
     }
 
-    fn insert(&mut self, id: StreamId, room: SendPermit) -> StreamId {
-        self.rooms.insert(id, room);
+    fn insert(&mut self, id: StreamId, permit: SendPermit) -> StreamId {
+        self.permits.insert(id, permit);
         id
     }
 
     pub(super) fn send_session(&mut self, id: StreamId, message: api::SessionMessage) {
-        match self.rooms.remove(&id) {
-            Some(SendPermit::Session(room)) => {
-                self.wait(id, room.send(Ok(message)), SendPermit::Session)
+        match self.permits.remove(&id) {
+            Some(SendPermit::Session(permit)) => {
+                self.wait(id, permit.send(Ok(message)), SendPermit::Session)
             }
             other => self.gone(id, other),
         }
     }
 
     pub(super) fn send_assignments(&mut self, id: StreamId, message: api::AssignmentsMessage) {
-        match self.rooms.remove(&id) {
-            Some(SendPermit::Assignments(room)) => {
-                self.wait(id, room.send(Ok(message)), SendPermit::Assignments);
+        match self.permits.remove(&id) {
+            Some(SendPermit::Assignments(permit)) => {
+                self.wait(id, permit.send(Ok(message)), SendPermit::Assignments);
             }
             other => self.gone(id, other),
         }
@@ -102,48 +102,52 @@ impl Streams {
         &mut self,
         id: StreamId,
         out: Sender<Item<T>>,
-        room: fn(OwnedPermit<Item<T>>) -> SendPermit,
+        permit: fn(OwnedPermit<Item<T>>) -> SendPermit,
     ) {
         self.waiting.push(Box::pin(async move {
-            (id, out.reserve_owned().await.map_or(SendPermit::Gone, room))
+            (
+                id,
+                out.reserve_owned().await.map_or(SendPermit::Gone, permit),
+            )
         }));
     }
 
-    fn gone(&mut self, id: StreamId, room: Option<SendPermit>) {
+    fn gone(&mut self, id: StreamId, permit: Option<SendPermit>) {
         debug_assert!(
-            matches!(room, Some(SendPermit::Gone)),
+            matches!(permit, Some(SendPermit::Gone)),
             "one message at a time on {id:?}"
         );
         self.waiting
             .push(Box::pin(std::future::ready((id, SendPermit::Gone))));
     }
 
-    /// Ends a stream with an error, which comes after the message that was not taken yet.
+    /// Closes a stream with an error, which follows any buffered message.
     pub(super) fn close(&mut self, id: StreamId, status: Status) {
-        match self.rooms.remove(&id) {
-            Some(room) => room.end(status),
+        match self.permits.remove(&id) {
+            Some(permit) => permit.end(status),
             None => drop(self.ending.insert(id, status)),
         }
     }
 
-    /// The next stream whose message was taken (true) or whose agent has gone (false).
+    /// Waits for a stream that can take a message (`true`) or whose agent has disconnected
+    /// (`false`).
     pub(super) async fn next_ready(&mut self) -> (StreamId, bool) {
         loop {
-            // A stream that has room again is among the rooms before its end is looked at.
-            let (id, room) = tokio::select! {
+            // Biased, so that a stream gets its permit back before its closure is handled.
+            let (id, permit) = tokio::select! {
                 biased;
                 Some(taken) = self.waiting.next() => taken,
-                Some(id) = self.unread.next() => match self.rooms.remove(&id) {
+                Some(id) = self.unread.next() => match self.permits.remove(&id) {
                     Some(_) => (id, SendPermit::Gone),
                     None => continue,
                 },
                 else => std::future::pending().await,
             };
-            match (self.ending.remove(&id), room) {
-                (Some(status), room) => room.end(status),
+            match (self.ending.remove(&id), permit) {
+                (Some(status), permit) => permit.end(status),
                 (None, SendPermit::Gone) => return (id, false),
-                (None, room) => {
-                    self.rooms.insert(id, room);
+                (None, permit) => {
+                    self.permits.insert(id, permit);
                     return (id, true);
                 }
             }
@@ -177,11 +181,11 @@ mod tests {
             () = ended => {}
             (id, _) = streams.next_ready() => panic!("{id:?} is closed already"),
         }
-        assert!(streams.rooms.is_empty() && streams.ending.is_empty());
+        assert!(streams.permits.is_empty() && streams.ending.is_empty());
     }
 
     #[tokio::test]
-    async fn nothing_is_kept_of_a_stream_that_was_closed() {
+    async fn closed_stream_leaves_no_state() {
         let mut streams = Streams::default();
         let (out, mut agent) = mpsc::channel(1);
         let id = streams.add_session(out);
@@ -190,27 +194,29 @@ mod tests {
         // As the server does with a stream that has ended with an error.
         drop(agent);
         assert_eq!(streams.next_ready().now_or_never(), None);
-        assert!(streams.rooms.is_empty() && streams.ending.is_empty() && streams.unread.is_empty());
+        assert!(
+            streams.permits.is_empty() && streams.ending.is_empty() && streams.unread.is_empty()
+        );
     }
 
     #[tokio::test]
-    async fn an_agent_that_has_gone_is_noticed_although_nothing_is_sent() {
+    async fn detects_a_disconnect_on_an_idle_stream() {
         let mut streams = Streams::default();
         let (out, agent) = mpsc::channel(1);
         let id = streams.add_session(out);
         drop(agent);
         assert_eq!(streams.next_ready().now_or_never(), Some((id, false)));
-        assert!(streams.rooms.is_empty());
+        assert!(streams.permits.is_empty());
     }
 
     #[tokio::test]
-    async fn an_agent_that_has_gone_is_noticed_at_the_next_message() {
+    async fn detects_a_disconnect_at_the_next_message() {
         let mut streams = Streams::default();
         let (out, agent) = mpsc::channel(1);
         let id = streams.add_session(out);
         drop(agent);
         streams.send_session(id, message("a"));
         assert_eq!(streams.next_ready().await, (id, false));
-        assert!(streams.rooms.is_empty());
+        assert!(streams.permits.is_empty());
     }
 }

@@ -32,7 +32,7 @@ const PARTIAL: &str = "partial-";
 pub(super) struct Files {
     dir: PathBuf,
     partials: AtomicU64,
-    /// How often somebody has begun to rely on the files that exist.
+    /// Counts the calls of `claim`, each of which relies on the existing files.
     claims: Mutex<u64>,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn disk_error(error: io::Error) -> Status {
 }
 
 impl Files {
-    /// Opens the directory, and deletes what was being written when the process ended.
+    /// Opens the directory, and deletes partial files from an earlier run.
     pub(super) fn open(dir: PathBuf) -> Self {
         for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(PARTIAL) {
@@ -99,26 +99,26 @@ impl Files {
         fs::metadata(self.path(blob)).is_ok_and(|found| found.len() == blob.size_bytes)
     }
 
-    /// The blobs that are missing, if there is room for them. No deletion that was decided before
-    /// this call removes one of the others.
+    /// Returns the missing blobs, or an error if they would not fit on the disk. Also cancels
+    /// pending deletions, so that the other blobs remain.
     pub(super) fn claim(&self, blobs: &BTreeSet<Blob>) -> Result<Vec<Blob>, Status> {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner) += 1;
         let missing: Vec<_> = blobs.iter().copied().filter(|b| !self.has(*b)).collect();
         if !missing.is_empty() {
             let sizes = missing.iter().map(|blob| blob.size_bytes);
-            self.require_room(sizes.fold(0, u64::saturating_add))?;
+            self.require_free_space(sizes.fold(0, u64::saturating_add))?;
         }
         Ok(missing)
     }
 
-    /// To be read before deciding on a deletion, for [`Self::delete`].
+    /// Returns the claim count. Read it before deciding to call [`Self::delete`].
     pub(super) fn claims(&self) -> u64 {
         *self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Deletes a blob unless there were claims since. Returns whether there were none.
+    /// Deletes a blob if the claim count is still `claims`, and returns whether it was.
     pub(super) fn delete(&self, blob: Blob, claims: u64) -> bool {
-        // The blocks of an open file are freed when it is closed, which is after the lock.
+        // Keep the file open, so that its blocks are freed outside the lock.
         let _open = File::open(self.path(blob));
         let now = self.claims.lock().unwrap_or_else(PoisonError::into_inner);
         if *now == claims {
@@ -127,7 +127,7 @@ impl Files {
         *now == claims
     }
 
-    fn require_room(&self, needed_bytes: u64) -> Result<(), Status> {
+    fn require_free_space(&self, needed_bytes: u64) -> Result<(), Status> {
         let created = DirBuilder::new().mode(0o700).create(&self.dir);
         if let (Ok(()), Some(parent)) = (created, self.dir.parent()) {
             storage::sync_dir(parent).map_err(disk_error)?;
@@ -149,7 +149,7 @@ impl Files {
     }
 
     pub(super) fn partial(&self) -> Result<Partial<'_>, Status> {
-        self.require_room(1)?;
+        self.require_free_space(1)?;
         let number = self.partials.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{PARTIAL}{number}"));
         let mut options = File::options();
@@ -163,7 +163,7 @@ impl Files {
     }
 
     pub(super) fn writer(&self, blob: Blob) -> Result<Writer<'_>, Status> {
-        self.require_room(blob.size_bytes)?;
+        self.require_free_space(blob.size_bytes)?;
         Ok(Writer {
             partial: self.partial()?,
             blob,
@@ -195,7 +195,7 @@ impl Partial<'_> {
             self.unsynced_bytes = 0;
             self.file.sync_data().map_err(disk_error)?;
             // Others write to the same disk.
-            self.files.require_room(1)?;
+            self.files.require_free_space(1)?;
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_that_a_push_counts_on_survives_a_deletion_decided_before() {
+    fn claim_cancels_a_pending_deletion() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::open(dir.path().to_owned());
         store(&files, CONTENT).unwrap();
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_fill_the_disk_is_refused_before_it_is_sent() {
+    fn rejects_blobs_that_would_fill_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let size_bytes = storage::available_bytes(dir.path()).unwrap();
         let large = [Blob {

@@ -5,8 +5,8 @@
 
 mod files;
 mod peers;
+mod reconcile;
 mod rpc;
-mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -17,9 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use control::ControlError;
 use image_archive::{Archive, ArchiveError};
+use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
-use manager_store::ledger::Ledger;
-use manager_store::load::blocking;
+use manager_store::offload::blocking;
 use manager_store::quorum::Quorum;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -32,12 +32,12 @@ use self::files::{CHUNK_BYTES, Files, disk_error};
 pub(crate) use self::peers::Peers;
 use self::peers::malformed;
 use crate::services::control_api::ControlApi;
-use crate::services::control_api::status::refusal;
+use crate::services::control_api::status::error_status;
 
-/// How long the blobs of a push are kept after its last sign of life.
+/// How long the blobs of an unfinished push are kept after its last activity.
 const LEASE: Duration = Duration::from_secs(60 * 60);
 
-/// Most pushes that have begun and not ended.
+/// The most unfinished pushes.
 const PUSHES_MAX: usize = 256;
 
 /// The blobs of each unfinished push, with the end of its lease.
@@ -48,7 +48,7 @@ type Pushes = BTreeMap<BTreeSet<Blob>, Instant>;
 pub struct ImageStore {
     pub(crate) peers: Arc<Peers>,
     control: ControlApi,
-    ledger: Arc<Ledger>,
+    store: Arc<Ledger>,
     pushes: Arc<Mutex<Pushes>>,
     /// Why registry images could not be copied.
     copy_errors: Arc<Mutex<BTreeMap<String, String>>>,
@@ -58,7 +58,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The answer to a step of a push whose earlier steps this leader does not know.
+/// The error for a push that began under a different leader.
 fn interrupted() -> Status {
     Status::aborted("the push was interrupted by a change of the leader")
 }
@@ -66,14 +66,14 @@ fn interrupted() -> Status {
 impl ImageStore {
     pub(crate) fn new(
         dir: PathBuf,
-        ledger: Arc<Ledger>,
+        store: Arc<Ledger>,
         quorum: Arc<dyn Quorum>,
         dialer: Dialer,
         own: NodeId,
     ) -> Self {
         Self {
-            control: ControlApi::new(ledger.clone(), quorum.clone()),
-            ledger,
+            control: ControlApi::new(store.clone(), quorum.clone()),
+            store,
             peers: Arc::new(Peers {
                 files: Files::open(dir),
                 quorum,
@@ -94,14 +94,14 @@ impl ImageStore {
 
     /// Begins a push, and returns the blobs that this manager lacks.
     fn begin(&self, manifest: &Manifest) -> Result<Vec<Blob>, Status> {
-        let state = self.ledger.state();
-        control::image::check_manifest(&state, manifest).map_err(refusal)?;
+        let state = self.store.state();
+        control::image::check_manifest(&state, manifest).map_err(error_status)?;
         let principal = crate::services::control_api::access::principal(&state)?;
-        principal.may_push(&state, manifest).map_err(refusal)?;
+        principal.may_push(&state, manifest).map_err(error_status)?;
         let blobs = manifest.blobs();
         let mut pushes = self.pushes();
         if pushes.len() >= PUSHES_MAX {
-            // The oldest is most likely abandoned. If not, it begins again.
+            // Evict the oldest push, which is probably abandoned. If not, its client restarts it.
             let oldest = pushes.values().min().copied();
             pushes.retain(|_, until| Some(*until) != oldest);
         }
@@ -121,16 +121,16 @@ impl ImageStore {
 
     /// Ends a push whose blobs this manager has, and returns the reference to the image.
     async fn finish(&self, manifest: Manifest, kind: ImageKind) -> Result<String, Status> {
-        let leadership = self.ledger.leadership();
+        let leadership = self.store.leadership();
         if !self.begin(&manifest)?.is_empty() {
             return Err(interrupted());
         }
         let blobs = manifest.blobs();
-        self.peers.replicate(&blobs, &self.ledger.state()).await?;
+        self.peers.replicate(&blobs, &self.store.state()).await?;
         let commit =
             |draft: &mut _| control::image::commit(draft, manifest, kind, &mut SystemEntropy);
-        // Another leader in between knew nothing of this push, and may have had its blobs deleted.
-        if self.ledger.leadership() != leadership {
+        // An intervening leader did not know of this push, and may have deleted its blobs.
+        if self.store.leadership() != leadership {
             return Err(interrupted());
         }
         let reference = self.control.edit(commit).await?.into_inner();
@@ -138,7 +138,7 @@ impl ImageStore {
         Ok(reference)
     }
 
-    /// Those of some blobs that belong to no image and to no push. Only the leader can tell.
+    /// Returns the blobs that belong to no image and no push. Runs only on the leader.
     async fn select_unused(&self, mut blobs: BTreeSet<Blob>) -> Result<BTreeSet<Blob>, Status> {
         // Pushes first: one that ends meanwhile is in the state that is read afterwards.
         let pushed: BTreeSet<_> = self.pushes().keys().flatten().copied().collect();
@@ -150,7 +150,7 @@ impl ImageStore {
     /// Stores a copy of a registry image from the output of `docker save`. Only the leader can.
     ///
     /// # Errors
-    /// If the archive is incomplete, a disk has no room, or this manager does not lead.
+    /// If the archive is incomplete, a disk is full, or this manager is not the leader.
     pub async fn import(
         &self,
         name: &str,
@@ -173,14 +173,14 @@ impl ImageStore {
             let mut content = archive.content(blob).map_err(disk_error)?;
             while let length @ 1.. = blocking(|| content.read(&mut chunk)).map_err(disk_error)? {
                 blocking(|| writer.write(&chunk[..length]))?;
-                // Lets a manager that stops cancel this.
+                // Allows cancellation when the manager stops.
                 tokio::task::yield_now().await;
             }
             blocking(|| writer.finish())?;
         }
-        if !control::image::copies_due(&self.ledger.state()).contains_key(name) {
+        if !control::image::copies_due(&self.store.state()).contains_key(name) {
             let why = "no service needs a copy any more".to_owned();
-            return Err(refusal(ControlError::Precondition(why)));
+            return Err(error_status(ControlError::Precondition(why)));
         }
         self.finish(manifest, ImageKind::Copy).await.map(drop)
     }

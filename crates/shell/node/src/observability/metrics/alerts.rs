@@ -7,7 +7,7 @@ use manager::alerts::Alerts;
 use store::State;
 use types::Timestamp;
 
-use super::{gauge, head};
+use crate::prometheus::{gauge, head};
 
 /// Most services and problems that get series of their own.
 const SERIES_MAX: usize = 5_000;
@@ -28,7 +28,7 @@ fn number(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-/// What a manager reports.
+/// Appends a manager's alerting metrics.
 pub(super) fn render(out: &mut String, state: &State, alerts: &Alerts) {
     let managers = alerts.managers();
     let help = "1 if this manager knows a leader that a majority follows.";

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use manager::offline::Replayed;
+use manager::offline::ReplayedLog;
 use seal::Key;
 use storage::StateDir;
 use types::{ClusterId, NodeId};
@@ -17,9 +17,9 @@ use crate::recovery::repair::{self, MARKER_FILE};
 pub(super) struct Previous {
     /// The node that it belonged to, if that was one of the backup's cluster.
     pub node: Option<NodeId>,
-    /// The node that it remembers, if nothing says of which cluster.
+    /// The saved node ID, if the directory's cluster is unknown.
     pub remembered: Option<NodeId>,
-    /// Whether it held nothing of any cluster.
+    /// Whether it had no files of any cluster.
     pub is_empty: bool,
 }
 
@@ -28,7 +28,7 @@ fn shown(dir: &StateDir) -> String {
 }
 
 impl Previous {
-    /// Looks at a directory into which `cluster` is to be restored; `None` is a drill's.
+    /// Inspects the directory into which `cluster` will be restored. A drill passes `None`.
     ///
     /// # Errors
     /// If it belongs to another cluster, or has a log that may be intact and `force` is not given.
@@ -61,7 +61,7 @@ impl Previous {
                 dir: shown(dir),
                 cluster,
             }),
-            Err(NodeError::Remains { .. }) if cluster.is_some() => Ok(Self {
+            Err(NodeError::UnidentifiedCluster { .. }) if cluster.is_some() => Ok(Self {
                 remembered: repair::node(dir),
                 ..Self::default()
             }),
@@ -94,14 +94,14 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
         return true;
     }
-    match Replayed::read(dir) {
+    match ReplayedLog::read(dir) {
         // A start that found no log has left an empty one.
-        Ok(replayed) => replayed.tables.cluster().is_some(),
+        Ok(replayed) => replayed.state.cluster().is_some(),
         Err(error) => !error.is_data_loss() && !error.lacks_key(),
     }
 }
 
-/// Marks the directory and makes room in it. Returns where its previous content is, if it had any.
+/// Writes the marker and moves the old contents aside. Returns their new path, if there were any.
 pub(super) fn begin(
     dir: &StateDir,
     kept: Option<(ClusterId, NodeId)>,
@@ -111,8 +111,8 @@ pub(super) fn begin(
     Ok(dir.set_state_aside()?)
 }
 
-/// Removes what a restore that failed has written, which may have filled the disk. A directory that
-/// was empty is free for any use again; another waits for the next attempt.
+/// Removes the output of a failed restore, which may have filled the disk. The marker remains for
+/// the next attempt, unless the directory was empty before.
 pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> {
     if files::has_raft_state(dir) {
         let partial = dir.retire_raft()?;
@@ -121,7 +121,7 @@ pub(super) fn abandon(dir: &StateDir, was_empty: bool) -> Result<(), NodeError> 
             source,
         })?;
     }
-    if was_empty && files::claimed(dir).is_none() {
+    if was_empty && files::unverified_identity(dir).is_none() {
         files::remove_logs(dir)?;
         finish(dir)?;
     }

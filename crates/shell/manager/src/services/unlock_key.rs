@@ -1,0 +1,62 @@
+//! Provides the unlock key to operators and to joining managers. A joining manager needs it to
+//! encrypt its disk before it has replicated the cluster state.
+
+use std::time::Duration;
+
+use control::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use seal::{Key, Protection};
+use storage::Vault;
+use store::State;
+use tonic::metadata::{MetadataMap, MetadataValue};
+use tonic::{Response, Status};
+use wire::api;
+
+const PROTECTION_METADATA: &str = "swarm-protection-bin";
+
+/// How long `GetUnlockKey` waits for this manager to store a new key.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Adds the settings for encryption at rest to a join response.
+pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
+    if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
+        let mut value = MetadataValue::from_bytes(&protection.encode());
+        value.set_sensitive(true);
+        answer.insert_bin(PROTECTION_METADATA, value);
+    }
+}
+
+/// Applies the encryption settings of a join response to the local vault.
+pub(crate) fn save_from_join_response(answer: &MetadataMap, vault: &Vault) -> std::io::Result<()> {
+    let protection = answer.get_bin(PROTECTION_METADATA);
+    let protection = protection.and_then(|value| Protection::decode(&value.to_bytes().ok()?));
+    protection.map_or(Ok(()), |protection| vault.adopt(&protection))
+}
+
+/// Returns the unlock key that the client sent with a cluster update, if any.
+pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status> {
+    let read = |value: &MetadataValue<_>| {
+        let key = value.to_bytes().ok().and_then(|key| Key::from_slice(&key));
+        let invalid = || format!("{CHOSEN_KEY_METADATA}: expected 32 bytes");
+        key.ok_or_else(|| Status::invalid_argument(invalid()))
+    };
+    request.get_bin(CHOSEN_KEY_METADATA).map(read).transpose()
+}
+
+/// Returns the unlock key, or an empty one. Waits briefly until a new key unlocks this manager,
+/// which may be restarted right away. It never withholds the key, which other managers may need.
+pub(crate) async fn get(state: &State, vault: &Vault) -> Response<api::GetUnlockKeyResponse> {
+    let protection = state.cluster().and_then(|c| Protection::of(c));
+    let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));
+    let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
+    while vault.unlock_key() != key && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let mut answer = Response::new(api::GetUnlockKeyResponse {
+        unlock_key: key.map(|key| key.expose().to_vec()).unwrap_or_default(),
+        version: Some(api::Version { index }),
+    });
+    let yes = MetadataValue::from_static("true");
+    answer.metadata_mut().insert(TAKES_KEY_METADATA, yes);
+    answer
+}

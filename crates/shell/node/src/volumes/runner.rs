@@ -1,0 +1,64 @@
+//! Runs the node's volume operations alongside its agent: backups, restores and moves.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use agent::{Agent, AgentState, Connect, Peer};
+use backup_runner::Dial;
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::config::NodeConfig;
+
+/// The runner of operations on volumes.
+pub(crate) struct VolumeRunner {
+    task: JoinHandle<()>,
+    stop: DropGuard,
+}
+
+impl VolumeRunner {
+    /// Starts the runner, which keeps its journals below the agent's directory.
+    pub(crate) fn start(
+        config: &NodeConfig,
+        worker_dir: &Path,
+        (agent, connect): (&Agent, Arc<dyn Connect>),
+        stop: &CancellationToken,
+    ) -> Self {
+        let config = backup_runner::Config {
+            executor: config.executor.clone(),
+            docker_host: config.runner.docker_host.clone(),
+            dir: worker_dir.join("operations"),
+            session: agent.channel(),
+            dial: dial(agent, connect),
+        };
+        let stop = stop.child_token();
+        Self {
+            task: tokio::spawn(backup_runner::run(config, stop.clone())),
+            stop: stop.drop_guard(),
+        }
+    }
+
+    /// Runs for as long as `work`, and then waits until paused containers have been resumed.
+    pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> T {
+        let ended = work.await;
+        drop(self.stop);
+        let _its_journals_remain = self.task.await;
+        ended
+    }
+}
+
+fn dial(agent: &Agent, connect: Arc<dyn Connect>) -> Dial {
+    let state = agent.state();
+    Dial(Box::new(move || {
+        let (state, connect) = (state.borrow().clone(), connect.clone());
+        Box::pin(async move {
+            match state {
+                AgentState::Connected { manager: None } => connect.local(),
+                AgentState::Connected {
+                    manager: Some(addr),
+                } => connect.connect(&Peer { node: None, addr }).await.ok(),
+                _ => None,
+            }
+        })
+    }))
+}
