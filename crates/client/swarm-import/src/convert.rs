@@ -1,4 +1,4 @@
-//! The objects of a swarm as specs of this cluster. They refer to each other by name.
+//! Converts the objects of a swarm to specs for this cluster. They refer to each other by name.
 
 use docker_cli::spec::build::container_mut;
 use docker_json::read::{FromJson, Json};
@@ -12,12 +12,12 @@ use wire::swarm::v1::proposed_change::Change;
 use crate::plan::{Item, Kind, Verdict};
 use crate::source::{Swarm, each, text};
 
-/// The number on the wire that the swarm chose; this cluster draws its own.
+/// The VXLAN ID that the swarm allocated. This cluster allocates its own.
 const VXLAN_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 type Converted = Result<Change, String>;
 
-/// An item for each object, each after those that it needs.
+/// Returns an item for each object, in dependency order.
 pub(crate) fn all(swarm: &Swarm) -> Vec<Item> {
     let own = |n: &&Value| n["Ingress"] != true && !NODE_NETWORKS.contains(&text(&n["Name"]));
     let networks = swarm.networks.iter().filter(own);
@@ -47,7 +47,7 @@ fn read<T: FromJson>(value: &Value) -> Result<T, String> {
     T::from_json(&Json::new(value)).map_err(|error| error.to_string())
 }
 
-/// It keeps its subnet, which settings of programs may name.
+/// Converts a network. It keeps its subnet, which application settings may refer to.
 fn network(object: &Value) -> Converted {
     let mut spec: api::NetworkSpec = read(object)?;
     if let Some(driver) = &mut spec.driver_config {
@@ -105,7 +105,7 @@ fn files(container: &mut api::ContainerSpec, item: &mut Item) {
     }
 }
 
-/// Ports of the mesh that the swarm chose stay as they are: clients know them.
+/// Keeps the routing mesh ports that the swarm allocated, because clients use them.
 fn keep_ports(spec: &mut api::ServiceSpec, allocated: &Value, item: &mut Item) {
     let Some(endpoint) = &mut spec.endpoint else {
         return;
@@ -127,7 +127,7 @@ fn keep_ports(spec: &mut api::ServiceSpec, allocated: &Value, item: &mut Item) {
     }
 }
 
-/// A constraint on the id of a node as one on its host name.
+/// Converts a constraint on a node ID to one on the node's host name.
 fn by_hostname(constraint: &str, nodes: &[Value]) -> Option<String> {
     let operator = ["==", "!="].into_iter().find(|o| constraint.contains(o))?;
     let (key, id) = constraint.split_once(operator)?;
@@ -137,7 +137,8 @@ fn by_hostname(constraint: &str, nodes: &[Value]) -> Option<String> {
     is_on_id.then(|| format!("node.hostname{operator}{hostname}"))
 }
 
-/// Paths of what a spec sets and `kept`, the same after reading, lacks: a newer engine's settings.
+/// Returns the paths of the settings in `given` that are missing from `kept`, the same spec after
+/// conversion. These are settings of a newer engine.
 fn unknown_settings(path: &str, given: &Value, kept: &Value) -> Vec<String> {
     let is_default = match given {
         Value::Object(fields) => {

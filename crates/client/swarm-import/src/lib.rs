@@ -1,15 +1,16 @@
-//! `swarmctl import`: reads a running Docker swarm through its Engine API and makes the same here.
+//! `swarmctl import`: reads a running Docker swarm through its Engine API, and creates the same
+//! objects in this cluster.
 //!
-//! What the cluster has under a name is never changed, so a second run does only what is left.
+//! Existing objects are never changed, so a second run creates only what is missing.
 //!
-//! | module | job |
+//! | Module | Purpose |
 //! |---|---|
 //! | `source` | reads the swarm |
-//! | `convert` | pure: its objects as specs, with what differs |
-//! | `plan` | pure: what becomes of each |
-//! | `secrets` | their values, which the API does not give out |
-//! | `target` | what the cluster has, and making the rest |
-//! | `nodes` | their labels |
+//! | `convert` | converts its objects to specs, and notes the differences (pure) |
+//! | `plan` | decides what happens to each object (pure) |
+//! | `secrets` | reads the values of secrets, which the API does not return |
+//! | `target` | finds existing objects, and creates the others |
+//! | `nodes` | imports node labels |
 
 mod convert;
 mod nodes;
@@ -68,7 +69,7 @@ pub struct ImportArgs {
 /// Imports, and prints a line for each object.
 ///
 /// # Errors
-/// If swarm or cluster cannot be asked, or an object cannot be imported.
+/// If the swarm or the cluster is unreachable, or an object cannot be imported.
 pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     let source = Source::new(args.from.clone());
     let swarm = source.read().await?;
@@ -88,7 +89,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     if !args.dry_run {
         secrets.read(&mut plan).await;
     }
-    // Before the services, whose constraints ask for them.
+    // Node labels come before the services, whose constraints refer to them.
     let mut refused = nodes::import(client, &swarm.nodes, args.dry_run).await?;
     for at in 0..plan.items.len() {
         if !args.dry_run {
@@ -119,8 +120,9 @@ fn attach_credentials(plan: &mut Plan) -> Result<()> {
     Ok(())
 }
 
-/// Has the leader try all that is to be made. It names a limited number of refusals, and none of
-/// services beside one of a network, so it is asked until it has no more.
+/// Checks all changes in a dry run on the leader. The leader returns a limited number of refusals,
+/// and none for services while it refuses a network, so the check is repeated until it finds no
+/// more.
 async fn rehearse(client: &Client, plan: &mut Plan) -> Result<()> {
     loop {
         let answer = match check(client, plan.changes()).await {

@@ -1,4 +1,5 @@
-//! Labels of nodes, by host name. Those of a machine that has not joined wait for it.
+//! Imports node labels by host name. The labels of a machine that has not joined are stored until
+//! it does.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::source::text;
 const LEVEL_TOO_LOW: &str =
     "labels wait for a node from feature level 2 on; import again when it has joined";
 
-/// Adds the labels that are missing and prints a line for each node. Gives the number refused.
+/// Adds the missing labels and prints a line for each node. Returns the number of refusals.
 pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -> Result<usize> {
     let status = call("read the status", client.cluster().status(StatusRequest {})).await?;
     let wanted = by_hostname(nodes);
@@ -46,7 +47,7 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
         let added = waiting.as_ref().map(|added| added[at]);
         tell(hostname, ", for when it joins", added.map_err(Clone::clone))?;
     }
-    // Listed again: a node that joined meanwhile came too early for what waits.
+    // List again: a node that joined meanwhile did not get the labels that were just stored.
     let joined = list::nodes(client, Vec::new()).await?;
     for (hostname, labels) in &wanted {
         if let Some(node) = find(&joined, hostname) {
@@ -71,7 +72,8 @@ pub(crate) fn by_hostname(nodes: &[Value]) -> BTreeMap<String, Labels> {
     all
 }
 
-/// The first node of that name that is not down, or else the first. A later one only claims it.
+/// Returns the oldest node with this host name, preferring nodes that are not down. A newer node
+/// may have claimed the name falsely.
 fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
     let rank = |node: &&api::Node| {
         let is_down = node
@@ -87,7 +89,7 @@ fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
         .min_by_key(rank)
 }
 
-/// Tells a refusal, which concerns one object, from silence, which ends the import.
+/// Separates a refusal, which affects one object, from a transient error, which ends the import.
 fn refusal<T>(answer: Result<T>) -> Result<Result<T, String>> {
     match answer {
         Err(error) if error.is_passing() => Err(error),
@@ -95,7 +97,7 @@ fn refusal<T>(answer: Result<T>) -> Result<Result<T, String>> {
     }
 }
 
-/// Says whether one was missing.
+/// Returns whether a label was added.
 fn add_missing(labels: &mut Labels, wanted: impl IntoIterator<Item = (String, String)>) -> bool {
     let before = labels.len();
     for (key, value) in wanted {
@@ -120,7 +122,7 @@ async fn label(client: &Client, id: &str, wanted: &Labels, is_dry_run: bool) -> 
     Ok(is_added)
 }
 
-/// Says for each node whether a label was missing.
+/// Stores the labels of nodes that have not joined. Returns for each whether a label was added.
 async fn keep_for_later(
     client: &Client,
     nodes: &[(&String, &Labels)],

@@ -1,4 +1,4 @@
-//! What becomes of each object of the swarm.
+//! Decides what happens to each object of the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +8,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::out::escape;
 use wire::swarm::v1::proposed_change::Change;
 
-/// Kinds of objects, in the order in which they are made.
+/// The kinds of objects, in creation order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Network,
@@ -19,13 +19,13 @@ pub(crate) enum Kind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is to be made.
+    /// The object will be created.
     Wanted,
-    /// The cluster has one of that name.
+    /// The cluster already has an object with this name.
     Present { differs: bool },
-    /// It is left out on purpose.
+    /// The object is left out on purpose.
     Skipped(&'static str),
-    /// It cannot be made.
+    /// The object cannot be created.
     Refused(String),
 }
 
@@ -34,24 +34,24 @@ pub(crate) enum Verdict {
 pub(crate) struct Item {
     pub(crate) kind: Kind,
     pub(crate) name: String,
-    /// In the swarm.
+    /// The object's ID in the swarm.
     pub(crate) id: String,
-    /// What makes it; `None` if it cannot be read.
+    /// The change that creates the object; `None` if the conversion failed.
     pub(crate) change: Option<Change>,
     pub(crate) needs: Vec<(Kind, String)>,
     pub(crate) verdict: Verdict,
     notes: Vec<String>,
 }
 
-/// No item that is wanted needs one that is refused.
+/// The import plan. No wanted item depends on a refused one.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// Each after those that it needs.
+    /// The items in dependency order.
     pub(crate) items: Vec<Item>,
 }
 
 impl Plan {
-    /// For the services in `only` and what they need, or for everything if that is empty.
+    /// Plans the services in `only` and their dependencies, or everything if `only` is empty.
     pub(crate) fn new(mut items: Vec<Item>, only: &[String], skip: &[String]) -> Result<Self> {
         let is_service = |item: &Item, name: &str| item.kind == Kind::Service && item.name == name;
         let mut named = only.iter().chain(skip);
@@ -77,7 +77,7 @@ impl Plan {
         Ok(Self { items })
     }
 
-    /// Refuses what needs something that is refused.
+    /// Refuses the items that depend on a refused item.
     pub(crate) fn settle(&mut self) {
         let mut refused = BTreeSet::new();
         for item in &mut self.items {
@@ -91,13 +91,14 @@ impl Plan {
         }
     }
 
-    /// What is to be made, in its order.
+    /// Returns the changes of the wanted items, in order.
     pub(crate) fn changes(&self) -> Vec<Change> {
         let wanted = self.items.iter().filter(|item| item.is_wanted());
         wanted.filter_map(|item| item.change.clone()).collect()
     }
 
-    /// Takes the leader's sentences, `KIND NAME: WHY`. Says whether that changed the plan.
+    /// Applies the leader's refusals, of the form `KIND NAME: REASON`. Returns whether the plan
+    /// changed.
     pub(crate) fn take_refusals(&mut self, refusals: &[String]) -> bool {
         let refusals: BTreeMap<_, _> = refusals.iter().filter_map(|r| r.split_once(": ")).collect();
         let mut is_changed = false;
@@ -133,12 +134,12 @@ impl Item {
         self.verdict == Verdict::Wanted
     }
 
-    /// Adds what whoever makes it should know.
+    /// Adds a note for the user.
     pub(crate) fn note(&mut self, text: impl Into<String>) {
         self.notes.push(text.into());
     }
 
-    /// Its line, and one for each note.
+    /// Formats a line for the item, and one for each note.
     pub(crate) fn report(&self, is_dry_run: bool) -> String {
         let it = format!("{} {}", self.kind, self.name);
         let line = match &self.verdict {

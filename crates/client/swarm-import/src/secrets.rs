@@ -1,4 +1,4 @@
-//! The values of secrets, read from tasks that have them. They stay in memory.
+//! Reads the values of secrets from tasks that mount them. The values stay in memory.
 //!
 //! The engine's `cp` shows an empty file in their place, so `cat` is run in the container.
 
@@ -16,21 +16,21 @@ use crate::ImportArgs;
 use crate::plan::{Item, Plan, Verdict};
 use crate::source::{Source, Swarm, each, helper_labels, text};
 
-/// The service that is run for secrets that no task on the machine has.
+/// The temporary service that mounts the secrets which no task on the machine has.
 const HELPER: &str = "swarmctl-import";
 
-/// Its task ends by itself after this many seconds, should the import be killed.
+/// The helper's task exits after this many seconds, in case the import is killed.
 const HELPER_SECS: &str = "600";
 
-/// How long it may take to run; its image may have to be pulled.
+/// How long the helper may take to start, including the pull of its image.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// How long after its output has ended the engine may take to tell how a command ended.
+/// How long the engine may take to report the exit code after a command's output has ended.
 const EXIT_MAX: Duration = Duration::from_secs(10);
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Containers that are tried for one secret.
+/// The maximum number of containers to try for one secret.
 const PLACES_MAX: usize = 3;
 
 const NOT_ASKED: &str =
@@ -48,12 +48,12 @@ pub(crate) struct Secrets<'a> {
     source: &'a Source,
     swarm: &'a Swarm,
     image: Option<&'a str>,
-    /// By the id of the secret.
+    /// The locations of each secret, by its ID.
     places: BTreeMap<String, Vec<Place>>,
 }
 
 impl<'a> Secrets<'a> {
-    /// Refuses the secrets that cannot be read; the others get a stand-in for the rehearsal.
+    /// Refuses the secrets that cannot be read, and gives the others a placeholder for the dry run.
     pub(crate) async fn locate(
         source: &'a Source,
         swarm: &'a Swarm,
@@ -86,7 +86,7 @@ impl<'a> Secrets<'a> {
         })
     }
 
-    /// Replaces each stand-in by the value, or refuses the secret.
+    /// Replaces each placeholder with the value, or refuses the secret.
     pub(crate) async fn read(&self, plan: &mut Plan) {
         let mut rest = Vec::new();
         for item in unread(plan) {
@@ -184,7 +184,7 @@ impl<'a> Secrets<'a> {
             }
             sleep(POLL_PAUSE).await;
         };
-        // Never the output in an error: it may be a part of the value.
+        // The error must not include the output, which may be part of the value.
         stdout(&frames).filter(|_| code == Some(0)).ok_or_else(|| {
             CliError::Failed(format!(
                 "`cat {path}` failed in container {container:.12}; --secrets-image names an image \
@@ -194,7 +194,7 @@ impl<'a> Secrets<'a> {
     }
 }
 
-/// The secrets that are to be made, but for those whose driver has the value.
+/// Returns the secrets to create, except those whose value comes from a driver.
 fn unread(plan: &mut Plan) -> impl Iterator<Item = &mut Item> {
     plan.items.iter_mut().filter(|item| {
         item.is_wanted() && matches!(&item.change, Some(Change::Secret(s)) if s.driver.is_none())
@@ -209,7 +209,7 @@ fn fill(item: &mut Item, value: Result<Vec<u8>, String>) {
     }
 }
 
-/// Where running tasks have which secret.
+/// Returns the locations of each secret in the running tasks.
 fn places(tasks: &[Value]) -> BTreeMap<String, Vec<Place>> {
     let mut places = BTreeMap::<_, Vec<_>>::new();
     for task in tasks.iter().filter(|t| t["Status"]["State"] == "running") {
@@ -250,7 +250,7 @@ fn helper(image: &str, node: &str, items: &[&mut Item]) -> Value {
     })
 }
 
-/// Standard output in the engine's frames; `None` if they are cut short.
+/// Extracts standard output from the engine's multiplexed stream; `None` if that is truncated.
 pub(crate) fn stdout(mut frames: &[u8]) -> Option<Vec<u8>> {
     let mut output = Vec::new();
     while !frames.is_empty() {

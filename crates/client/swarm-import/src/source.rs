@@ -1,4 +1,4 @@
-//! The swarm that is imported, as a manager's Engine API shows it.
+//! Reads the source swarm through the Engine API of one of its managers.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -16,10 +16,10 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// Longer than dockerd waits for a leader (20 s), so that its own sentence is shown.
+/// Longer than dockerd waits for a leader (20 s), so that its own error message is shown.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
-/// All configs come in one answer, with their data.
+/// One response contains all configs, with their data.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// Marks the service that is run in the swarm to read secrets.
@@ -29,10 +29,10 @@ const HELPER_LABEL: &str = "swarmctl.import";
 #[derive(Debug, Default)]
 pub(crate) struct Swarm {
     pub(crate) id: String,
-    /// The manager that answers.
+    /// The manager that serves the requests.
     pub(crate) node_id: String,
     pub(crate) nodes: Vec<Value>,
-    /// With the swarm's stand-ins for `host` and `bridge`, if services use them.
+    /// Includes the swarm's predefined `host` and `bridge` networks, if services use them.
     pub(crate) networks: Vec<Value>,
     pub(crate) secrets: Vec<Value>,
     pub(crate) configs: Vec<Value>,
@@ -44,7 +44,7 @@ pub(crate) struct Swarm {
 
 pub(crate) struct Source(PathBuf);
 
-/// Reads the value of `--from`.
+/// Parses the value of `--from`.
 pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
     match text.strip_prefix("unix://").unwrap_or(text) {
         path if path.starts_with('/') => Ok(path.into()),
@@ -52,12 +52,12 @@ pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// A text of Docker's JSON; empty if there is none.
+/// Returns a JSON string, or an empty string for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The items of a list of Docker's JSON, which may be `null`.
+/// Returns the items of a JSON array, which may be `null`.
 pub(crate) fn each(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -80,7 +80,8 @@ impl Source {
                 "the engine at {self} is not a manager of a swarm; name one with --from"
             )));
         }
-        // Services first: what they refer to cannot be removed, so the other lists have it.
+        // List services first: objects that they use cannot be removed, so the later lists include
+        // them.
         let mut services = self.list("/services").await?;
         services.sort_by(|a, b| text(&a["CreatedAt"]).cmp(text(&b["CreatedAt"])));
         let is_helper = |service: &mut Value| service["Spec"]["Labels"] == helper_labels();
@@ -97,7 +98,7 @@ impl Source {
         })
     }
 
-    /// The list lacks the stand-ins for `host` and `bridge`, which specs name by id.
+    /// Lists the networks, and adds the predefined `host` and `bridge`, which specs refer to by ID.
     async fn networks(&self, services: &[Value]) -> Result<Vec<Value>> {
         let mut networks = self.list("/networks").await?;
         networks.retain(|network| network["Scope"] == "swarm");
@@ -106,7 +107,7 @@ impl Source {
         let targets: BTreeSet<_> = lists.flat_map(each).map(|a| text(&a["Target"])).collect();
         for target in targets {
             if !networks.iter().any(|network| network["Id"] == target) {
-                // Without it the service is refused, and the others are not.
+                // If the network is missing, only the services that use it are refused.
                 let found = self.get(&format!("/networks/{target}?scope=swarm")).await;
                 networks.extend(found.ok());
             }
@@ -114,7 +115,7 @@ impl Source {
         Ok(networks)
     }
 
-    /// The tasks that pass one filter.
+    /// Lists the tasks that match one filter.
     pub(crate) async fn tasks(&self, key: &str, value: &str) -> Result<Vec<Value>> {
         let filters = serde_json::json!({key: [value]}).to_string();
         let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
@@ -138,7 +139,8 @@ impl Source {
         serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the response is not JSON"))
     }
 
-    /// The body of the answer, if that is a success.
+    /// Returns the body of a successful response. Paths have no API version, so the engine returns
+    /// all fields that it knows.
     pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
         let late = format!("no answer within {} seconds", ANSWER_MAX.as_secs());
         let answer = timeout(ANSWER_MAX, self.exchange(method, path, body)).await;
@@ -182,7 +184,7 @@ impl Source {
     }
 }
 
-/// Why a socket cannot be opened, with what to do.
+/// Describes a connection error, with advice.
 fn unreachable(error: std::io::Error) -> String {
     let remedy = match error.kind() {
         std::io::ErrorKind::PermissionDenied => "run this as root or in the group docker",

@@ -1,4 +1,4 @@
-//! The cluster that is imported into: what it has, and making what it lacks.
+//! The target cluster: finds the objects that exist, and creates the missing ones.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::plan::{Item, Kind, Plan, Verdict};
 
 pub(crate) struct Target<'a> {
     client: &'a Client,
-    /// Of all that it has, by name.
+    /// The IDs of all existing objects, by kind and name.
     ids: BTreeMap<(Kind, String), String>,
     networks: Vec<api::Network>,
     services: Vec<api::Service>,
@@ -44,8 +44,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// What is here stands for the swarm's object of that name, also for one that is refused: so
-    /// users supply what cannot be imported.
+    /// Marks the items whose name exists in the cluster. This includes refused items, so that users
+    /// can create by hand what cannot be imported.
     pub(crate) async fn mark_present(&self, plan: &mut Plan) -> Result<()> {
         for item in &mut plan.items {
             if let Some(id) = self.ids.get(&item.key()) {
@@ -74,13 +74,14 @@ impl<'a> Target<'a> {
                 let here = call(&format!("read config {}", item.name), answer).await?;
                 here.config.and_then(|here| here.spec).as_ref() != Some(spec)
             }
-            // Its value is not read only to be compared.
+            // The value of a secret is not read just for a comparison.
             Some(Change::Secret(_)) => false,
             _ => true,
         })
     }
 
-    /// Makes an item if it is wanted. A refusal concerns it alone; silence ends the import.
+    /// Creates an item if it is wanted. A refusal affects only this item and its dependents; a
+    /// transient error ends the import.
     pub(crate) async fn make(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
         let item = &mut plan.items[at];
         let Some(change) = item.change.as_ref().filter(|_| item.is_wanted()) else {
@@ -122,7 +123,7 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// With the ids that this cluster has for its names, as `docker stack deploy` stores them.
+    /// Replaces names with this cluster's IDs, as `docker stack deploy` does.
     fn with_ids(&self, spec: &api::ServiceSpec) -> api::ServiceSpec {
         let id = |kind, name: &String| self.ids.get(&(kind, name.clone())).cloned();
         let mut spec = spec.clone();
@@ -144,7 +145,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A spec as managers store it, but for the credentials, which the swarm does not show.
+/// Returns a spec as managers store it, without the credentials, which the swarm does not return.
 fn meaning(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
     container_mut(spec.task.as_mut()?).ok()?.pull_options = None;
     control::service::spec(Some(spec)).ok()

@@ -1,4 +1,4 @@
-//! What a swarm of the rig does not show: newer engines, old specs, records that are left over.
+//! Cases that the integration tests lack: newer engines, old specs and stale node records.
 
 use serde_json::{Value, json};
 use wire::swarm::v1::proposed_change::Change;

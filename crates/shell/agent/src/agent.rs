@@ -1,4 +1,4 @@
-//! An agent from the outside.
+//! The public handle of an agent: configuration, start and stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,18 +27,18 @@ use crate::peers::{Peer, Peers};
 use crate::sessions::{AgentState, Sessions};
 use crate::traffic::Traffic;
 
-/// What an agent is made from.
+/// The configuration of an agent.
 #[derive(Clone)]
 pub struct Config {
     /// This node.
     pub node: NodeId,
     /// Runs its tasks.
     pub executor: Arc<dyn Executor>,
-    /// Keeps its tasks over a restart; `None` forgets them, for simulated nodes.
+    /// Stores the tasks across restarts; `None` for simulated nodes.
     pub database: Option<LocalDb>,
-    /// Reaches managers.
+    /// Opens connections to managers.
     pub connect: Arc<dyn Connect>,
-    /// Managers known from before.
+    /// The managers that are known at startup.
     pub managers: Vec<Peer>,
     /// Adds to the description what the executor cannot know, such as the trusted root. Called
     /// each time the node is described.
@@ -74,12 +74,13 @@ pub struct Agent {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Asks an agent which processes its tasks are.
+/// A handle for listing the processes of an agent's tasks.
 #[derive(Debug, Clone)]
 pub struct Processes(mpsc::WeakSender<Message>);
 
 impl Processes {
-    /// The tasks that run and are meant to, with their process ids; none once the agent has ended.
+    /// Returns the tasks that are running and should keep running, with their process IDs. The list
+    /// is empty once the agent has stopped.
     pub async fn list(&self) -> Vec<(Arc<Task>, i32)> {
         let (answer, answered) = oneshot::channel();
         if let Some(owner) = self.0.upgrade() {
@@ -91,7 +92,7 @@ impl Processes {
 }
 
 impl Agent {
-    /// Starts an agent on the current runtime. Tasks from before are taken up at once, with or
+    /// Starts an agent on the current runtime. It adopts existing tasks immediately, with or
     /// without a manager.
     ///
     /// # Errors
@@ -174,12 +175,12 @@ impl Agent {
         })
     }
 
-    /// What managers say of this node and the cluster; `None` before the first session.
+    /// Watches the latest session message; `None` before the first session.
     pub fn facts(&self) -> watch::Receiver<Option<SessionFacts>> {
         self.facts.clone()
     }
 
-    /// What the agent is at.
+    /// Watches the agent's connection state.
     pub fn state(&self) -> watch::Receiver<AgentState> {
         self.state.clone()
     }
@@ -189,32 +190,30 @@ impl Agent {
         self.channel.clone()
     }
 
-    /// The way to ask for the processes of its tasks.
+    /// Returns a handle for listing the processes of the tasks.
     pub fn processes(&self) -> Processes {
         Processes(self.owner.downgrade())
     }
 
-    /// The way to announce that the machine shuts down.
+    /// Returns a handle for announcing that the machine is shutting down.
     pub fn departure(&self) -> Departure {
         self.departure.clone()
     }
 
-    /// Ends the present session, if there is one, and opens another: with a new certificate, or
-    /// with another manager.
+    /// Ends the current session, if any, and opens a new one, for example to use a new certificate.
     pub fn reconnect(&self) {
         self.reconnect.notify_waiters();
     }
 
-    /// Stops and removes every task of this node, each with its grace period, because the node is
-    /// no longer in its cluster, then takes its networks down; returns how many tasks are left
-    /// after `limit`.
+    /// Gracefully stops and removes all tasks, and then removes the networks, because the node has
+    /// left its cluster. Returns the number of tasks that remain after `limit`.
     pub async fn vacate(&self, limit: Duration) -> usize {
         let (left, mut seen) = watch::channel(usize::MAX);
         if self.owner.send(Message::Vacate(left)).await.is_err() {
             return 0; // the agent has ended
         }
         let empty = seen.wait_for(|left| *left == 0);
-        // The count says what became of it, in time or not.
+        // A timeout shows in the returned count.
         drop(tokio::time::timeout(limit, empty).await);
         let taken_down = tokio::time::timeout(TAKE_DOWN_TIMEOUT, self.executor.take_down()).await;
         if let Err(error) = taken_down.unwrap_or_else(|_| Err(ExecError::retry("timed out"))) {
@@ -223,7 +222,7 @@ impl Agent {
         *seen.borrow()
     }
 
-    /// Whether the agent has ended although nobody stopped it: a bug, and a reason to end the node
+    /// Whether the agent has exited without being stopped. That is a bug, and the node should exit
     /// with an error.
     pub fn has_failed(&self) -> bool {
         !self.stop.is_cancelled() && self.tasks.iter().any(JoinHandle::is_finished)
@@ -234,7 +233,7 @@ impl Agent {
         self.stop.cancel();
     }
 
-    /// Stops the agent and waits until its database is written. Tasks go on.
+    /// Stops the agent and waits until its database is written. Tasks keep running.
     pub async fn stop(mut self) {
         self.stop.cancel();
         for task in std::mem::take(&mut self.tasks) {
@@ -246,7 +245,7 @@ impl Agent {
     }
 }
 
-/// A worker with the tasks that the database kept, and where its writes go.
+/// Returns a worker with the stored tasks, and the database writer.
 fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseError> {
     let Some(db) = db else {
         return Ok((Worker::default(), None));
@@ -256,8 +255,8 @@ fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseErro
     Ok((worker, Some(database.writer())))
 }
 
-/// Keeps sessions until a departure begins. They are suspended then and not dropped, because the
-/// node would take the end of their channels for a failure of the agent.
+/// Runs the session loop until a departure begins. The loop is then suspended and not dropped,
+/// because the node would treat its closed channels as a failure of the agent.
 async fn until_departure(sessions: Sessions, begun: CancellationToken) {
     let stop = sessions.stop.clone();
     let mut run = Box::pin(sessions.run());
@@ -266,7 +265,7 @@ async fn until_departure(sessions: Sessions, begun: CancellationToken) {
     }
 }
 
-/// An agent that is dropped stops, but nobody waits for its database.
+/// Dropping an agent stops it without waiting for the database.
 impl Drop for Agent {
     fn drop(&mut self) {
         self.stop.cancel();

@@ -1,5 +1,5 @@
-//! Moments that never jump: the wall clock of the start plus time passed since. Managers are told
-//! them by the wall clock of the day, which may have been corrected in between.
+//! A monotonic clock: the wall time at startup plus the elapsed time. Timestamps for the managers
+//! are converted to the current wall clock, which may have been adjusted since.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -25,8 +25,8 @@ impl Clock {
         self.at_start.plus(self.start.elapsed())
     }
 
-    /// What the machine's clock says now of a moment that this clock has shown. Moments from before
-    /// the start, or from managers, stay as they are.
+    /// Converts a timestamp of this clock to the current wall clock. Timestamps from before the
+    /// start, or from managers, are unchanged.
     pub(crate) fn corrected(&self, moment: Timestamp) -> Timestamp {
         self.seen_at(wall_clock(), moment)
     }
@@ -39,7 +39,7 @@ impl Clock {
         wall.minus(now.since(moment))
     }
 
-    /// When the clock will show `at`; never more than a day ahead.
+    /// Returns the instant at which the clock reaches `at`, at most one day ahead.
     pub(crate) fn instant(&self, at: Timestamp) -> Instant {
         const FAR: Duration = Duration::from_secs(24 * 3600);
         let now = self.now();

@@ -1,4 +1,4 @@
-//! Worker commands as executor calls, and executor answers as the worker's words.
+//! Runs the worker's commands as executor calls, and converts their results.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use crate::traffic::{self, Traffic};
 /// allows for a drain only by the task's own spec, so this must be less than `STOP_SLACK`.
 const LATE_ROUTE_DRAIN: Duration = Duration::from_secs(20);
 
-/// What a command needs to know of its task's spec.
+/// The parts of a task's spec that commands depend on.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Terms {
-    /// How long it may take to stop.
+    /// The stop grace period.
     grace: Option<Duration>,
-    /// How long it may finish its requests before that.
+    /// How long the task may finish its requests before the stop signal.
     drain: Option<Duration>,
     /// Whether other nodes may send it connections.
     is_balanced: bool,
-    /// Whether to report its end without waiting for an absent engine to tell the exit code.
+    /// Whether to report the exit without its code while the engine is unreachable.
     ends_early: bool,
 }
 
@@ -38,7 +38,7 @@ impl Terms {
         let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
         let drain = task.service_spec.options.drain();
         let gets_requests = has_ports || drain.is_some() || !task.networks.is_empty();
-        // A task that ends early is replaced, so it must not be one that is to run only once.
+        // A task whose exit is reported early is replaced, so it must be safe to run again.
         let restart = task.spec().restart.as_ref().map(|policy| policy.condition);
         let runs_once = task.job_iteration.is_some() || restart == Some(RestartCondition::None);
         Self {
@@ -50,7 +50,7 @@ impl Terms {
     }
 }
 
-/// What all commands of an agent need.
+/// Runs the commands of an agent.
 #[derive(Clone)]
 pub(crate) struct CommandRunner {
     pub(crate) executor: Arc<dyn Executor>,
@@ -67,7 +67,7 @@ pub(crate) struct CommandRunner {
 }
 
 impl CommandRunner {
-    /// Carries out a command. A panic of the executor is a failure of this command only.
+    /// Runs a command. A panic in the executor fails only this command.
     pub(crate) async fn execute(
         &mut self,
         task: TaskId,
@@ -114,7 +114,7 @@ impl CommandRunner {
     async fn prepare(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
         match self.executor.prepare(&run).await {
-            // It ran and ended before the agent died; starting says how.
+            // The task ran and exited before the agent restarted. `start` reports the exit.
             Ok(()) | Err(ExecError::Exited(_)) => Ok(CommandOutcome::Prepared),
             Err(error) => Err(error),
         }
@@ -160,7 +160,8 @@ impl CommandRunner {
         }
     }
 
-    /// Templates name facts of the node, so it must have been described.
+    /// Resolves the task's secrets and configs. Waits for the node description, which templates
+    /// use.
     async fn resolve(&mut self, run: Run) -> Result<TaskRun, ExecError> {
         let facts = self.facts.wait_for(Option::is_some).await;
         let facts = facts.ok().and_then(|f| f.clone());
@@ -169,7 +170,7 @@ impl CommandRunner {
     }
 }
 
-/// What one task may read.
+/// The secrets and configs that one task may read.
 struct Objects<'a>(&'a Run);
 
 impl TaskObjects for Objects<'_> {

@@ -1,4 +1,4 @@
-//! Between the messages of managers and what the worker understands.
+//! Converts between the managers' messages and the worker's types.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,7 +11,7 @@ use wire::api::{
 use wire::convert::ConvertError;
 use worker::{Assignments, Change};
 
-/// Why a message cannot be understood.
+/// An invalid message from a manager.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
     /// A field has a value this agent does not know.
@@ -40,13 +40,13 @@ pub(crate) fn unreadable(what: &'static str) -> impl Fn(ConvertError) -> Message
     move |source| MessageError::Convert { what, source }
 }
 
-/// Lets the tasks of a service share one spec, as the managers' tables do.
+/// Lets the tasks of a service share one spec, as they do in the cluster state.
 #[derive(Debug, Default)]
 pub(crate) struct SpecCache {
     specs: BTreeMap<(ServiceId, u64), Weak<ServiceSpec>>,
 }
 
-/// Specs remembered before those no task uses are dropped.
+/// The cache size at which unused specs are evicted.
 const SPECS_MAX: usize = 256;
 
 impl SpecCache {
@@ -71,7 +71,7 @@ impl SpecCache {
     /// Reads an assignments message.
     ///
     /// # Errors
-    /// If anything in it is not understood: leaving it out could stop a task.
+    /// If any part is invalid, because skipping it could stop a task.
     pub(crate) fn assignments(
         &mut self,
         message: api::AssignmentsMessage,
@@ -117,19 +117,18 @@ impl SpecCache {
                 let config = c.try_into().map_err(unreadable("a config"))?;
                 Some(Change::UpdateConfig(Arc::new(config)))
             }
-            // Cluster volumes are mounted by executors that have plugins for them; none has yet,
-            // and a task that mounts one is rejected there with the reason.
+            // No executor supports cluster volumes. The executor rejects a task that mounts one.
             Item::Volume(_) => None,
         })
     }
 }
 
-/// An id this agent was given earlier; one it cannot read it was never given.
+/// Parses the ID of a removed object. An invalid ID was never assigned, so it can be ignored.
 fn parse_id<T: std::str::FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 
-/// Writes a report.
+/// Converts statuses for a report.
 pub(crate) fn updates(statuses: &[(TaskId, TaskStatus)]) -> Vec<TaskStatusUpdate> {
     let update = |(task, status): &(TaskId, TaskStatus)| TaskStatusUpdate {
         task_id: task.to_string(),

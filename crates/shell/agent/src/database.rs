@@ -1,9 +1,11 @@
-//! The node's memory of its tasks: what was assigned and what was last observed.
+//! The node's local database of assigned tasks and their last observed statuses.
 //!
-//! Writes gather while the disk is busy and are made durable together, of each record the last.
-//! Losing the newest is harmless (the worker finds out again), so nobody waits for them. Registry
-//! credentials are left out: they would lie on the disk in clear. The environment of a task does
-//! while the task is here; soon after, the database is written anew without it.
+//! Writes are batched while the disk is busy, and only the last version of each record is synced.
+//! Nothing waits for them, because the worker recovers lost writes from the executor and the
+//! managers.
+//!
+//! The database is not encrypted, so registry credentials are omitted. A task's environment is
+//! stored while the task is on the node. Soon after its removal, a compaction erases it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,22 +21,22 @@ use types::{Runtime, Task, TaskId, TaskStatus};
 use wire::api;
 use worker::{StoredTask, Write};
 
-/// Tasks as assigned: two flags, then the message.
+/// The tree of assigned tasks. A record is a byte of flags and the protobuf message.
 const TASKS: &str = "agent-tasks";
 
-/// Statuses as last observed: the message.
+/// The tree of the last observed statuses.
 const STATUSES: &str = "agent-statuses";
 
-/// How long what was forgotten may stay in the files. Tasks that go together cost one copy.
+/// How long deleted records may remain in the files. The delay batches removals.
 const COMPACT_DELAY: Duration = Duration::from_secs(10);
 
-/// Where a copy takes long, the next waits so many times as long, up to the longest delay: else a
-/// node with very many tasks would do little but copy while they are replaced.
+/// The next compaction waits this many times as long as the last one took, up to the maximum.
+/// Otherwise a node with many tasks would compact constantly while they are replaced.
 const COPIES_APART: u32 = 30;
 const COMPACT_DELAY_MAX: Duration = Duration::from_secs(300);
 
-/// After a write the next waits so long for each of its records, up to the longest pause. While
-/// thousands of tasks change at once, most records then skip their states in between.
+/// The delay after a write for each of its records, up to the maximum. When thousands of tasks
+/// change at once, most intermediate states are then never written.
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -54,18 +56,18 @@ pub(crate) struct Database {
     statuses: Tree,
 }
 
-/// Where the owner of the worker puts its writes.
+/// Queues writes for the background task.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pending: Arc<Mutex<Pending>>,
-    /// Says that something is pending.
+    /// Signals that writes are pending.
     wake: mpsc::Sender<()>,
     /// Ends the pauses between writes.
     finishing: CancellationToken,
     task: JoinHandle<Result<(), JoinError>>,
 }
 
-/// Records that wait for the disk; `None` for one that is to go.
+/// The records that are waiting to be written. `None` deletes a record.
 #[derive(Debug, Default)]
 struct Pending {
     tasks: BTreeMap<TaskId, Option<(Arc<Task>, bool)>>,
@@ -119,8 +121,8 @@ impl Database {
         })
     }
 
-    /// The tasks that were kept. A record that cannot be read is left out: its task is found
-    /// again among the remains on the node, or assigned again.
+    /// Loads the stored tasks. An unreadable record is skipped: the executor finds its task, or a
+    /// manager assigns it again.
     pub(crate) fn load(&self) -> Result<Vec<StoredTask>, DatabaseError> {
         let mut loaded = Vec::new();
         for record in self.tasks.iter() {
@@ -135,7 +137,7 @@ impl Database {
     }
 
     fn write(&self, writes: Pending) -> Result<(), LocalDbError> {
-        // A status without its task is never looked at, so tasks go first.
+        // A status without its task is never read, so tasks are written first.
         let tasks = batch(writes.tasks, |(task, assigned)| encode(task, *assigned));
         self.tasks.apply(tasks)?;
         let statuses = batch(writes.statuses, |s| wire::reason::encode_status(s));
@@ -143,9 +145,8 @@ impl Database {
         self.db.sync()
     }
 
-    /// Goes on without a database. Tasks do not depend on it: they run on, and after a restart they
-    /// are found by their labels. One that is out of date could start again what is long gone, so
-    /// none is kept.
+    /// Discards the database after a failed write, because stale records could restart tasks that
+    /// were removed long ago. Tasks keep running, and are found by their labels after a restart.
     fn give_up(&self, error: &LocalDbError) {
         say_lost(error);
         if let Err(error) = self.db.discard() {
@@ -154,7 +155,7 @@ impl Database {
         }
     }
 
-    /// The same records in files that hold nothing else; `None` if the database was lost over it.
+    /// Rewrites the files without the deleted records. Returns `None` if that lost the database.
     fn compacted(self) -> Option<Self> {
         if let Err(error) = self.db.write_copy() {
             tracing::warn!(%error, "tasks that are gone stay in the files of the node's database");
@@ -168,7 +169,7 @@ impl Database {
             .ok()
     }
 
-    /// The database after these writes; `None` if it was given up.
+    /// Applies the writes. Returns `None` if the database had to be discarded.
     fn written(self, writes: Pending) -> Option<Self> {
         self.write(writes)
             .inspect_err(|error| self.give_up(error))
@@ -176,7 +177,7 @@ impl Database {
         Some(self)
     }
 
-    /// Starts the task that writes.
+    /// Starts the background task that writes.
     pub(crate) fn writer(self) -> Writer {
         let pending = Arc::<Mutex<Pending>>::default();
         let (wake, woken) = mpsc::channel(1);
@@ -196,7 +197,7 @@ impl Database {
         mut woken: mpsc::Receiver<()>,
         finishing: CancellationToken,
     ) -> Result<(), JoinError> {
-        // The process before may have ended with a compaction due.
+        // The previous process may have exited before a pending compaction.
         let mut compact_at = self.db.existed().then(|| Instant::now() + COMPACT_DELAY);
         let mut delay = COMPACT_DELAY;
         loop {
@@ -231,7 +232,7 @@ impl Database {
     }
 }
 
-/// Puts the records that are there, and removes the others.
+/// Builds a batch that puts the `Some` records and removes the `None` records.
 fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>) -> Batch {
     let mut batch = Batch::default();
     for (id, record) in records {
@@ -243,7 +244,7 @@ fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>
     batch
 }
 
-/// How long what was forgotten may stay, after a copy that took so long.
+/// Returns the delay of the next compaction, given the duration of the last one.
 fn compact_delay(last_copy: Duration) -> Duration {
     (last_copy * COPIES_APART).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
 }
@@ -260,7 +261,7 @@ fn say_lost(error: &LocalDbError) {
 impl Writer {
     /// Queues writes.
     pub(crate) fn write(&self, writes: Vec<Write>) {
-        // The task is gone only after it has said so.
+        // If the background task has exited, it has already logged the reason.
         if !self.wake.is_closed() {
             locked(&self.pending).add(writes);
             let _is_awake = self.wake.try_send(());
@@ -407,7 +408,8 @@ mod tests {
         let entropy = &mut types::entropy::SeededEntropy::new(1);
         let gone = (0..5_000).map(|_| Write::Forget(TaskId::random(entropy)));
         writer.write(gone.collect());
-        // This clock stands still while the disk is written, so the pause has begun after it.
+        // The paused clock does not advance during the write, so the delay has begun after this
+        // sleep.
         sleep(Duration::from_millis(1)).await;
         let began = Instant::now();
         writer.finish().await;
@@ -445,7 +447,7 @@ mod tests {
         };
         let early = write(executor::testing::task("early", |_| {}));
         writer.write(vec![early]);
-        // More than a value may have, refused as a full disk refuses.
+        // An oversized value is rejected like a write to a full disk.
         let late = executor::testing::task("late", |spec| {
             spec.env = vec!["X".repeat(5 << 20)];
         });

@@ -14,11 +14,11 @@ use crate::connect::{Connect, SessionFacts, reach};
 use crate::peers::Peer;
 use crate::session::{SessionError, amended, knock};
 
-/// Pause before a manager is asked again: it may know a leader by then.
+/// The delay before a retry, by which time the manager may know a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How the refusal of a leader begins that has marked the node as down. Its status code is also
-/// that of a manager without a leader.
+/// The prefix of the leader's error message after it has marked the node as down. The status code
+/// is not enough, because a manager without a leader returns the same one.
 const NOTED: &str = "noted: ";
 
 /// Takes a node out of service without waiting for missed heartbeats.

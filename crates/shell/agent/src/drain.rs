@@ -1,4 +1,4 @@
-//! Holds the stop of a task back until the other nodes have taken it out of load balancing, and
+//! Delays the stop of a task until the other nodes have removed it from load balancing, and
 //! confirms the same for their tasks. See decision 0188.
 
 use std::convert::Infallible;
@@ -42,7 +42,7 @@ async fn ask(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
     answer.map_or_else(|status| status.code() == Code::Unimplemented, |_| true)
 }
 
-/// Whether the leader and the manager that forwards to it both know confirmations.
+/// Whether both the leader and the forwarding manager support confirmations.
 pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
     let nothing = ConfirmNetworksRequest { version: 0 };
     match NetworksClient::new(session).confirm(nothing).await {
@@ -51,7 +51,7 @@ pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
     }
 }
 
-/// Tells the leader each version that the kernel holds.
+/// Reports each version of the network state that has been applied to the kernel.
 pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>) -> Infallible {
     let mut client = NetworksClient::new(session);
     loop {

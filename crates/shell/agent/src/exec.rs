@@ -1,7 +1,7 @@
-//! Runs commands in this node's tasks, and asks its engine about their containers, for whoever asks
-//! the managers for it.
+//! Serves the `exec` commands, Engine API requests and `doctor` checks that the managers forward to
+//! this node.
 //!
-//! A command ends with the stream of whoever asked: nothing is left running that nobody sees.
+//! A command is terminated when its client's stream ends, so that nothing keeps running unattended.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::reopen::anew;
 
 /// Measures this node for `swarmctl doctor`.
 pub trait Examiner: Send + Sync {
-    /// Takes a few seconds at most. What cannot be measured is part of the result.
+    /// Runs the checks, within a few seconds. Failed measurements are part of the result.
     fn examine(&self, request: pb::ExamineRequest) -> BoxFuture<'_, pb::Examination>;
 }
 
@@ -36,9 +36,9 @@ pub trait Examiner: Send + Sync {
 pub(crate) struct Runner {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) examiner: Option<Arc<dyn Examiner>>,
-    /// Offers come over the connection of the session.
+    /// The session's connection, which receives the offers.
     pub(crate) session: Channel,
-    /// What commands read and write goes over this one.
+    /// The connections for the input and output of commands.
     pub(crate) lane: Arc<OwnConnection>,
 }
 
@@ -55,7 +55,7 @@ impl Runner {
         let mut running = JoinSet::new();
         while let Some(offer) = offers.message().await? {
             while running.try_join_next().is_some() {}
-            // Whoever asked hears from the manager that nobody took it.
+            // Above the limit, the manager reports to the client that the offer was not accepted.
             if running.len() < COMMANDS_MAX {
                 running.spawn(self.clone().serve(offer));
             }
@@ -134,7 +134,7 @@ async fn finish(
 ) -> Result<(), Status> {
     let _nobody_reads = said.send(output(last)).await;
     drop(said);
-    // Whoever lets go first cuts off what is still on its way.
+    // Wait for the peer to close the stream. Dropping it first would discard data in flight.
     while inputs.message().await?.is_some() {}
     Ok(())
 }
@@ -152,7 +152,7 @@ fn answer(status: u16, headers: Vec<(String, String)>) -> Said {
     })
 }
 
-/// Carries what a command reads and writes; returns the last thing that is to be said of it.
+/// Relays the input and output of a command, and returns its final message.
 async fn carry(
     running: RunningCommand,
     inputs: &mut Streaming<ExecInput>,
@@ -171,7 +171,7 @@ async fn carry(
                 _ => continue,
             };
             if input.send(told).await.is_err() {
-                // It has ended; how, is on its way.
+                // The command has exited, and `read` returns its status.
                 return std::future::pending().await;
             }
         }

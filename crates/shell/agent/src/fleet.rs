@@ -1,5 +1,4 @@
-//! Many agents in one process, for benchmarks: each is two tasks of the runtime and what its own
-//! tasks need.
+//! Runs many agents in one process, for benchmarks. An idle agent costs two tokio tasks.
 
 use tokio::sync::watch;
 
@@ -16,7 +15,7 @@ impl Fleet {
     /// Starts an agent for each configuration.
     ///
     /// # Errors
-    /// The first that does not start; those before it are stopped by being dropped with the fleet.
+    /// If an agent fails to start. Those that have already started are stopped.
     pub fn start(configs: impl IntoIterator<Item = Config>) -> Result<Self, StartError> {
         let agents: Result<Vec<_>, _> = configs.into_iter().map(Agent::start).collect();
         Ok(Self { agents: agents? })
@@ -37,7 +36,7 @@ impl Fleet {
         }
     }
 
-    /// Stops all agents. Tasks go on where the executor lets them.
+    /// Stops all agents. Tasks keep running if the executor supports that.
     pub async fn stop(self) {
         for agent in &self.agents {
             agent.cancel();

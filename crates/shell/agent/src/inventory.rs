@@ -1,5 +1,5 @@
-//! Reports the named volumes of this node's engine, so that tasks are placed where their data is,
-//! and whether the disk that holds them is full.
+//! Reports the node's named volumes, so that tasks are placed where their data is, and whether the
+//! disk that holds them is full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
 use wire::swarm::v1::volumes_client::VolumesClient;
 
-/// Time between two looks at the engine's volumes.
+/// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
 /// An unchanged inventory is reported again after this time, because `volume rm` edits the stored
@@ -43,7 +43,8 @@ struct Volume {
     options: Option<BTreeMap<String, String>>,
 }
 
-/// Reports over the connection of a session. Never ends: a failure must not cost the session.
+/// Reports over the connection of a session. Never returns, so that a failure does not end the
+/// session.
 pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
     let mut client = VolumesClient::new(session);
     let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
@@ -63,7 +64,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
         if let Some(inventory) = inventory.filter(|new| !is_known(new)) {
             match client.report(inventory.clone()).await {
                 Ok(_) => sent = Some((inventory, Instant::now())),
-                // An older leader. A new one means a new session.
+                // The leader runs an older version. A leader change starts a new session.
                 Err(status) if status.code() == Code::Unimplemented => {
                     return std::future::pending().await;
                 }

@@ -1,5 +1,4 @@
-//! What the executor said of the node last, and for how long it has said nothing. Outlives
-//! sessions.
+//! Caches the node description across sessions, and tracks how long the executor has been failing.
 
 use executor::Executor;
 use tokio::sync::watch;
@@ -9,12 +8,12 @@ use types::node::NodeDescription;
 use crate::limits::{DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX};
 use crate::session::{amended, described};
 
-/// What is known of the node.
+/// The latest node description.
 pub(crate) struct Known {
     pub(crate) description: watch::Sender<NodeDescription>,
-    /// When the executor said so.
+    /// The time of the last successful refresh.
     at: Instant,
-    /// The first look since then that failed.
+    /// The time of the first failure since then.
     silent_since: Option<Instant>,
 }
 
@@ -27,23 +26,23 @@ impl Known {
         }
     }
 
-    /// Whether it is time for another look.
+    /// Whether a refresh is due.
     pub(crate) fn is_due(&self) -> bool {
         self.at.elapsed() > DESCRIBE_PERIOD
     }
 
-    /// Whether the executor has been silent for too long: a node that can run nothing must not be
-    /// given tasks.
+    /// Whether the executor has been failing for too long. A node that cannot run tasks must not be
+    /// assigned any.
     pub(crate) fn is_stale(&self) -> bool {
         let silent = self.silent_since.map(|since| since.elapsed());
         silent.is_some_and(|time| time > EXECUTOR_ABSENCE_MAX)
     }
 
-    /// Asks the executor what the node is and has.
+    /// Gets a new description from the executor.
     ///
     /// # Errors
     ///
-    /// Why it does not say.
+    /// If the executor fails or times out.
     pub(crate) async fn look(
         &mut self,
         executor: &dyn Executor,

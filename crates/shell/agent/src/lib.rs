@@ -1,14 +1,13 @@
 //! Connects a node to its managers and runs what they assign.
 //!
-//! [`Agent::start`] is given an executor, a way to reach managers and, unless nothing need survive,
-//! a database. From then on two tasks of the runtime belong to the agent: one owns the
-//! [`worker::Worker`] and is the only one to feed it, the other keeps a session with one manager
-//! after the other. What the node's supervisor must know comes out through [`Agent::facts`] and
+//! [`Agent::start`] takes an executor, a connector to the managers and an optional database. It
+//! spawns two tokio tasks: the event loop, which owns the [`worker::Worker`], and the session loop,
+//! which maintains a session with a manager. The node's supervisor watches [`Agent::facts`] and
 //! [`Agent::state`].
 //!
-//! The agent decides nothing about tasks (the worker does), runs nothing itself (the executor
-//! does) and opens no connection by itself ([`Connect`] does). Stopping it leaves tasks running. It
-//! has no global state: many agents live in one process, see [`Fleet`].
+//! The worker decides about tasks, the executor runs them, and [`Connect`] opens connections.
+//! Stopping the agent leaves tasks running. It has no global state, so one process can run many
+//! agents (see [`Fleet`]).
 
 mod agent;
 mod backoff;

@@ -1,69 +1,67 @@
-//! The numbers of the agent. SwarmKit's unless the line says why not.
+//! The agent's timeouts and limits. They match SwarmKit's unless a comment gives a reason.
 
 use std::time::Duration;
 
-/// Calls to a manager that must not hang: heartbeat, first session message, report.
+/// The timeout of a heartbeat, a status report and the first session message.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A dial takes at most this long, whatever the connector does.
+/// The timeout of a connection attempt, whatever the connector does.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time between two looks at what the node is and has.
+/// The interval between refreshes of the node description.
 pub(crate) const DESCRIBE_PERIOD: Duration = Duration::from_secs(20);
 
-/// Pause after an executor could not describe the node, or say what it runs, at the start.
+/// The delay before a failed `describe` or `adopt` call is retried.
 pub(crate) const EXECUTOR_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a node that waits for its executor says so to a manager, beside every change of the
-/// reason: a new leader must hear of it.
+/// How often a node reports that its executor is unavailable, so that a new leader learns of it. A
+/// changed reason is reported immediately.
 pub(crate) const KNOCK_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long an executor may fail to describe the node before the session is given up: longer than
-/// an engine takes to restart, and as long as a task's wait bears it.
+/// How long `describe` may keep failing before the session is closed. This is longer than a restart
+/// of the engine, and as long as a task's `wait` tolerates.
 pub(crate) const EXECUTOR_ABSENCE_MAX: Duration = Duration::from_secs(30);
 
-/// A look at the node that takes longer counts as no answer.
+/// The timeout of `describe`.
 pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Looking for what is left on the node may take longer: it is done once, and nothing can begin
-/// before.
+/// The timeout of `adopt`. It is longer, because it runs once and no task can start before it.
 pub(crate) const ADOPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a removed node tries to take its networks down.
+/// How long a removed node tries to remove its networks.
 pub(crate) const TAKE_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Largest message of a manager: a complete set of assignments is one message.
+/// The maximum size of a manager's message. A complete set of assignments is one message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 30;
 
-/// Messages that wait for the owner of the worker. They come from one session, which is held up
-/// by its own flow control when the queue is full.
+/// The length of the event loop's queue. When it is full, flow control slows the session down.
 pub(crate) const OWNER_QUEUE_MAX: usize = 64;
 
-/// Messages from the worker to the session: one report is under way at a time, and one
-/// request for a complete set for each broken chain.
+/// The length of the queue from the worker to the session. It holds one report at a time, and one
+/// resync request for each gap in the assignments.
 pub(crate) const SESSION_QUEUE_MAX: usize = 8;
 
-/// Executor results that wait for the worker; then the commands wait.
+/// The length of the queue of executor results. When it is full, commands wait.
 pub(crate) const OUTCOME_QUEUE_MAX: usize = 1_024;
 
-/// Log subscriptions served at one time; further ones wait.
+/// The maximum number of concurrent log subscriptions. Further ones wait.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 64;
 
-/// Log records that wait to be sent, for each subscription; then the sources wait.
+/// The number of log records that are queued for each subscription before the readers wait.
 pub(crate) const LOG_QUEUE_MAX: usize = 256;
 
 /// Log records in one message. A record is at most 16 KiB, so a message stays below 1 MiB.
 pub(crate) const LOG_BATCH_MAX: usize = 60;
 
-/// Commands of people that run at one time; further ones are refused. `docker stats` takes one for
-/// each container.
+/// The maximum number of concurrent `exec` commands and forwarded requests. Further ones are
+/// refused. `docker stats` uses one for each container.
 pub(crate) const COMMANDS_MAX: usize = 256;
 
-/// Pieces of what a command says that wait for the network.
+/// The number of output chunks that are queued for each command.
 pub(crate) const COMMAND_QUEUE_MAX: usize = 32;
 
-/// Pause before a followed task that has no output yet, or whose output broke off, is asked again.
+/// The delay before the followed logs of a task are reopened after an error.
 pub(crate) const LOG_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Pause before a broken stream beside a session is opened again.
+/// The delay before a broken auxiliary stream of a session is reopened.
 pub(crate) const STREAM_RETRY_PAUSE: Duration = Duration::from_secs(1);

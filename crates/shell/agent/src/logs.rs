@@ -1,4 +1,4 @@
-//! Sends the output of tasks to managers that ask for it.
+//! Publishes task logs to the managers' log broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,24 +31,24 @@ pub(crate) struct Publisher {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) owner: mpsc::Sender<Message>,
     pub(crate) tasks_changed: watch::Receiver<()>,
-    /// Subscriptions come over the connection of the session.
+    /// The session's connection, which receives the subscriptions.
     pub(crate) session: Channel,
-    /// What they ask for leaves over this one.
+    /// The connections for the log records.
     pub(crate) lane: Arc<OwnConnection>,
 }
 
-/// Connections for output alone, opened when somebody asks for some. Readers who stop reading fill
-/// one, and neither heartbeats nor other readers must wait behind them.
+/// Connections for logs and `exec` streams, opened on demand. Stalled readers fill a connection's
+/// window, and must not block heartbeats or other readers.
 pub(crate) struct OwnConnection {
     connect: Arc<dyn Connect>,
     /// `None` for this node's own manager.
     peer: Option<Peer>,
-    /// The newest, and how many calls it was used for. Older ones end with their last call.
+    /// The newest connection and its number of calls. Older ones close after their last call.
     channel: Mutex<Option<(Channel, u32)>>,
 }
 
 impl OwnConnection {
-    /// To the manager that has the session.
+    /// Creates a pool for the manager of the session.
     pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
         let channel = Mutex::default();
         Self {
@@ -65,7 +65,7 @@ impl OwnConnection {
         }
     }
 
-    /// The connection for one call.
+    /// Returns the connection to use for one call.
     pub(crate) async fn channel(&self) -> Result<Channel, tonic::Status> {
         let mut newest = self.channel.lock().await;
         let unavailable = |error: ConnectError| tonic::Status::unavailable(error.to_string());
@@ -92,7 +92,7 @@ impl Publisher {
         let mut work = JoinSet::new();
         let mut open: BTreeMap<String, CancellationToken> = BTreeMap::new();
         let places = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
-        // Also read while no place is free: what frees one is said here.
+        // Keep reading while no permit is free, because a close message frees one.
         loop {
             let message = tokio::select! {
                 message = stream.message() => match message? {
@@ -100,7 +100,8 @@ impl Publisher {
                     None => return Ok(()),
                 },
                 Some(Ok(served)) = work.join_next() => {
-                    // The manager asks a node that listens anew for what it has not seen.
+                    // On an error, listen again: the manager then resends the unserved
+                    // subscriptions.
                     served?;
                     continue;
                 }
@@ -118,8 +119,8 @@ impl Publisher {
         }
     }
 
-    /// Publishes once there is a place, until the subscription is closed. Fails if the manager
-    /// cannot be reached, not if it refuses.
+    /// Waits for a permit, and publishes until the subscription is closed. Fails if the manager is
+    /// unreachable, but not if it rejects the logs.
     async fn serve(
         self,
         subscription: api::SubscriptionMessage,
@@ -147,7 +148,7 @@ impl Publisher {
         }
     }
 
-    /// One stream of records for one subscription, closed when there is no more to come.
+    /// Sends the records of one subscription, followed by a close message.
     async fn publish(&self, subscription: api::SubscriptionMessage) -> Result<(), tonic::Status> {
         let (records, queue) = mpsc::channel(LOG_QUEUE_MAX);
         let id = subscription.id.clone();
@@ -156,7 +157,8 @@ impl Publisher {
             messages,
             close,
         };
-        // The first line may take long to find: the manager is told at once that it is looked for.
+        // Finding the first line may be slow, so acknowledge the subscription with an empty
+        // message.
         let (begins, closing) = (message(Vec::new(), false), message(Vec::new(), true));
         let batches = ReceiverStream::new(batched(queue)).map(move |lines| message(lines, false));
         let stream = tokio_stream::once(begins)
@@ -170,7 +172,8 @@ impl Publisher {
         sent.map(drop)
     }
 
-    /// Reads from every task that matches; following, also from those that come later.
+    /// Reads the logs of all matching tasks. With `follow`, this includes tasks that are assigned
+    /// later.
     async fn collect(
         &self,
         subscription: api::SubscriptionMessage,
@@ -213,32 +216,32 @@ impl Publisher {
     }
 }
 
-/// The tasks of this node, and how far each is.
+/// Returns the tasks of this node with their states.
 async fn tasks(owner: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
     let (answer, tasks) = oneshot::channel();
-    // Without an owner the agent is stopping, and there are no tasks to read from.
+    // If the event loop has exited, the agent is stopping and there is nothing to read.
     let _gone = owner.send(Message::Tasks(answer)).await;
     tasks.await.unwrap_or_default()
 }
 
-/// Whether a call failed on its way. What a manager answers itself has no source.
+/// Whether a call failed in transport. A status that the manager sent has no source.
 fn is_cut_off(status: &tonic::Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }
 
-/// Reads one task.
+/// Reads the logs of one task.
 struct Reader {
     executor: Arc<dyn Executor>,
     node: NodeId,
     owner: mpsc::Sender<Message>,
     task: Arc<Task>,
-    /// What is still wanted.
+    /// Selects the records that have not been sent yet.
     options: LogOptions,
     records: mpsc::Sender<api::LogMessage>,
 }
 
 impl Reader {
-    /// Reads to the end. A follower goes on where it was when an engine that was away is back.
+    /// Reads to the end. With `follow`, resumes at the same position after an engine outage.
     async fn run(mut self) {
         while let Err(error) = self.read().await {
             if !self.options.follow || self.is_over(&error).await {
@@ -251,7 +254,7 @@ impl Reader {
         }
     }
 
-    /// Reads until there is no more, or something goes wrong. What was read is not wanted again.
+    /// Reads until the end or an error, and advances `options` past each record.
     async fn read(&mut self) -> Result<(), ExecError> {
         let options = self.options.clone();
         let mut stream = self.executor.logs(self.task.id, options).await?;
@@ -267,12 +270,12 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether there will be nothing to read any more after this error.
+    /// Whether no more logs can be read after this error.
     async fn is_over(&self, error: &ExecError) -> bool {
         if !matches!(error, ExecError::NotFound(_)) {
             return !error.is_temporary();
         }
-        // Followed before it was prepared, or after all of it was removed.
+        // The task is not prepared yet, or has been removed.
         let tasks = tasks(&self.owner).await;
         let own = tasks.iter().find(|(task, _)| task.id == self.task.id);
         own.is_none_or(|(_, state)| state.is_terminal())
@@ -303,7 +306,7 @@ fn say(task: TaskId, error: &ExecError) {
     tracing::info!(%task, error, "the output of a task cannot be read");
 }
 
-/// Gathers what is there, so that a message carries many records when there are many.
+/// Batches the queued items, without waiting for more.
 fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Vec<T>> {
     let (batches, ready) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -320,7 +323,7 @@ fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Ve
     ready
 }
 
-/// Whether a subscription asks for a task: by itself, by its service or by its node.
+/// Whether a selector matches a task by its ID, service or node.
 fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
     let service = task.service_id.map(|id| id.to_string());
     let (id, node) = (task.id.to_string(), node.to_string());
@@ -333,7 +336,7 @@ fn log_options(asked: &api::LogSubscriptionOptions) -> LogOptions {
     let wants = |stream: api::LogStream| {
         asked.streams.is_empty() || asked.streams.contains(&i32::from(stream))
     };
-    // Below zero: -1 - n asks for the last n records. Above zero is read as plain n.
+    // Both `-1 - n` and a positive `n` request the last `n` records.
     let tail = match asked.tail {
         0 => None,
         n if n < 0 => Some(n.unsigned_abs() - 1),
@@ -361,8 +364,8 @@ mod tests {
 
     use super::*;
 
-    /// An executor that has so many lines of a task and nothing else. What is read first breaks off
-    /// after a line. Without lines there is nothing of the task.
+    /// An executor that only serves `lines` log lines. The first read fails after one line. With no
+    /// lines, the task does not exist.
     struct Tape {
         lines: u64,
         broke_off: AtomicBool,
@@ -469,7 +472,7 @@ mod tests {
         }
     }
 
-    /// Follows a task that wrote so many lines and is in this state.
+    /// Returns a reader that follows a task with this many lines and this state.
     fn follower(lines: u64, state: TaskState) -> (Reader, mpsc::Receiver<api::LogMessage>) {
         let task = Arc::new(executor::testing::task("web", |_| {}));
         let (records, written) = mpsc::channel(LOG_QUEUE_MAX);

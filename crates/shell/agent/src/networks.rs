@@ -1,8 +1,7 @@
-//! Tells the data plane who is on the networks of this node's tasks, and forwards to managers what
-//! the executor asks for standalone containers.
+//! Passes the network state from the managers to the data plane, and the executor's attachment
+//! requests to the managers.
 //!
-//! What the managers said last stays in force while there is no session: tasks go on talking to
-//! each other.
+//! The last state stays in effect without a session, so tasks can still reach each other.
 
 use std::sync::Arc;
 
@@ -22,16 +21,19 @@ use crate::drain;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::reopen::anew;
 
-/// Receives who is on the networks of this node's tasks: the node's data plane.
+/// The node's data plane, which receives the members of the networks that its tasks use.
 pub trait NetworkSink: Send + Sync {
-    /// Where to put it, each time all of it. `None` while tasks cannot be on networks.
+    /// Returns the sender for the complete network state, or `None` while networking is
+    /// unavailable.
     fn told(&self) -> Option<&watch::Sender<Option<Attached>>>;
 
-    /// The [`Attached::version`] that the kernel holds. `None` while tasks cannot be on networks.
+    /// Watches the [`Attached::version`] that has been applied to the kernel. Returns `None` while
+    /// networking is unavailable.
     fn applied(&self) -> Option<watch::Receiver<u64>>;
 }
 
-/// Follows the networks over the connection of a session. Never ends: they must not cost a session.
+/// Watches the network state over the connection of a session. Never returns, so that a failure
+/// does not end the session.
 pub(crate) async fn follow(
     session: Channel,
     node: NodeId,
@@ -67,7 +69,8 @@ async fn listen(
     };
     tokio::select! {
         ended = learn(first, stream, node, known) => ended,
-        // Only now, because the leader ignores a version that it has not sent.
+        // Confirm only after the first message, because the leader ignores a version that it has
+        // not sent.
         never = drain::confirm(session, applied), if confirms => match never {},
     }
 }

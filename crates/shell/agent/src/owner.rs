@@ -1,4 +1,4 @@
-//! The task that owns the worker: every input goes through it, every effect comes from it.
+//! The event loop, which owns the worker, feeds it all inputs and performs all of its effects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use crate::database::Writer;
 use crate::limits::OUTCOME_QUEUE_MAX;
 use crate::removals::Removals;
 
-/// What others tell the owner. `link` numbers sessions: what an older one still says is ignored.
+/// A message to the event loop. `generation` numbers the sessions, and messages from older ones are
+/// ignored.
 pub(crate) enum Message {
     /// A session is up.
     Connected {
         link: u64,
         outbox: mpsc::Sender<Outgoing>,
     },
-    /// It is over.
+    /// The session has ended.
     Disconnected { link: u64 },
-    /// Assignments came.
+    /// Assignments have arrived.
     Assignments { link: u64, message: Assignments },
     /// A report was answered.
     Reported {
@@ -34,18 +35,18 @@ pub(crate) enum Message {
         report: u64,
         accepted: bool,
     },
-    /// What the executor found at the start.
+    /// The tasks that the executor found at startup.
     Found(Vec<executor::Found>),
-    /// The node left its cluster: every task is to be stopped and removed, found remains too. The
-    /// number of those that are left is told as it falls.
+    /// The node has left its cluster, so all tasks must be stopped and removed, including unknown
+    /// ones. The sender receives the number of remaining tasks.
     Vacate(watch::Sender<usize>),
-    /// Somebody asks for the tasks of this node, and how far each is.
+    /// Requests the node's tasks with their states.
     Tasks(oneshot::Sender<Vec<(Arc<Task>, TaskState)>>),
-    /// Somebody asks for the tasks that run and are meant to, each with its process id.
+    /// Requests the tasks that are running and should keep running, with their process IDs.
     Processes(oneshot::Sender<Vec<(Arc<Task>, i32)>>),
 }
 
-/// What the owner wants of the session.
+/// A request from the event loop to the session.
 pub(crate) enum Outgoing {
     /// Report statuses.
     Report {
@@ -63,24 +64,24 @@ pub(crate) struct Owner {
     pub(crate) runner: CommandRunner,
     pub(crate) writer: Option<Writer>,
     pub(crate) inbox: mpsc::Receiver<Message>,
-    /// Told whenever tasks came or went.
+    /// Notified whenever assignments arrive.
     pub(crate) tasks_changed: watch::Sender<()>,
     pub(crate) stop: CancellationToken,
 }
 
-/// The owner at work.
+/// The state of the running event loop.
 struct Running {
     owner: Owner,
     link: Option<(u64, mpsc::Sender<Outgoing>)>,
     commands: BTreeMap<TaskId, (Attempt, JoinHandle<()>)>,
     outcomes: mpsc::Sender<(TaskId, Attempt, CommandOutcome)>,
-    /// Who is told how many tasks are left, once the node has left its cluster.
+    /// Receives the number of remaining tasks once the node has left its cluster.
     vacating: Option<watch::Sender<usize>>,
     removals: Removals,
 }
 
 impl Owner {
-    /// Runs until the agent stops. Tasks go on without it.
+    /// Runs until the agent stops. Tasks keep running afterwards.
     pub(crate) async fn run(self) {
         let (outcomes, mut done) = mpsc::channel(OUTCOME_QUEUE_MAX);
         let mut running = Running {
@@ -124,7 +125,7 @@ impl Running {
             Message::Vacate(left) => {
                 self.link = None;
                 self.vacating = Some(left);
-                // What a manager would say if it still spoke to this node.
+                // Act as if a manager had sent an empty set of assignments.
                 let nothing = Assignments {
                     complete: true,
                     ..Assignments::default()
@@ -161,13 +162,13 @@ impl Running {
             Message::Tasks(answer) => {
                 let tasks = self.owner.worker.tasks();
                 let tasks = tasks.map(|(task, status)| (task.clone(), status.state));
-                // Whoever asked may have gone away.
+                // The requester may have been dropped.
                 let _gone = answer.send(tasks.collect());
             }
             Message::Processes(answer) => {
                 let process = |(task, status): (&Arc<Task>, &TaskStatus)| {
                     let goes_on = status.state == TaskState::Running && task.is_runnable();
-                    // A standalone container has a process only now and then.
+                    // A standalone container can be stopped while its task is running.
                     let has_process = goes_on && !task.is_unmanaged();
                     let container = status.container.as_ref().filter(|_| has_process)?;
                     Some((task.clone(), container.pid))
@@ -236,7 +237,7 @@ impl Running {
         }
     }
 
-    /// Starts a command once an older one of the same task is abandoned for good.
+    /// Cancels the task's previous command, waits for that, and starts the new one.
     fn execute(&mut self, task: TaskId, attempt: Attempt, command: Command) {
         let older = self.commands.remove(&task).map(|(_, handle)| handle);
         if let Some(older) = &older {
@@ -252,14 +253,14 @@ impl Running {
                 let _abandoned = older.await;
             }
             let outcome = runner.execute(task, command, terms).await;
-            // The owner is gone only when the agent stops.
+            // The event loop exits only when the agent stops.
             let _gone = outcomes.send((task, attempt, outcome)).await;
         };
         self.commands.insert(task, (attempt, tokio::spawn(work)));
     }
 
-    /// A session that does not take a message any more is about to end; then the worker reports
-    /// again.
+    /// Sends a request to the session. If that fails, the session is about to end, and the worker
+    /// reports again in the next one.
     fn send(&mut self, outgoing: Outgoing) {
         if let Some((_, outbox)) = &self.link
             && outbox.try_send(outgoing).is_err()

@@ -1,4 +1,4 @@
-//! The managers this node knows, weighted by how well sessions with them went.
+//! The known managers, weighted by the success of past sessions.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub struct Peer {
     pub addr: String,
 }
 
-/// What a good session adds and a bad one takes away.
+/// The observation for a successful session. A failure counts as its negative.
 pub(crate) const OBSERVATION: f64 = 10.0;
 
 /// Share of an observation in the new weight.
@@ -22,21 +22,21 @@ const SMOOTHING: f64 = 0.5;
 /// Weights stay between this and its negative.
 const WEIGHT_MAX: f64 = 256.0;
 
-/// What every manager has on top of its weight, so that none is never tried again.
+/// Added to every weight, so that each manager is eventually tried again.
 const BIAS: f64 = 0.001;
 
 /// Managers by address.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     known: BTreeMap<String, (Option<NodeId>, f64)>,
-    /// The one that was of no use the last time. It is not the next to be tried: when all are bad,
-    /// chance alone would ask a dead one again and again while another one answers.
+    /// The manager that failed last, which is not tried first. If all weights are low, a random
+    /// choice could otherwise pick a dead manager repeatedly.
     failed: Option<String>,
 }
 
 impl Peers {
     pub(crate) fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
-        // An address without a node was given just now; the others are from before.
+        // Prefer an address without a node ID: the user just gave it, while the others were stored.
         let weight = |node: Option<NodeId>| node.map_or(WEIGHT_MAX, |_| OBSERVATION);
         let known = peers
             .into_iter()
@@ -47,7 +47,7 @@ impl Peers {
         }
     }
 
-    /// Takes the list a manager sent: new ones are added, those missing are forgotten.
+    /// Replaces the list with one from a manager, unless that is empty.
     pub(crate) fn replace(&mut self, listed: &[(Peer, i64)]) {
         let mut known = BTreeMap::new();
         for (peer, weight) in listed {
@@ -64,8 +64,8 @@ impl Peers {
         }
     }
 
-    /// All managers in the order in which to dial them: one by chance, then the others by weight,
-    /// and last the one that was of no use a moment ago.
+    /// Returns all managers in dialing order: a random one, the others by weight, and finally the
+    /// one that failed last.
     pub(crate) fn in_order(&self, entropy: &mut dyn Entropy) -> Vec<Peer> {
         let first = self.choose(entropy);
         let is_other = |addr: &String| first.as_ref().is_none_or(|first| first.addr != *addr);
@@ -79,7 +79,7 @@ impl Peers {
         first.clone().into_iter().chain(others).collect()
     }
 
-    /// Notes how a session went.
+    /// Records the result of a session.
     pub(crate) fn observe(&mut self, addr: &str, observation: f64) {
         self.failed = (observation < 0.0).then(|| addr.to_owned());
         if let Some((_, weight)) = self.known.get_mut(addr) {
@@ -88,7 +88,7 @@ impl Peers {
         }
     }
 
-    /// Chooses a manager at random by weight; bad ones are left to a last resort.
+    /// Chooses a manager at random by weight. Those with a negative weight are a last resort.
     fn choose(&self, entropy: &mut dyn Entropy) -> Option<Peer> {
         let share = |weight: f64| weight.max(0.0) + BIAS;
         let only = self.known.len() < 2;

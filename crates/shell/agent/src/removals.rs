@@ -1,8 +1,8 @@
-//! Which tasks a manager has ordered removed.
+//! Tracks the tasks whose removal a manager has explicitly ordered.
 //!
-//! A task that is merely missing from a complete set may be one that the cluster has lost by a
-//! restore or a forced new cluster. It is stopped like any other, but its data is not deleted. The
-//! orders are not stored: to forget one keeps data that could have gone.
+//! A task that is only missing from a complete set may have been lost in a restore or a forced new
+//! cluster. It is stopped like any other, but its data is not deleted. The orders are not stored,
+//! because losing one only keeps data that could have been deleted.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use worker::{Assignments, Change, Effect, Write};
 pub(crate) struct Removals(BTreeSet<TaskId>);
 
 impl Removals {
-    /// Notes the orders in a message.
+    /// Records the removals in a message.
     pub(crate) fn hear(&mut self, message: &Assignments) {
         let ordered = message.changes.iter().filter_map(|change| match change {
             Change::RemoveTask(id) => Some(*id),

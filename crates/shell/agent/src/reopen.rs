@@ -1,19 +1,18 @@
-//! Keeps a stream open beside a session.
+//! Keeps the auxiliary streams of a session open.
 
 use tokio::time::sleep;
 use tonic::Code;
 
 use crate::limits::STREAM_RETRY_PAUSE;
 
-/// Opens a stream beside a session anew whenever it breaks. Never ends: it must not cost the
-/// session.
+/// Reopens a stream whenever it breaks. Never returns, so that a failure does not end the session.
 pub(crate) async fn anew<F: Future<Output = Result<(), tonic::Status>>>(
     what: &str,
     listen: impl Fn() -> F,
 ) {
     loop {
         match listen().await {
-            // A manager that does not offer it.
+            // The manager does not support this stream.
             Err(status) if status.code() == Code::Unimplemented => {
                 return std::future::pending().await;
             }

@@ -1,6 +1,6 @@
-//! One session with one manager: a heartbeat, assignments, news about the node, and reports.
+//! One session with one manager: heartbeats, assignments, session messages and status reports.
 //!
-//! All loops of a session are futures of one task. The first one that ends ends the session.
+//! All loops of a session run in one tokio task. The session ends when any of them does.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::limits::{
 use crate::owner::{Message, Outgoing};
 use crate::peers::Peer;
 
-/// Why there is no session (any more).
+/// The reason why a session ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// No manager is known.
@@ -33,7 +33,7 @@ pub enum SessionError {
     Connect {
         /// Address.
         addr: String,
-        /// Why.
+        /// The cause.
         source: ConnectError,
     },
     /// The manager refused a call or ended a stream.
@@ -41,7 +41,7 @@ pub enum SessionError {
     Refused {
         /// Call.
         call: &'static str,
-        /// What it said.
+        /// The manager's response.
         status: Box<Status>,
     },
     /// The manager did not answer in time.
@@ -76,8 +76,8 @@ impl SessionError {
         }
     }
 
-    /// Whether a manager says that this node was removed from the cluster. It stays so: the ids of
-    /// removed nodes are never used again.
+    /// Whether the node was removed from the cluster. This is permanent, because node IDs are never
+    /// reused.
     pub fn says_removed(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
@@ -87,7 +87,7 @@ impl SessionError {
         }
     }
 
-    /// The address of a manager that answered and does not share this node's root.
+    /// Returns the manager's address if it has a different root CA from this node.
     pub fn other_root(&self) -> Option<&str> {
         let Self::Connect { addr, source } = self else {
             return None;
@@ -96,7 +96,7 @@ impl SessionError {
         cause.is_other_root().then_some(addr)
     }
 
-    /// The words of a manager who says that another machine runs as this node.
+    /// Returns the manager's message if another machine is using this node's identity.
     pub fn says_duplicate(&self) -> Option<&str> {
         match self {
             Self::Refused { status, .. } if status.code() == Code::AlreadyExists => {
@@ -107,10 +107,7 @@ impl SessionError {
     }
 }
 
-/// Asks the executor what the node is and has, but does not wait for ever.
-///
-/// # Errors
-/// Why it does not answer, in one sentence.
+/// Calls [`Executor::describe`] with a timeout.
 pub(crate) async fn described(
     executor: &dyn Executor,
     limit: Duration,
@@ -118,10 +115,7 @@ pub(crate) async fn described(
     in_time(executor.name(), limit, executor.describe()).await
 }
 
-/// Asks the executor what is on the node from before, but does not wait for ever.
-///
-/// # Errors
-/// Why it does not answer, in one sentence.
+/// Calls [`Executor::adopt`] with a timeout.
 pub(crate) async fn remains(
     executor: &dyn Executor,
     node: NodeId,
@@ -143,7 +137,8 @@ async fn in_time<T>(
     }
 }
 
-/// Tells a manager why this node opens no session. It answers with a refusal, which is noted.
+/// Reports why this node cannot open a session. The manager records the reason and refuses the
+/// call.
 pub(crate) async fn knock(
     channel: Channel,
     mut description: NodeDescription,
@@ -170,7 +165,7 @@ pub(crate) struct Opened {
 
 pub(crate) type Client = DispatcherClient<Channel>;
 
-/// What a running session works with.
+/// The dependencies of a running session.
 pub(crate) struct Session<'a> {
     pub(crate) link: u64,
     pub(crate) executor: &'a dyn Executor,
@@ -186,7 +181,7 @@ fn refused(call: &'static str) -> impl Fn(Status) -> SessionError {
     }
 }
 
-/// Waits for an answer, but not for ever.
+/// Awaits a call to the manager, with a timeout of [`CALL_TIMEOUT`].
 async fn answer<T>(
     call: &'static str,
     work: impl Future<Output = Result<T, Status>>,
@@ -202,7 +197,7 @@ async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, Ses
     message.ok_or(SessionError::Ended(call))
 }
 
-/// What the node says of itself: the executor's words, and that it is ours.
+/// Adds the agent's version label and the node's amendments to the executor's description.
 pub(crate) fn amended(
     mut description: NodeDescription,
     amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
@@ -217,7 +212,7 @@ pub(crate) fn amended(
 // === impl Opened ===
 
 impl Opened {
-    /// Opens a session; done when the manager has sent its first message.
+    /// Opens a session, and waits for the manager's first message.
     pub(crate) async fn open(
         channel: Channel,
         description: &NodeDescription,
@@ -263,7 +258,7 @@ async fn open(
 // === impl Session ===
 
 impl Session<'_> {
-    /// Runs the session until something in it ends.
+    /// Runs the session until one of its loops fails.
     pub(crate) async fn run(
         &self,
         opened: Opened,
@@ -332,7 +327,7 @@ impl Session<'_> {
             wire::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
             let accepted = match answer(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
-                // It could not be written now; the session is good.
+                // The report could not be committed, but the session is still valid.
                 Err(e) if e.code() == Some(Code::Unavailable) => false,
                 Err(e) => return Err(e),
             };
@@ -346,7 +341,7 @@ impl Session<'_> {
         Err(SessionError::Stopping)
     }
 
-    /// Session messages; the stream is opened anew when the node describes itself differently.
+    /// Receives session messages, and reopens the stream when the node description changes.
     async fn news(
         &self,
         opened: Opened,
@@ -382,10 +377,10 @@ impl Session<'_> {
         }
     }
 
-    /// Looks at the node now and then. Ends when the executor has not answered for too long: a node
-    /// that can run nothing must not be given tasks.
+    /// Refreshes the node description periodically. Returns when the executor has been failing for
+    /// too long, so that the node gets no more tasks.
     async fn describe(&self, known: &mut Known) -> SessionError {
-        // What is known may be from an earlier session.
+        // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
             sleep(pause).await;
@@ -414,7 +409,8 @@ async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionErro
     }
 }
 
-/// The period a manager asks for; one it left out must not make us spin.
+/// Returns the heartbeat period. A missing or zero period becomes the default, to avoid a busy
+/// loop.
 fn period(response: &api::HeartbeatResponse) -> Duration {
     let asked = response.period.and_then(|p| Duration::try_from(p).ok());
     asked

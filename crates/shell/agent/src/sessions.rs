@@ -1,4 +1,4 @@
-//! One session after the other, with whichever manager answers.
+//! The session loop: opens a session with any reachable manager, and reconnects when it ends.
 
 mod dial;
 mod starting;
@@ -26,27 +26,27 @@ use crate::peers::{OBSERVATION, Peer, Peers};
 use crate::session::{Opened, Session, SessionError, amended, described, knock, remains};
 use crate::{exec, logs, networks};
 
-/// What the agent is at.
+/// The connection state of an agent.
 #[derive(Debug, Clone)]
 pub enum AgentState {
-    /// Waits for the executor to answer: a node that can run nothing must not be given tasks.
+    /// Waiting for the executor. A node that cannot run tasks must not be assigned any.
     WaitsForExecutor {
-        /// What the executor says; `None` before it was asked.
+        /// The executor's error; `None` before the first call has returned.
         reason: Option<String>,
     },
-    /// Looks for a manager.
+    /// Connecting to a manager.
     Connecting {
         /// Why the last session ended or did not begin.
         last: Option<Arc<SessionError>>,
     },
-    /// Has a session.
+    /// A session is open.
     Connected {
         /// Address of the manager; `None` for this node's own.
         manager: Option<String>,
     },
 }
 
-/// Keeps a session.
+/// Maintains a session.
 pub(crate) struct Sessions {
     pub(crate) node: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
@@ -66,14 +66,14 @@ pub(crate) struct Sessions {
     pub(crate) stop: CancellationToken,
 }
 
-/// An executor that does not answer: since when managers know, and why.
+/// An outage of the executor: its reason, and when that was last reported.
 #[derive(Default)]
 struct Trouble {
     reason: Option<String>,
     knocked: Option<Instant>,
 }
 
-/// How a session came about.
+/// A connection to a manager.
 struct Dialled {
     channel: Channel,
     /// `None` for this node's own manager.
@@ -113,14 +113,14 @@ impl Sessions {
                     (addr, error)
                 }
             };
-            // Between two sessions an executor may be silent for as long as within one.
+            // Keep the cache, so that the executor's outage limit applies across sessions.
             known = Some(present);
             if is_up {
                 backoff.reset();
             }
-            // When this node's own manager is of no use, another one gets a turn.
+            // After the local manager has failed, try a remote one.
             avoid_local = addr.is_none() && !avoid_local;
-            // Whoever asked for another session has nothing against the manager.
+            // A requested reconnect does not count against the manager.
             let asked = matches!(error, SessionError::Asked);
             if let Some(addr) = addr.as_ref().filter(|_| !asked) {
                 self.peers.observe(addr, -OBSERVATION);
@@ -142,9 +142,10 @@ impl Sessions {
         }
     }
 
-    /// Gets the executor's first answers, and has the leader await this node meanwhile.
+    /// Adopts the existing tasks and describes the node, while sending keep-alive heartbeats.
     async fn start(&mut self) -> Known {
-        // With the same draws, these calls go to the manager that the first session will try.
+        // With the same random numbers, these calls go to the manager that the first session will
+        // try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
         let keep_alive = starting::keep_alive(self.connect.clone(), peers);
         let answers = async {
@@ -158,13 +159,13 @@ impl Sessions {
         }
     }
 
-    /// Asks the executor once what is on this node from before.
+    /// Lists the existing tasks, retrying until the executor responds.
     async fn look_for_remains(&mut self) {
         let mut trouble = Trouble::default();
         loop {
             match remains(self.executor.as_ref(), self.node).await {
                 Ok(tasks) => {
-                    // The owner is gone only when the agent stops.
+                    // The event loop exits only when the agent stops.
                     let _gone = self.owner.send(Message::Found(tasks)).await;
                     return;
                 }
@@ -173,12 +174,12 @@ impl Sessions {
         }
     }
 
-    /// What is known, unless the executor has been silent for too long. Time without a manager says
-    /// nothing of it, so it may be asked first.
+    /// Returns the cache, unless the executor has been failing for too long. Refreshes it first if
+    /// that is due, because nothing else does so without a session.
     async fn still(&self, known: Option<Known>) -> Option<Known> {
         let mut known = known?;
         if known.is_due() {
-            // Why it failed is asked again when it counts.
+            // If the outage lasts, `describe` gets and reports the reason.
             let _silent = known
                 .look(self.executor.as_ref(), self.amend.as_ref())
                 .await;
@@ -186,7 +187,7 @@ impl Sessions {
         Some(known).filter(|k| !k.is_stale())
     }
 
-    /// What this node is and has, once the executor can say so within `limit`.
+    /// Describes the node, retrying until the executor responds within `limit`.
     async fn describe(&mut self, limit: Duration) -> NodeDescription {
         let mut trouble = Trouble::default();
         loop {
@@ -199,7 +200,7 @@ impl Sessions {
         }
     }
 
-    /// Has what templates can say of the node be what it is now.
+    /// Publishes the node facts that templates use.
     fn note_facts(&self, description: &NodeDescription) {
         self.node_facts.send_replace(Some(NodeFacts {
             id: Some(self.node),
@@ -208,7 +209,7 @@ impl Sessions {
         }));
     }
 
-    /// Says that the executor does not answer, here and to a manager, and lets a moment pass.
+    /// Logs an executor outage, reports it to a manager, and waits for the retry delay.
     async fn bear(&mut self, trouble: &mut Trouble, reason: String) {
         let is_news = trouble.reason.as_ref() != Some(&reason);
         if is_news {
@@ -323,7 +324,7 @@ impl Sessions {
             () = volumes => SessionError::Stopping,
         };
         self.channel.send_replace(None);
-        // The owner is gone only when the agent stops.
+        // The event loop exits only when the agent stops.
         let _gone = self.owner.send(Message::Disconnected { link }).await;
         error
     }

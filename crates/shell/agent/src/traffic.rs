@@ -1,4 +1,4 @@
-//! Ties the start and the stop of a task to the requests that routes send to it.
+//! Coordinates the start and stop of a task with the ingress proxy: readiness and draining.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use types::{Task, TaskId};
 
 const PROBE_PERIOD: Duration = Duration::from_millis(250);
 
-/// After this time, a task's status says what it waits for. The worker then starts it again, which
-/// only continues the wait.
+/// After this time, the start fails temporarily, so that the task's status shows what it is waiting
+/// for. The worker's retry continues the wait.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// What sends requests to the tasks of a node.
+/// The ingress proxy, as the source of requests to the node's tasks.
 pub trait Traffic: Send + Sync + 'static {
     /// Checks once whether a task is ready for requests. The error says what is awaited.
     fn probe<'a>(
@@ -28,7 +28,7 @@ pub trait Traffic: Send + Sync + 'static {
     fn drain(&self, task: TaskId) -> BoxFuture<'_, ()>;
 }
 
-/// Turns the labels that carry a task's routes to its node into options again.
+/// Converts the labels that carry a task's routes to its node back into options.
 pub(crate) fn with_routes(mut task: Task) -> Task {
     let is_route = |key: &String| key.starts_with(LABEL_PREFIX);
     if task.service_annotations().labels.keys().any(is_route) {

@@ -56,7 +56,7 @@ impl Node {
         Agent::start(self.config()).unwrap()
     }
 
-    /// Assigns tasks that the manager knows before the node asks.
+    /// Assigns tasks without sending an incremental message.
     fn assign(&self, count: usize) -> Vec<TaskId> {
         let tasks: Vec<Task> = (0..count).map(|_| self.task()).collect();
         let ids = tasks.iter().map(|t| t.id).collect();
@@ -78,7 +78,7 @@ impl Node {
         task
     }
 
-    /// Process ids of what runs: another start would show as another id.
+    /// Returns the process IDs of the running tasks. A restarted task would have a new one.
     async fn pids(&self) -> BTreeMap<TaskId, i32> {
         let executor = SimExecutor::attach(self.engine.clone());
         let found = executor.adopt(self.id).await.unwrap();
@@ -247,7 +247,7 @@ async fn the_output_of_tasks_is_published_on_request() {
     agent.stop().await;
 }
 
-/// A subscription of somebody who follows a task.
+/// Returns a subscription that follows a task's logs.
 fn following(id: &str, task: &str) -> api::SubscriptionMessage {
     api::SubscriptionMessage {
         id: id.into(),
@@ -266,7 +266,7 @@ fn following(id: &str, task: &str) -> api::SubscriptionMessage {
 #[tokio::test]
 async fn heartbeats_do_not_wait_behind_output_that_nobody_reads() {
     let node = Node::new().await;
-    // More than a connection takes while nobody reads: 1 MiB.
+    // This exceeds a connection's window of 1 MiB.
     let task = node.task_that_prints(&format!("{:1024}\n", "much").repeat(2_048));
     let id = task.id;
     node.manager.with(|s| {
@@ -292,7 +292,7 @@ async fn quiet_followers_that_left_make_room_for_others() {
     let ids = node.assign(1);
     let agent = node.start();
     node.manager.until_all(TaskState::Running).await;
-    // As many as an agent serves at a time.
+    // Reach the agent's limit of concurrent subscriptions.
     let quiet = (0..64).map(|n| following(&format!("quiet-{n}"), "nobody"));
     for message in quiet.clone() {
         node.manager.subscribe(message).await;
@@ -310,7 +310,7 @@ async fn quiet_followers_that_left_make_room_for_others() {
     agent.stop().await;
 }
 
-/// Has a manager of its own besides those it reaches over the network.
+/// A connector with a local manager in addition to the remote ones.
 struct WithOwnManager {
     own: Channel,
 }
@@ -341,7 +341,7 @@ async fn the_nodes_own_manager_comes_first_and_another_gets_a_turn_when_it_fails
     own.until("the own manager has a session", |s| s.heartbeats > 0)
         .await;
     assert_eq!(node.manager.with(|s| s.sessions), 0);
-    // The list that the own manager sent names itself alone; the agent goes there by network.
+    // The local manager listed only itself, so the agent now dials it over the network.
     own.drop_session().await;
     own.until("there is another session", |s| s.sessions == 2)
         .await;
@@ -414,7 +414,7 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
     let executor = SimExecutor::attach(node.engine.clone());
     assert_eq!(executor.adopt(node.id).await.unwrap(), []);
     agent.stop().await;
-    // Nothing of it is in the database either: another agent takes nothing up.
+    // The database is empty too, so a new agent adopts nothing.
     node.manager.with(|s| s.tasks.clear());
     let again = node.start();
     node.manager
@@ -424,7 +424,7 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
     again.stop().await;
 }
 
-/// An executor whose engine may be away.
+/// An executor whose engine can be made unreachable.
 struct Flaky {
     inner: SimExecutor,
     away: std::sync::atomic::AtomicBool,
@@ -634,7 +634,7 @@ async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartb
     let refused = |s: &fake::State| s.heartbeats >= 5;
     node.manager.until("five are refused", refused).await;
     agent.stop().await;
-    // Each report of the trouble has its own connection, and the last may not have arrived.
+    // Each outage report has its own connection, and the last may not have arrived.
     let reports = node.manager.with(|s| s.sessions);
     let opened = connect.0.load(std::sync::atomic::Ordering::SeqCst);
     assert!(opened <= reports + 2, "{opened} for {reports} reports");

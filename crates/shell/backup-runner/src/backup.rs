@@ -1,7 +1,7 @@
-//! Takes a backup: captures the data in a directory, and has restic upload that.
+//! Takes a backup: captures the data in a directory, and uploads that with restic.
 //!
-//! Dumps and the cluster state are files first as well. Through a pipe, restic would store one that
-//! broke off as a good snapshot.
+//! Dumps and the cluster state are also written to files first. From a pipe, restic would store
+//! truncated data as a valid snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,8 @@ pub(crate) async fn run(
     method: &Method,
     retention: Option<Retention>,
 ) -> Result<Outcome> {
-    // One at a time: each needs room for a copy, and two must not pause the same container.
+    // Backups run one at a time: each needs disk space for a copy, and two must not pause the same
+    // container.
     let _turn = job.unless_canceled(job.node.backups.lock()).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
@@ -77,7 +78,8 @@ async fn capture(
     method: &Method,
     outcome: &mut Outcome,
 ) -> Result<PathBuf> {
-    // Beside the volume's files, so that they can be cloned. The engine ignores it.
+    // The staging directory is next to the volume's files, so that they can be cloned. The engine
+    // ignores it.
     let home = source.and_then(Path::parent).unwrap_or(&job.node.dir);
     let staging = home.join(format!("swarmd-backup-{}", job.operation.id));
     match (source, method) {
@@ -122,7 +124,7 @@ async fn prefetch(copier: &Copier) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies the volume as it is at one moment. Returns how long its containers were paused.
+/// Takes a point-in-time copy of the volume. Returns how long its containers were paused.
 async fn snapshot(
     job: &Job,
     journal: &mut Journal,
@@ -242,7 +244,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
     Err(text.trim_end_matches([':', ' ']).to_owned())
 }
 
-/// Writes the cluster state to a file in `dir`. Only a manager is given it.
+/// Writes the cluster state to a file in `dir`. Only a manager is authorized to read it.
 async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     let failed =
         |status: tonic::Status| format!("cannot read the cluster state: {}", status.message());

@@ -1,4 +1,4 @@
-//! Copies a directory as it is at one moment, with a pause that covers only what changed lately.
+//! Takes a point-in-time copy of a directory. The pause covers only recently changed files.
 //!
 //! 1. [`Copier::prefetch`] runs while tasks write. It copies entries into a pool, named by their
 //!    inode and change time. The pool's copy of a directory is empty. A second pass copies what
@@ -32,10 +32,10 @@ use crate::error::CANCELED;
 /// A file that changed more recently may change again without getting another change time.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// With more entries that are too new for the first pass, it pays to wait for a second.
+/// If more entries than this are too new for the first pass, a second pass is worth the wait.
 const UNSETTLED_MAX: u64 = 500;
 
-/// The most that is copied between two looks at the deadline.
+/// The maximum number of bytes that are copied between two checks of the deadline.
 const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Each level of directories takes two descriptors and a frame of the stack.
@@ -58,7 +58,8 @@ pub(crate) struct Copier {
     pub(crate) deadline: Option<Instant>,
 }
 
-/// An entry that stays the same one, whatever a task renames or replaces with a link.
+/// An open directory entry. It is not affected if a task renames the path or replaces it with a
+/// link.
 struct Handle {
     file: File,
     meta: Metadata,
@@ -103,8 +104,8 @@ struct Capture {
 }
 
 impl Copier {
-    /// Copies the entries that are at rest into the pool. If that may have left much to the pause,
-    /// it returns how long to wait before a second pass.
+    /// Copies the entries that have not changed recently into the pool. If that may leave much work
+    /// for the pause, returns how long to wait before a second pass.
     pub(crate) fn prefetch(&self) -> io::Result<Option<Duration>> {
         let (began, settled) = (Instant::now(), SystemTime::now() - SETTLE_TIME);
         // A write through a memory mapping sets the change time only if its page was clean.
@@ -252,7 +253,7 @@ impl Copier {
         let created = self.create(entry, &copy);
         let copied = created.and_then(|()| copy_metadata(path, meta, &copy));
         if copied.is_err() {
-            // An incomplete copy must not pass for this version later.
+            // An incomplete copy must not be mistaken for this version later.
             match copy.symlink_metadata() {
                 Ok(left) if left.is_dir() => fs::remove_dir(&copy)?,
                 Ok(_) => fs::remove_file(&copy)?,
@@ -332,7 +333,7 @@ fn copy_metadata(path: &Path, meta: &Metadata, copy: &Path) -> io::Result<()> {
 }
 
 fn copy_attributes(path: &Path, copy: &Path) -> io::Result<()> {
-    // Few files have any. For those that do, this buffer is too small.
+    // Few files have attributes. For those that do, this buffer is too small and the call fails.
     match rustix::fs::llistxattr(path, &mut [0u8; 1][..]) {
         Ok(0) | Err(Errno::NOTSUP) => return Ok(()),
         Ok(_) | Err(_) => {}
@@ -374,7 +375,8 @@ mod tests {
         sh(dir, script)
     }
 
-    /// A moment after all earlier changes, and before all later ones. The clock of files is coarse.
+    /// Returns a time after all earlier changes and before all later ones. File timestamps are
+    /// coarse.
     fn tick(dir: &Path) -> SystemTime {
         let (now, clock) = (SystemTime::now(), dir.join("clock"));
         loop {
@@ -385,7 +387,7 @@ mod tests {
         }
     }
 
-    /// A source that a script has filled, all of which is in the pool.
+    /// Fills a source directory with a script, and copies all of it into the pool.
     fn prefetched(script: &str) -> (tempfile::TempDir, Copier) {
         let dir = tempfile::tempdir().unwrap();
         sh(

@@ -10,10 +10,10 @@ use crate::error::{Context, Result};
 /// The directory that holds a volume's files, in the engine and in every snapshot.
 pub(crate) const DATA: &str = "_data";
 
-/// Running tasks write to the same disk, so a twentieth of it stays free, or this much.
+/// Running tasks write to the same disk, so 5% of it stays free, up to this size.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// Fails unless the disk of a directory has room for so many more bytes.
+/// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
 pub(crate) fn ensure_room(dir: &Path, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -50,7 +50,7 @@ pub(crate) async fn sync(dir: &Path) -> Result<()> {
     synced.cannot_at("sync", dir)?.cannot_at("sync", dir)
 }
 
-/// What identifies a directory, whichever name it has.
+/// Returns the inode of a directory, which identifies it across renames.
 pub(crate) fn inode(dir: &Path) -> Option<u64> {
     dir.metadata().ok().map(|found| found.ino())
 }

@@ -1,4 +1,4 @@
-//! Failures, as the sentences that the operator reads.
+//! Error messages for the operator.
 
 use std::fmt::Display;
 use std::path::Path;

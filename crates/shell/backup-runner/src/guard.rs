@@ -10,7 +10,7 @@ use crate::error::{Context, Result};
 /// The hidden subcommand of `swarmd` that runs the guard.
 pub const GUARD_COMMAND: &str = "pause-guard";
 
-/// How long after the limit of a pause the guard acts although the daemon lives.
+/// How long after the pause limit the guard acts, even if the daemon is still running.
 const MARGIN: Duration = Duration::from_secs(5);
 
 /// Resumes the containers when its standard input ends, as it does when the daemon dies, or when

@@ -66,7 +66,8 @@ impl Job {
         let mut journal = Journal::open(&self.node.dir, self.operation.id)?;
         journal.lock(&self.cancel).await?;
         let result = Box::pin(self.work(&mut journal)).await;
-        // Before the report, which lets tasks start. A restore continues after a restart.
+        // Clean up before the report, which lets tasks start. A canceled job keeps its files,
+        // because a restore continues after a restart.
         if !self.cancel.is_cancelled() {
             self.tidy(&mut journal).await;
         }
@@ -111,7 +112,7 @@ impl Job {
         Ok(outcome)
     }
 
-    /// Removes temporary files. What remains is tried again when the operation has ended.
+    /// Removes temporary files. A failed cleanup is retried when the operation has ended.
     pub(crate) async fn tidy(&self, journal: &mut Journal) {
         if let Err(error) = journal.tidy(&self.node.engine).await {
             tracing::warn!(id = %self.operation.id, ?error, "cannot clean up after an operation");

@@ -1,4 +1,4 @@
-//! What an operation has to undo on this node, kept in the state directory.
+//! The undo journal of an operation, stored in the state directory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -70,7 +70,7 @@ impl Incoming {
     }
 }
 
-/// The notes of one operation.
+/// The journal of one operation.
 #[derive(Debug)]
 pub(crate) struct Journal {
     pub(crate) notes: Notes,
@@ -126,7 +126,7 @@ impl Journal {
         self.lock.try_clone().cannot_at("lock", &self.path)
     }
 
-    /// Changes the notes durably.
+    /// Updates the record and syncs it to disk.
     pub(crate) async fn note(&mut self, change: impl FnOnce(&mut Notes)) -> Result<()> {
         change(&mut self.notes);
         let bytes = serde_json::to_vec(&self.notes).cannot_at("write", &self.path)?;
@@ -156,8 +156,8 @@ impl Journal {
         self.note(|notes| notes.paused.clear()).await
     }
 
-    /// Undoes what the operation has left. Of volumes, only empty ones and a restored copy that was
-    /// never used are removed.
+    /// Cleans up after the operation. The only volumes that it removes are empty ones, and copies
+    /// that were never put to use.
     pub(crate) async fn tidy(&mut self, engine: &Engine) -> Result<()> {
         self.resume(engine).await?;
         if let Some(staging) = &self.notes.staging {

@@ -1,10 +1,10 @@
 //! Backs up and restores the volumes of a node with restic, and moves them with rsync.
 //!
-//! [`run`] follows the operations that the leader assigns to this node, and reports each phase that
-//! one reaches. It decides nothing: the rules are in the `backups` crate.
+//! [`run`] watches the operations that the leader assigns to this node, and reports each phase that
+//! they reach. It decides nothing: the rules are in the `volume-operations` crate.
 //!
-//! An operation outlives sessions, and continues after a restart of the daemon. Whatever it has to
-//! undo is in its journal before it is done.
+//! An operation outlives sessions, and continues after a restart of the daemon. Each change that
+//! may have to be undone is recorded in a journal first.
 
 mod backup;
 mod copy;

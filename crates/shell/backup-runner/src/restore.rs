@@ -80,8 +80,8 @@ fn choose(mut all: Vec<Snapshot>, prefix: &str) -> Result<Snapshot> {
     }
 }
 
-/// Gives the volume the restored data, unless an attempt before a restart has. Returns the volume
-/// that holds the previous data, or an empty name if there was none.
+/// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns
+/// the volume that holds the previous data, or an empty name if there was none.
 pub(crate) async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     let spare = spare_name(&job.operation);
     if !journal.is_swapped() {
@@ -126,7 +126,8 @@ pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> std::io::Resul
     tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
 }
 
-/// A container that is no task, or a task of a global service, would keep the previous directory.
+/// Waits until no container uses the volume. A standalone container or a task of a global service
+/// would keep using the previous directory.
 async fn await_release(job: &Job) -> Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Some(user) = job.node.engine.users(&job.operation.volume).await?.pop() {

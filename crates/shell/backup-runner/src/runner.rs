@@ -1,4 +1,4 @@
-//! Follows the operations of this node, with one job for each.
+//! Watches the operations that are assigned to this node, and runs a job for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -24,10 +24,10 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::journal::Journal;
 
-/// Pause before a call to the managers or the engine is repeated.
+/// The delay before a call to the managers or the executor is retried.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Pause before a cleanup that failed is repeated.
+/// The delay before a failed cleanup is retried.
 const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long a stopping daemon waits for jobs to resume containers and to end restic.
@@ -42,22 +42,22 @@ impl std::fmt::Debug for Dial {
     }
 }
 
-/// What the runner is made from.
+/// The configuration of the runner.
 #[derive(Debug)]
 pub struct Config {
-    /// Reaches the node's Docker Engine.
+    /// The executor that manages the node's volumes.
     pub executor: Arc<dyn Executor>,
-    /// The address of that engine, if it is not the default one.
+    /// The address of the Docker Engine for the pause guard, if it is not the default.
     pub docker_host: Option<String>,
-    /// Holds the journals. It is created when the first one is.
+    /// The directory of the journals, created on first use.
     pub dir: PathBuf,
     /// The connection of the agent's session, while it has one.
     pub session: watch::Receiver<Option<Channel>>,
-    /// For the data of moves.
+    /// Opens the connections that carry the data of moves.
     pub dial: Dial,
 }
 
-/// What the jobs of a node share.
+/// The state that all jobs of a node share.
 pub(crate) struct Node {
     pub(crate) engine: Engine,
     pub(crate) docker_host: Option<String>,
@@ -149,7 +149,7 @@ impl Runner {
     async fn listen(&mut self, channel: Option<Channel>) -> Infallible {
         while let Some(channel) = channel.clone() {
             match self.read_orders(channel).await {
-                // An older leader. A new one means a new session.
+                // The leader runs an older version. A leader change starts a new session.
                 Err(status) if status.code() == Code::Unimplemented => break,
                 Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
                 Ok(()) => {}
@@ -172,7 +172,7 @@ impl Runner {
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
         for mut order in orders {
-            // One of a kind that this version does not know is not accepted, and times out.
+            // An operation of an unknown kind is not accepted, and times out.
             let Some(Ok(operation)) = order.operation.take().map(Operation::try_from) else {
                 continue;
             };
@@ -208,7 +208,7 @@ impl Runner {
     }
 }
 
-/// Ends the job of an operation that is no longer active, and removes what it has left.
+/// Cancels the job of an operation that is no longer active, and cleans up after it.
 async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: CancellationToken) {
     if let Some(job) = job {
         job.cancel.cancel();

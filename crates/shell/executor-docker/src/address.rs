@@ -1,4 +1,4 @@
-//! Where a Docker Engine answers, as users and `DOCKER_HOST` write it.
+//! The address of a Docker Engine, in the syntax of `DOCKER_HOST`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ const SOCKET_DEFAULT: &str = "/var/run/docker.sock";
 /// Port of engines that are reached over TCP without TLS.
 const TCP_PORT_DEFAULT: u16 = 2375;
 
-/// Where a Docker Engine answers.
+/// The address of a Docker Engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EngineAddress {
     /// A socket of this machine.
@@ -19,7 +19,7 @@ pub enum EngineAddress {
     Tcp(String),
 }
 
-/// Why a text is no address of an engine.
+/// An invalid engine address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not an engine address ({why}); write unix:///PATH or tcp://HOST:PORT")]
 pub struct AddressError {
@@ -36,7 +36,7 @@ impl Default for EngineAddress {
 }
 
 impl EngineAddress {
-    /// Whether the engine surely runs on this machine.
+    /// Whether the engine is known to run on this machine.
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Unix(_))
     }

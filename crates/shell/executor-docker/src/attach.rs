@@ -1,18 +1,18 @@
-//! Containers that are no tasks, on attachable networks of the cluster.
+//! Connects standalone containers to attachable cluster networks.
 //!
-//! The engine keeps what their owners asked for, as an option of each endpoint, and hands it to our
-//! driver at every start. So starts and stops need not pass this process.
+//! The engine stores the user's request as an option of each endpoint, and passes it to our network
+//! driver at every start. Starts and stops therefore need not go through the proxy.
 //!
-//! | file | |
+//! | Module | Purpose |
 //! |---|---|
-//! | this one | asks managers when the engine makes or deletes an endpoint |
-//! | `proxy` | the way of clients' requests to the engine |
-//! | `rewrite` | what is changed in requests and answers: pure |
-//! | `task_networks` | the same for the networks of tasks: pure |
-//! | `follow` | makes the records agree with the engine |
+//! | this one | calls the managers when the engine creates or deletes an endpoint |
+//! | `proxy` | forwards client requests to the engine |
+//! | `rewrite` | rewrites requests and responses (pure) |
+//! | `task_networks` | renames the networks of tasks in responses (pure) |
+//! | `reconcile` | reconciles the attachment records with the engine |
 //! | `hosts` | corrects the `/etc/hosts` that some engines write, also for tasks |
-//! | `resolv` | name servers of containers that changed networks |
-//! | `stranded` | restarts that failed for want of the cluster, and leaving it |
+//! | `resolv` | updates the DNS servers of containers that changed networks |
+//! | `stranded` | retries restarts that failed without the cluster, and disconnects on leaving |
 
 mod follow;
 mod hosts;
@@ -45,36 +45,36 @@ pub(crate) use self::proxy::Proxy;
 pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
 
-/// How long managers are waited for. Engines give a call of the driver up after 30 s.
+/// How long to wait for the managers. The engine cancels a driver call after 30 s.
 const MANAGERS_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// How long the end of a container waits for them; then they are told later.
+/// How long a stopping container waits for the managers. After that, they are notified later.
 const DETACH_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Pause before they are asked again.
+/// The delay before a call to the managers is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a start waits for the name of its container. An engine that is starting itself lists
+/// How long a start waits for the name of its container. During its own startup, the engine lists
 /// nothing until its containers run.
 const NAME_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// For so long after the engine's word about an endpoint its lists may say otherwise.
+/// How long the engine's lists may contradict its last driver call about an endpoint.
 const SETTLING_TIME: Duration = Duration::from_secs(120);
 
-/// What was asked for a container on a network. Engines keep this form for as long as the
-/// container lives, so later versions must read it.
+/// The requested settings of a container on a network. The engine stores this format for the life
+/// of the container, so later versions must be able to read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Wish {
     network: String,
     container: String,
-    /// Its name then; the engine's list knows better.
+    /// The container's name at the time of the request. The engine's list takes precedence.
     name: String,
     aliases: Vec<String>,
     address: Option<Ipv4Addr>,
     hostname: String,
     has_nameservers: bool,
-    /// Where names are asked for on that network.
+    /// The network's DNS server.
     resolver: String,
 }
 
@@ -93,22 +93,22 @@ impl Wish {
     }
 }
 
-/// What the engine last told the driver of an endpoint.
+/// The engine's last driver call about an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Word {
     Made,
     Deleted,
 }
 
-/// Speaks to managers for this engine's containers.
+/// Requests attachments from the managers for this engine's containers.
 #[derive(Debug)]
 pub(crate) struct Attachments {
     engine: Engine,
     managers: watch::Sender<Option<Arc<dyn Attacher>>>,
     recent: Mutex<HashMap<String, (Word, Instant)>>,
-    /// Records and engine may differ.
+    /// Notified when the records and the engine may differ.
     doubt: Notify,
-    /// A restart may have failed that would succeed now.
+    /// Notified when a failed restart may now succeed.
     stranded: Notify,
     pub(crate) hosts: HostsFiles,
 }
@@ -130,7 +130,7 @@ impl Attachments {
         self.stranded.notify_one();
     }
 
-    /// Asks until there is an answer, each time through the newest session.
+    /// Retries a call until `limit` has passed, each time over the newest session.
     async fn ask<T, F: Future<Output = Result<T, ExecError>>>(
         &self,
         limit: Duration,
@@ -183,7 +183,7 @@ impl Attachments {
         self.recent().get(endpoint).map(|(word, _)| *word)
     }
 
-    /// From the list: a container that is starting cannot be inspected.
+    /// Finds a container in the list, because a starting container cannot be inspected.
     async fn listed(&self, filter: &str, value: &str) -> Option<ContainerSummary> {
         let options = ListContainersOptionsBuilder::default()
             .all(true)
@@ -226,8 +226,9 @@ fn id_of(row: &ContainerSummary) -> &str {
     row.id.as_deref().unwrap_or_default()
 }
 
-/// The name of a container; those with a slash in them are its links. `None` while it is renamed:
-/// the engine lists both names until after its event, and only an inspection tells which holds.
+/// Returns the name of a container, ignoring link names, which contain a slash. Returns `None`
+/// during a rename: the engine lists both names until after its event, and only an inspection shows
+/// the current one.
 fn name_of(row: &ContainerSummary) -> Option<&str> {
     let names = row.names.iter().flatten();
     let mut own = names.filter_map(|name| name.strip_prefix('/').filter(|n| !n.contains('/')));
@@ -254,7 +255,7 @@ impl Attaching for Attachments {
             self.note(endpoint, Word::Made);
             let granted = self.grant(endpoint, option).await;
             if granted.is_err() {
-                // A call without an answer may have made a record.
+                // A call that timed out may still have created a record.
                 self.note(endpoint, Word::Deleted);
                 self.doubt.notify_one();
             }

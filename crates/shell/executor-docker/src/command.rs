@@ -1,4 +1,4 @@
-//! Commands in containers, through the engine's `exec`.
+//! Runs commands in containers through the engine's `exec` API.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -20,20 +20,19 @@ use tokio::time::{sleep, timeout};
 
 use crate::engine::{ApiVersion, Engine, is_not_found};
 
-/// Most of the output that is taken from the engine at once.
+/// The maximum size of one read of the output.
 const READ_BYTES_MAX: usize = 32 * 1024;
 
-/// How long the engine may take to say what a command that it runs is for the machine.
+/// How long the engine may take to report the process ID of a command.
 const PROCESS_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Pause before it is asked again.
+/// The delay between requests for the process ID.
 const PROCESS_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Keys upon which the engine would leave a terminal: some that nobody presses. It has others
-/// unless told.
+/// A detach sequence that nobody types. Without one, the engine would use its default.
 const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_";
 
-/// Since this version of its API the engine gives a command the size of its terminal at once.
+/// The first API version that accepts the initial terminal size.
 const SIZE_API: ApiVersion = ApiVersion(1, 42);
 
 /// Runs a command in a container.
@@ -67,7 +66,7 @@ pub(crate) async fn run(
         .id;
     let options = StartExecOptions {
         detach: false,
-        // Framed also with a terminal: what it shows may look like a frame.
+        // Use framing even with a terminal, whose raw output could be mistaken for a frame.
         tty: false,
         output_capacity: Some(READ_BYTES_MAX),
     };
@@ -93,7 +92,7 @@ pub(crate) async fn run(
     Ok(running)
 }
 
-/// A command that runs.
+/// A running exec instance.
 struct Attached {
     engine: Engine,
     container: String,
@@ -103,7 +102,7 @@ struct Attached {
 type Source = Pin<Box<dyn futures_util::Stream<Item = Result<LogOutput, Error>> + Send>>;
 
 impl Attached {
-    /// Carries input and output until the command has ended or nobody wants it any more.
+    /// Relays input and output until the command exits or the caller disconnects.
     async fn carry(
         &self,
         input: Pin<Box<dyn AsyncWrite + Send>>,
@@ -127,7 +126,7 @@ impl Attached {
         let _nobody_reads = said.send(last).await;
     }
 
-    /// Ends when the command is to end.
+    /// Forwards input until the caller closes the channel.
     async fn write(&self, input: Pin<Box<dyn AsyncWrite + Send>>, link: &mut CommandLink) {
         let mut input = Some(input);
         while let Some(told) = link.input.recv().await {
@@ -149,7 +148,7 @@ impl Attached {
                 (_, None) => continue,
             };
             if written.is_err() {
-                // It reads no more, and may still have something to say.
+                // The command has closed its input, but may still write output.
                 input = None;
             }
         }
@@ -160,7 +159,7 @@ impl Attached {
             h: size.rows.into(),
             w: size.columns.into(),
         };
-        // One that ends at this moment has no size.
+        // This fails if the command has just exited.
         let _ended = self.engine.docker().resize_exec(&self.id, options).await;
     }
 
@@ -170,31 +169,31 @@ impl Attached {
         Ok(code.unwrap_or_default())
     }
 
-    /// The engine lets a command run on when nobody listens to it any more, and offers no way to
-    /// end it: it is told as a terminal that is closed tells it.
+    /// Sends SIGHUP, as a closed terminal does. The engine keeps a command running after its client
+    /// disconnects, and has no API to terminate it.
     async fn hang_up(&self) {
         let pid = timeout(PROCESS_TIME_MAX, self.process()).await;
         let pid = pid.ok().flatten();
-        // The engine may count processes otherwise than this machine does.
+        // The engine may be in a different PID namespace.
         let is_its = |pid: &i32| {
             let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
             *pid > 1 && groups.is_ok_and(|groups| groups.contains(&self.container))
         };
         if let Some(pid) = pid.filter(is_its) {
-            // With all that it has started.
+            // Signal the whole process group.
             let _has_ended = killpg(Pid::from_raw(pid), Signal::SIGHUP);
         }
     }
 
-    /// The process of the command; `None` if it has ended. The engine runs it a moment after it
-    /// says so.
+    /// Returns the command's process ID, or `None` if it has exited. The engine starts the process
+    /// shortly after it responds.
     async fn process(&self) -> Option<i32> {
         loop {
             let found = self.engine.docker().inspect_exec(&self.id).await;
             match found.map(|found| (found.exit_code, found.pid.unwrap_or_default())) {
                 Ok((Some(_), _)) => return None,
                 Ok((None, pid)) if pid > 0 => return i32::try_from(pid).ok(),
-                // The container may be gone, or the engine away for a moment.
+                // The container is gone. Other errors may be temporary.
                 Err(error) if is_not_found(&error) => return None,
                 _ => sleep(PROCESS_RETRY_PAUSE).await,
             }
@@ -202,7 +201,7 @@ impl Attached {
     }
 }
 
-/// Passes on what the command writes, until it writes no more.
+/// Forwards the command's output until it ends.
 async fn read(
     mut output: Source,
     said: &tokio::sync::mpsc::Sender<Result<CommandOutput, ExecError>>,

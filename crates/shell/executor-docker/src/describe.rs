@@ -1,4 +1,4 @@
-//! What the engine says of its node.
+//! Builds the node description from the engine's `/info`.
 
 use bollard::models::{GenericResourcesInner, PluginsInfo, SystemInfo};
 use run_options::EngineFacts;
@@ -11,11 +11,10 @@ use crate::files::IdOffset;
 /// The first API that lists CDI devices, that of Docker 28.2.
 const API_LISTS_DEVICES: ApiVersion = ApiVersion(1, 50);
 
-/// Billionths of a core in a core.
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
-/// What the engine says of itself and its machine, with the images it holds and the drivers of the
-/// plugins it manages. The driver of the cluster's networks is left out.
+/// Returns the description of the engine and its machine, with its images and the drivers of its
+/// managed plugins. The cluster's network driver is left out.
 pub(crate) fn description(
     info: SystemInfo,
     images: String,
@@ -32,7 +31,7 @@ pub(crate) fn description(
         ("operatingsystem", info.operating_system.unwrap_or_default()),
     ];
     for (key, value) in facts.into_iter().filter(|(_, value)| !value.is_empty()) {
-        // A label that somebody gave the engine stands.
+        // A label that an administrator set takes precedence.
         labels.entry(key.to_owned()).or_insert(value);
     }
     if !images.is_empty() {
@@ -71,12 +70,12 @@ pub(crate) fn facts(info: &SystemInfo, api: ApiVersion) -> EngineFacts {
     }
 }
 
-/// The cores of the machine, in billionths; 0 if the engine does not say.
+/// Returns the machine's CPUs in billionths, or 0 if the engine does not report them.
 pub(crate) fn nano_cpus(info: &SystemInfo) -> i64 {
     info.ncpu.unwrap_or_default().saturating_mul(NANOS_PER_CPU)
 }
 
-/// Whether the engine keeps containers from files that are not labelled for them.
+/// Whether the engine enforces SELinux labels.
 pub(crate) fn has_selinux(info: &SystemInfo) -> bool {
     has_security_option(info, "name=selinux")
 }
@@ -86,8 +85,8 @@ pub(crate) fn is_rootless(info: &SystemInfo) -> bool {
     has_security_option(info, "name=rootless")
 }
 
-/// How far the engine shifts the users of its containers (`userns-remap`). Its directory is then
-/// named after whoever a container's root is on the node, like `/var/lib/docker/100000.100000`.
+/// Returns the ID offset of `userns-remap`. With that option, the engine's directory is named after
+/// the host IDs of a container's root user, as in `/var/lib/docker/100000.100000`.
 pub(crate) fn id_offset(info: &SystemInfo) -> IdOffset {
     let offset = || {
         let (_, name) = info.docker_root_dir.as_deref()?.rsplit_once('/')?;
@@ -107,7 +106,7 @@ fn has_security_option(info: &SystemInfo, name: &str) -> bool {
     options.any(|option| option.split(',').any(|part| part == name))
 }
 
-/// The engine's labels are `key=value`; one without a value has an empty one.
+/// Parses `key=value` labels. A missing value becomes an empty string.
 fn labels(list: Vec<String>) -> Labels {
     let pair = |text: String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),
@@ -116,7 +115,7 @@ fn labels(list: Vec<String>) -> Labels {
     list.into_iter().map(pair).collect()
 }
 
-/// What `node-generic-resources` in the engine's configuration says.
+/// Converts the engine's `node-generic-resources`.
 fn generic(list: Vec<GenericResourcesInner>) -> Vec<GenericResource> {
     let resource = |either: GenericResourcesInner| {
         let (named, counted) = (either.named_resource_spec, either.discrete_resource_spec);

@@ -15,19 +15,19 @@ use crate::pulled::PulledImages;
 /// Time between two checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
-/// With less free space, in percent, images are removed. This and the next are the kubelet's.
+/// Images are removed below this percentage of free space. Both thresholds match the kubelet's.
 const COLLECT_BELOW: u64 = 15;
 
 /// Images are removed until this much is free.
 const COLLECT_UNTIL: u64 = 20;
 
-/// With less, the disk is reported as full.
+/// The disk is reported as full below this percentage.
 const FULL_BELOW: u64 = 10;
 
 /// It is reported until this much is free, so that the report does not flap.
 const FULL_UNTIL: u64 = 12;
 
-/// Percentages are of this size at most: a tenth of a large disk is plenty of space.
+/// Percentages apply to at most this size, because a tenth of a large disk is plenty of space.
 const SIZE_MAX: u64 = 100 << 30;
 
 /// Checks the disk until it is dropped.

@@ -1,4 +1,4 @@
-//! The connection to one Docker Engine, and the words its failures are told in.
+//! The connection to a Docker Engine, and the conversion of its errors.
 
 use std::error::Error as _;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,11 +11,12 @@ use executor::ExecError;
 use crate::address::EngineAddress;
 use crate::release::Release;
 
-/// Longest answer of the engine to any call but streams and stops.
+/// The timeout of all calls except streams and stops.
 const CALL_TIMEOUT_SECS: u64 = 120;
 
-/// Longest stop, beyond any grace period: Docker 23 and early 24 kill the container at once when
-/// the call is given up (moby 45731). The worker kills what does not stop in time.
+/// The timeout of a stop, longer than any grace period: Docker 23 and early 24 kill the container
+/// immediately when the call is canceled (moby 45731). The agent kills tasks that do not stop in
+/// time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The oldest API that is tested, that of Docker 20.10.
@@ -28,25 +29,25 @@ pub(crate) struct ApiVersion(pub(crate) usize, pub(crate) usize);
 /// Why an engine cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// Nothing answers there.
+    /// The engine does not respond.
     #[error(
         "the Docker Engine at {address} does not answer: {why}; start it, name another with \
          --docker-host, or run without it with --executor process"
     )]
     Unreachable {
-        /// Where it was looked for.
+        /// The engine's address.
         address: String,
         /// What went wrong.
         why: String,
     },
-    /// It is older than what is supported.
+    /// The engine is older than the oldest supported version.
     #[error("the Docker Engine at {address} has API {found}, at least {needed} is needed")]
     TooOld {
-        /// Where it is.
+        /// The engine's address.
         address: String,
-        /// Its API.
+        /// The engine's API version.
         found: String,
-        /// The oldest supported one.
+        /// The oldest supported API version.
         needed: String,
     },
 }
@@ -55,11 +56,11 @@ pub enum ConnectError {
 #[derive(Debug, Clone)]
 pub(crate) struct Engine {
     pub(crate) address: EngineAddress,
-    /// Replaced when the engine comes back, for it may have been upgraded or downgraded.
+    /// Replaced when the engine restarts, because it may have been upgraded or downgraded.
     client: Arc<RwLock<Client>>,
 }
 
-/// A client, and the API version that it and the engine know.
+/// A client with its negotiated API version.
 #[derive(Debug, Clone)]
 struct Client {
     docker: Docker,
@@ -68,8 +69,9 @@ struct Client {
 }
 
 impl Client {
-    /// Agrees on an API version. A client can only lower its own, so each time takes a new one.
-    /// bollard 0.21 does not send it with its calls (its issue 736), a later one may.
+    /// Negotiates the API version with a new client, because a client can only lower its version.
+    /// bollard 0.21 does not send the version with its calls (its issue 736), but a later release
+    /// may.
     async fn connect(address: &EngineAddress) -> Result<Self, ConnectError> {
         let unreachable = |error: Error| ConnectError::Unreachable {
             address: address.to_string(),
@@ -102,8 +104,8 @@ impl Client {
     }
 }
 
-/// bollard writes logins in the alphabet of base64 that engines do not read; they take such a login
-/// for none (moby 33434).
+/// Converts registry credentials to URL-safe base64. bollard uses the standard alphabet, and
+/// engines ignore such credentials (moby 33434).
 fn with_readable_login(mut request: BollardRequest) -> BollardRequest {
     let login = request.headers_mut().get_mut("x-registry-auth");
     if let Some(login) = login
@@ -115,7 +117,7 @@ fn with_readable_login(mut request: BollardRequest) -> BollardRequest {
     request
 }
 
-/// Resumes those of the containers that are paused, without the rest of an executor.
+/// Resumes paused containers without starting an executor.
 ///
 /// # Errors
 /// If the engine cannot be used.
@@ -128,7 +130,7 @@ pub async fn unpause(address: EngineAddress, containers: &[String]) -> Result<()
 }
 
 impl Engine {
-    /// Connects and agrees on an API version.
+    /// Connects and negotiates the API version.
     pub(crate) async fn connect(address: EngineAddress) -> Result<Self, ConnectError> {
         let client = Client::connect(&address).await?;
         Ok(Self {
@@ -137,7 +139,7 @@ impl Engine {
         })
     }
 
-    /// Agrees on an API version anew, for all that use this engine.
+    /// Negotiates the API version again, for all clones of this value.
     pub(crate) async fn connect_again(&self) -> Result<(), ConnectError> {
         let client = Client::connect(&self.address).await?;
         *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
@@ -154,12 +156,12 @@ impl Engine {
         self.docker().with_timeout(STOP_TIMEOUT)
     }
 
-    /// The API version agreed on last.
+    /// Returns the last negotiated API version.
     pub(crate) fn api(&self) -> ApiVersion {
         self.client().api
     }
 
-    /// What the engine was when the API version was agreed on.
+    /// Returns the engine's quirks as of the last negotiation.
     pub(crate) fn release(&self) -> Release {
         self.client().release
     }
@@ -169,14 +171,15 @@ impl Engine {
         client.clone()
     }
 
-    /// What a failed order means: an answer of the engine is its verdict, no answer may pass.
+    /// Converts the error of an operation. An error response is normally permanent, and a missing
+    /// response is temporary.
     pub(crate) fn failed(&self, doing: &str, error: &Error) -> ExecError {
         match error {
             Error::DockerResponseServerError {
                 status_code: SERVICE_UNAVAILABLE,
                 message,
             } => ExecError::retry(format!("{doing}: {message}")),
-            // It was replaced by another version; `watch` agrees with it anew.
+            // The engine was replaced with another version. The `events` module negotiates again.
             Error::DockerResponseServerError {
                 status_code: BAD_REQUEST,
                 message,
@@ -195,14 +198,14 @@ impl Engine {
         }
     }
 
-    /// What a question means that was not answered as it should be: whatever the engine said of
-    /// it, it is no verdict on a task.
+    /// Converts the error of a query. It is always temporary, because a failed query must not fail
+    /// a task.
     pub(crate) fn unclear(&self, doing: &str, error: &Error) -> ExecError {
         ExecError::retry(self.failed(doing, error).to_string())
     }
 }
 
-/// How the engine begins when it does not speak the API version of a call.
+/// The start of the engine's error message for an unsupported API version.
 const VERSION_REFUSED: &str = "client version ";
 
 const SERVICE_UNAVAILABLE: u16 = 503;
@@ -217,17 +220,17 @@ fn status(error: &Error) -> Option<u16> {
     }
 }
 
-/// Whether the engine does not know what was named.
+/// Whether the object does not exist.
 pub(crate) fn is_not_found(error: &Error) -> bool {
     status(error) == Some(NOT_FOUND)
 }
 
-/// Whether the engine refuses because of the present state of what was named.
+/// Whether the request conflicts with the object's current state.
 pub(crate) fn is_conflict(error: &Error) -> bool {
     status(error) == Some(CONFLICT)
 }
 
-/// The innermost cause of a failure; the layers above it say only that something failed.
+/// Returns the message of the innermost error. The outer errors add no information.
 pub(crate) fn words(error: &Error) -> String {
     if let Error::DockerResponseServerError { message, .. } = error {
         return message.clone();

@@ -1,12 +1,10 @@
-//! Secrets and configs on their way into containers.
+//! Provides secrets and configs to containers without writing them to disk.
 //!
-//! The engine's API offers no way to put a file into a container without writing it to the
-//! container's layer, which is on disk: archives uploaded before the start land there, since a
-//! container's tmpfs mounts exist only while it runs. So the files are written to a directory of
-//! the agent on a tmpfs and each is bind-mounted, read-only, to its target. That works with
-//! read-only root file systems too, and needs an engine on the same machine. Where that directory
-//! is on disk, a tmpfs is mounted over it, as Docker Engine does for its secrets; nothing is ever
-//! written to a disk.
+//! The Engine API can only upload files into a container's layer, which is on disk, because its
+//! tmpfs mounts exist only while it runs. So the agent writes the files to its own tmpfs directory,
+//! and each is bind-mounted read-only. This also works with a read-only root file system, but
+//! requires an engine on the same machine. If the directory is on disk, a tmpfs is mounted over it,
+//! as Docker Engine does for its secrets.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -19,23 +17,23 @@ use nix::mount::{MsFlags, mount, umount};
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use types::TaskId;
 
-/// Kind of a ramfs, which never swaps; not named by the library.
+/// The file system type of ramfs, which never swaps. `nix` has no constant for it.
 const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 
 /// Permission bits of a file mode.
 const MODE_MASK: u32 = 0o7777;
 
-/// Where files of tasks are kept: a directory per task below a root on a tmpfs.
+/// Stores the files of tasks on a tmpfs, in one directory for each task.
 #[derive(Debug, Clone)]
 pub(crate) struct FileStore {
     root: PathBuf,
-    /// Held while the root is looked at and mounted over: a second mount would hide the files that
-    /// were written below the first.
+    /// Held while the root is checked and mounted. A second mount would hide the files in the
+    /// first.
     mounting: Arc<Mutex<()>>,
     offset: Arc<Mutex<IdOffset>>,
 }
 
-/// What is added to a user and a group of a container to get those of the node.
+/// The offset from a container's user and group IDs to those of the host.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct IdOffset {
     pub(crate) uid: u32,
@@ -45,9 +43,9 @@ pub(crate) struct IdOffset {
 /// A file of a task on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PlacedFile {
-    /// Where it is on the node.
+    /// The path on the node.
     pub(crate) source: PathBuf,
-    /// Where the container sees it.
+    /// The path in the container.
     pub(crate) target: String,
 }
 
@@ -60,7 +58,7 @@ impl FileStore {
         }
     }
 
-    /// Has the files written from now on belong to users of containers that are shifted so.
+    /// Sets the ID offset for the owners of files that are written from now on.
     pub(crate) fn set_offset(&self, offset: IdOffset) {
         *self.offset.lock().unwrap_or_else(PoisonError::into_inner) = offset;
     }
@@ -69,7 +67,7 @@ impl FileStore {
         *self.offset.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the files of a task are, whether or not they are there.
+    /// Returns the paths of a task's files, whether or not they exist.
     pub(crate) fn placed(&self, run: &TaskRun) -> Vec<PlacedFile> {
         let dir = self.dir(run.id());
         let place = |(index, file): (usize, &TaskFile)| PlacedFile {
@@ -80,7 +78,7 @@ impl FileStore {
         mounted(run).enumerate().map(place).collect()
     }
 
-    /// Writes the files of a task, over what is there.
+    /// Writes the files of a task, replacing existing ones.
     pub(crate) fn write(&self, run: &TaskRun) -> Result<(), ExecError> {
         if mounted(run).next().is_none() {
             return Ok(());
@@ -111,18 +109,19 @@ impl FileStore {
         }
     }
 
-    /// Keeps for later processes that a task is stopped for its health check, and what that said.
+    /// Records, for later daemon processes, that a task is being stopped as unhealthy, with the
+    /// output of its health check.
     pub(crate) fn note_unhealthy(&self, task: TaskId, output: &str) -> io::Result<()> {
         make_dir(&self.root)?;
         fs::write(self.note(task), output)
     }
 
-    /// What [`Self::note_unhealthy`] kept.
+    /// Returns the output that [`Self::record_unhealthy`] stored.
     pub(crate) fn unhealthy(&self, task: TaskId) -> Option<String> {
         fs::read_to_string(self.note(task)).ok()
     }
 
-    /// Removes all of a task.
+    /// Removes the files and the health record of a task.
     pub(crate) fn forget(&self, task: TaskId) -> io::Result<()> {
         let _most_have_none = fs::remove_file(self.note(task));
         self.remove(task)

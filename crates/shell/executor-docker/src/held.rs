@@ -1,4 +1,4 @@
-//! The images that the engine holds, as this node reports them for placement.
+//! Lists the engine's images, which the node reports for placement.
 
 use std::time::{Duration, Instant};
 
@@ -10,26 +10,25 @@ use types::node::{IMAGES_BYTES_MAX, IMAGES_MAX};
 
 use crate::engine::Engine;
 
-/// Least time between two looks. Each change of the list is a write of the node's record.
+/// The minimum interval between refreshes. Each change of the list updates the node's record.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
-/// Longest look. An engine with a slow disk may take longer than a node may take to describe
-/// itself, and placement can do without what it would say.
+/// The timeout of a refresh. An engine with a slow disk could otherwise exceed the timeout of the
+/// node description, and placement works without the list.
 pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What an image without a name is called.
+/// The name of an untagged image.
 const NAMELESS: &str = "<none>";
 
-/// The images held, as of the last look.
+/// The cached list of images.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     last: Mutex<Option<(Instant, String)>>,
 }
 
 impl Held {
-    /// Names with tags, the newest image first, separated by blanks; with digests where an image
-    /// was pulled by its digest and has no tag. An engine that does not answer in time leaves it at
-    /// what was seen last.
+    /// Returns the image references, newest first and separated by spaces. An image without a tag
+    /// is listed by its digest. If the engine does not respond in time, returns the previous list.
     pub(crate) async fn names(&self, engine: &Engine) -> String {
         let mut last = self.last.lock().await;
         let known = match &*last {

@@ -1,7 +1,7 @@
-//! The engine's `/info`, which can be slow although the engine works.
+//! Caches the engine's `/info`, which can be slow although the engine works.
 //!
-//! Docker 20.10 holds it back while a pull waits for a name server. So a slow answer is replaced by
-//! the previous one for as long as the engine answers `/_ping`.
+//! Docker 20.10 blocks it while a pull waits for DNS. So the previous response replaces a slow one,
+//! as long as the engine responds to `/_ping`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,13 +14,13 @@ use tokio::time::sleep;
 
 use crate::engine::Engine;
 
-/// How long a new answer is awaited before the previous one is used.
+/// How long to wait for a new response before using the previous one.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 type Answer = Result<Arc<SystemInfo>, ExecError>;
 type Call = Shared<BoxFuture<'static, Answer>>;
 
-/// The last answer of the engine, and the call that is in progress.
+/// The last response, and the call in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Info(Mutex<State>);
 
@@ -32,13 +32,13 @@ struct State {
 }
 
 impl Info {
-    /// What the engine said last.
+    /// Returns the last response.
     pub(crate) fn last(&self) -> Option<Arc<SystemInfo>> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.last.clone()
     }
 
-    /// What the engine says now, or what it said last if it is slow but alive.
+    /// Returns a new response, or the last one if the engine is slow but alive.
     pub(crate) async fn get(&self, engine: &Engine) -> Answer {
         let (call, last) = {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);

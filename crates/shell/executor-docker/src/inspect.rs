@@ -1,4 +1,4 @@
-//! From the engine's description of a container to how far its task got. Pure.
+//! Derives the phase of a task from the engine's description of its container. Pure.
 
 use std::time::Duration;
 
@@ -13,28 +13,26 @@ use types::{TaskId, defaults};
 
 use crate::time;
 
-/// Health checks in a row that must fail where the container does not say how many.
+/// The default number of consecutive failures that make a container unhealthy.
 const RETRIES_DEFAULT: i64 = 3;
 
-/// Most characters of a health check's output in the status of a task.
+/// The maximum length of a health check's output in a task's status.
 const OUTPUT_CHARS_MAX: usize = 300;
 
-/// How far a container got.
+/// The lifecycle phase of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Never ran.
     Created,
-    /// Runs, and its health check has not said yes yet.
+    /// Running, but its health check has not passed yet.
     Starting(Started),
-    /// Runs.
+    /// Running, and healthy if it has a health check.
     Running(Started),
-    /// Runs, and its health check says no. With the time it has between stop signal and kill.
+    /// Running, but unhealthy. Includes its stop grace period.
     Unhealthy(Started, Duration),
-    /// Ended.
     Ended {
-        /// How.
         exit: Exit,
-        /// Whether it had a health check that was to say yes first.
+        /// Whether the container had a health check.
         has_check: bool,
     },
 }
@@ -69,7 +67,7 @@ impl Phase {
         }
     }
 
-    /// What the list of containers tells, for a container that the engine cannot describe.
+    /// Derives the phase from a list row, for a container that cannot be inspected.
     pub(crate) fn listed(listed: &ContainerSummary) -> Self {
         let container = ContainerStatus {
             container_id: listed.id.clone().unwrap_or_default(),
@@ -106,8 +104,8 @@ pub(crate) fn task_of(listed: &ContainerSummary) -> Option<TaskId> {
     listed.labels.as_ref()?.get(LABEL_TASK_ID)?.parse().ok()
 }
 
-/// What the health check says. The engine calls a container unhealthy also when it no longer
-/// checks it, because it was paused or has ended; only the failures in a row tell which it is.
+/// Returns the health status. The engine also reports a paused or exited container as unhealthy, so
+/// only the failing streak shows whether the check failed.
 fn health(inspect: &ContainerInspectResponse) -> Option<Health> {
     let health = inspect.state.as_ref()?.health.as_ref()?;
     let check = inspect.config.as_ref().and_then(|c| c.healthcheck.as_ref());
@@ -140,7 +138,7 @@ pub(crate) fn failed_check(state: &ContainerState) -> Option<String> {
     Some(line.chars().skip(excess).collect())
 }
 
-/// The time the container has between its stop signal and the kill.
+/// Returns the container's stop grace period.
 fn grace(inspect: &ContainerInspectResponse) -> Duration {
     let config = inspect.config.as_ref();
     let secs = config.and_then(|config| config.stop_timeout);
@@ -153,7 +151,7 @@ const KILLED: i32 = 137;
 
 fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStatus) -> Exit {
     let code = int32(state.exit_code);
-    // The kernel may have killed a child of the main process, which went on and ended by itself.
+    // The kernel may have killed only a child, and the main process exited later by itself.
     let was_short_of_memory = state.oom_killed == Some(true) && code != 0;
     let cause = if was_short_of_memory && code == KILLED {
         ExitCause::OutOfMemory
@@ -182,7 +180,7 @@ fn exit(state: &ContainerState, health: Option<Health>, container: ContainerStat
 }
 
 fn listed_exit(listed: &ContainerSummary, container: ContainerStatus) -> Exit {
-    // `Exited (137) 2 hours ago`; what is half removed is `Dead`.
+    // The status is like `Exited (137) 2 hours ago`, or `Dead` after a partial removal.
     let words = listed.status.as_deref().unwrap_or_default();
     let code = words
         .strip_prefix("Exited (")
@@ -210,7 +208,7 @@ fn int32(value: Option<i64>) -> i32 {
         .unwrap_or_default()
 }
 
-/// The ports as the node really publishes them, in order.
+/// Returns the ports that the engine has published, sorted.
 fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
     let ports = inspect
         .network_settings
@@ -255,7 +253,7 @@ mod tests {
         ContainerConfig, Health as HealthState, HealthConfig, NetworkSettings, PortBinding,
     };
 
-    /// As after as many failed checks in a row as it takes by default.
+    /// Returns an inspection whose failing streak has reached the default limit.
     fn inspect(status: Status, health: Option<Health>) -> ContainerInspectResponse {
         ContainerInspectResponse {
             id: Some("abc".into()),
@@ -310,7 +308,7 @@ mod tests {
         assert_eq!(cause(&oom), (137, ExitCause::OutOfMemory));
     }
 
-    /// As the engine leaves it when it no longer checks a container that was healthy.
+    /// Returns the inspection of a healthy container that the engine no longer checks.
     fn unchecked(status: Status) -> ContainerInspectResponse {
         let mut inspect = inspect(status, Some(Health::UNHEALTHY));
         let state = inspect.state.as_mut().unwrap();

@@ -1,15 +1,13 @@
 //! Runs tasks as containers of a Docker Engine, through its HTTP API.
 //!
-//! The engine holds all state: a task's container is found by its labels, so an agent that lost
-//! its database finds its tasks again. What is true of a container is what the engine's `inspect`
-//! says; events only say when to look (`watch`).
+//! The engine holds all state. A task's container is found by its labels, so an agent that lost its
+//! database finds its tasks again. `inspect` is the source of truth, and events only trigger
+//! inspections.
 //!
-//! The engine need not be in swarm mode and may use `live-restore`: containers then run on while
-//! it restarts and are simply seen again. Without it the engine stops them, and that end is what
-//! their tasks report.
+//! The engine need not be in swarm mode. With `live-restore`, containers keep running while it
+//! restarts. Without that option the engine stops them, and their tasks report the exit.
 //!
-//! Unless a client asks for it, it never changes or removes a container that is not labelled as a
-//! task's.
+//! The task lifecycle never changes or removes a container that lacks the labels of a task.
 
 mod address;
 mod attach;
@@ -76,19 +74,19 @@ use crate::networks::Networks;
 use crate::plugins::Plugins;
 use crate::pulled::PulledImages;
 
-/// Where secrets and configs of tasks are kept unless told otherwise; `/run` is a tmpfs.
+/// The default directory for the secrets and configs of tasks. `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
 
-/// How an engine is used.
+/// The configuration of a [`DockerExecutor`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerConfig {
-    /// Where the engine answers.
+    /// The engine's address.
     pub address: EngineAddress,
     /// When images are pulled.
     pub pull: PullPolicy,
-    /// Where secrets and configs of tasks are kept; must be on a tmpfs that the engine sees too.
+    /// The directory for secrets and configs. It must be on a tmpfs that the engine also sees.
     pub files_dir: PathBuf,
-    /// Where the engine looks for plugins: it asks for the networks of the cluster there.
+    /// The engine's plugin directory, where it finds the cluster's network driver.
     pub plugin_dir: PathBuf,
     /// A file like Docker's `config.json` with the node's own registry credentials.
     pub registry_config: Option<PathBuf>,
@@ -112,7 +110,7 @@ impl Default for DockerConfig {
     }
 }
 
-/// An executor over one Docker Engine.
+/// An executor that runs tasks on one Docker Engine.
 #[derive(Debug)]
 pub struct DockerExecutor {
     lifecycle: Arc<Lifecycle>,
@@ -130,8 +128,8 @@ impl DockerExecutor {
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] when nothing answers there or it is too old. An engine that goes away
-    /// later is waited for.
+    /// [`ConnectError`] if the engine is unreachable or too old. If it becomes unreachable later,
+    /// the executor waits for it.
     pub async fn connect(config: DockerConfig, plane: &LazyPlane) -> Result<Self, ConnectError> {
         let engine = Engine::connect(config.address).await?;
         let networks = Arc::new(Networks::start(&engine, plane, &config.plugin_dir).await);

@@ -1,4 +1,4 @@
-//! The life of a task's container: created, started, watched, stopped, removed.
+//! Creates, starts, watches, stops and removes the containers of tasks.
 
 mod ends;
 mod leftovers;
@@ -45,37 +45,37 @@ use crate::pulled::PulledImages;
 use crate::tasks::{Entry, Seen, TaskTable};
 use crate::{command, describe, logs, seed, spec, volumes};
 
-/// Containers inspected at a time when the agent starts.
+/// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
 
-/// How long all of them may take; what the list says has to do for the rest.
+/// The timeout of all those inspections together. The remaining containers use their list rows.
 const INSPECTIONS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A wait looks at its container this often without being nudged, for an event stream that died
-/// without a word.
+/// The interval at which a wait inspects its container without an event, in case the event stream
+/// has failed silently.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// While the engine does not answer, a wait asks this often.
+/// The interval at which a wait retries while the engine is unreachable.
 const ABSENT_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a wait bears an engine that does not answer before it says so; a restart of the
-/// engine takes a few seconds, or its containers' grace periods without `live-restore`.
+/// How long a wait tolerates an unreachable engine. A restart of the engine takes a few seconds,
+/// plus the containers' grace periods without `live-restore`.
 const ENGINE_ABSENCE_MAX: Duration = Duration::from_secs(30);
 
 /// How long a killed container may take to end. One that hangs in the kernel never does, and
 /// Docker 20.10 does not even answer then.
 const KILL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What the engine's refusal to create a container speaks of when its name is taken.
+/// Part of the engine's error message when a container name is in use.
 const NAME_TAKEN: &str = "container name";
 
-/// What it speaks of when it lacks the driver of a volume, and not the image.
+/// Part of its message when a volume driver is missing, as opposed to the image.
 const VOLUME_PLUGIN: &str = "volume plugin";
 
-/// What its refusal to start a container speaks of while somebody removes that.
+/// Part of its message when a container cannot start because it is being removed.
 const BEING_REMOVED: &str = "marked for removal";
 
-/// What is done with containers of tasks.
+/// Manages the containers of tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     engine: Engine,
@@ -87,15 +87,15 @@ pub(crate) struct Lifecycle {
     files: FileStore,
     places: Places,
     networks: Arc<Networks>,
-    /// What the engine said last of SELinux; assumed until it says anything.
+    /// Whether the engine uses SELinux. Assumed until the first `/info` response.
     has_selinux: AtomicBool,
-    /// The engine said last that it is rootless.
+    /// Whether the engine is rootless, as of the last `/info`.
     is_rootless: AtomicBool,
-    /// Billionths of a core that the engine said last that it has.
+    /// The engine's CPUs in billionths, as of the last `/info`.
     nano_cpus: AtomicI64,
 }
 
-/// What may come of creating a container.
+/// The result of an attempt to create a container.
 enum Created {
     Yes,
     ImageMissing(String),
@@ -159,8 +159,8 @@ impl Lifecycle {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// What is listed is there, also if the engine cannot describe it: one broken container must
-    /// not hide the others.
+    /// Adopts a listed container even if it cannot be inspected: one broken container must not hide
+    /// the others.
     async fn found(&self, container: ContainerSummary, until: Instant) -> Option<Found> {
         let id = container.id.clone()?;
         let Some(task_id) = task_of(&container) else {
@@ -238,7 +238,7 @@ impl Lifecycle {
         mounts: &[Mount],
         body: ContainerCreateBody,
     ) -> Result<Created, ExecError> {
-        // Before each attempt: a volume can be removed during a pull.
+        // Check before each attempt, because a volume can be removed during a pull.
         volumes::check(&self.engine, mounts).await?;
         seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
@@ -272,8 +272,8 @@ impl Lifecycle {
         .await
     }
 
-    /// A name that is taken is ours if this task has a container: then it was created before. A
-    /// conflict may also be about something else, like a volume that has another driver.
+    /// Handles a conflict during creation. If the task has a container, an earlier call created it.
+    /// The conflict may also have another cause, such as a volume with a different driver.
     async fn taken(
         &self,
         run: &TaskRun,
@@ -304,7 +304,7 @@ impl Lifecycle {
     pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
         let never_ran = self.tasks.entry(run.id()).seen().never_ran;
         let started_now = match self.begin_in_turn(run).await {
-            // `docker container prune` takes what waits for its turn.
+            // `docker container prune` removes containers that are waiting to start.
             Err(ExecError::NotFound(_)) if never_ran => {
                 Box::pin(self.prepare(run)).await?;
                 self.begin_in_turn(run).await?
@@ -327,8 +327,8 @@ impl Lifecycle {
                     self.networks.settle(run.id()).await;
                     return Ok(started);
                 }
-                // It was started just now and is done already: that it ended is for `wait` to say,
-                // unless a health check was to say yes first.
+                // The container exited right after this start. Without a health check it counts as
+                // started, and `wait` reports the exit.
                 Phase::Ended {
                     exit,
                     has_check: false,
@@ -347,7 +347,7 @@ impl Lifecycle {
                     self.end_unhealthy(run.id(), grace).await?;
                     continue;
                 }
-                // The way to it is to be there before other nodes hear that it serves.
+                // Set up the network path before other nodes learn that the task is ready.
                 Phase::Starting(early) => {
                     let process = (early.container.pid, Stage::Starting);
                     self.networks.runs(run.id(), Some(process));
@@ -369,7 +369,8 @@ impl Lifecycle {
         .await
     }
 
-    /// Starts the container unless it ever was; returns whether it did. Needs the entry's gate.
+    /// Starts the container unless it has ever run, and returns whether it did. The caller must
+    /// hold the entry's operation lock.
     async fn begin(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
         let task = run.id();
         let is_fresh = entry.take_fresh();
@@ -379,9 +380,9 @@ impl Lifecycle {
                 Some(Phase::Created) => {}
                 Some(_) => return Ok(false),
             }
-            // The node may have been restarted with less consent.
+            // The node may have been restarted with fewer `--allow` permissions.
             spec::run::allowed(run.container()?, &self.offer)?;
-            // A restart of the machine emptied the tmpfs.
+            // A reboot empties the tmpfs.
             self.check_files(run)?;
         }
         self.networks.ready(run).await?;
@@ -399,7 +400,7 @@ impl Lifecycle {
                 entry.seen().never_ran = true;
                 Err(ExecError::NotFound(task))
             }
-            // The next start finds it gone, and makes another.
+            // The next start finds the container missing, and creates a new one.
             Err(error) if words(&error).contains(BEING_REMOVED) => {
                 entry.seen().never_ran = true;
                 Err(self.engine.unclear("cannot start the container", &error))
@@ -431,7 +432,7 @@ impl Lifecycle {
                     self.end_unhealthy(task, grace).await?;
                     continue;
                 }
-                // Only what was started is waited for: the engine lost that in a power cut.
+                // Only started tasks are awaited, so the engine lost the start in a power cut.
                 Ok(Some(Phase::Created)) => {
                     let container = ContainerStatus {
                         container_id: entry.container().unwrap_or_default(),
@@ -464,8 +465,8 @@ impl Lifecycle {
         Ok(exit)
     }
 
-    /// How far the container of a task got. It is found by its id if that is known, else by its
-    /// label. One that lost its layer in a power cut is listed, but can never be inspected again.
+    /// Returns the phase of a task's container, found by its cached ID or else by its label. A
+    /// container that lost its layer in a power cut is listed, but can never be inspected again.
     async fn phase(&self, task: TaskId) -> Result<Option<Phase>, ExecError> {
         let entry = self.tasks.entry(task);
         if let Some(id) = entry.container() {
@@ -483,7 +484,7 @@ impl Lifecycle {
         match self.inspect(&id).await {
             Ok(inspect) => Ok(inspect.as_ref().map(Phase::of)),
             Err(error) => match Phase::listed(&container) {
-                // The list does not say how it is, nor all of its ports.
+                // The list lacks the health status and some ports.
                 Phase::Running(_) => Err(error),
                 phase => Ok(Some(phase)),
             },
@@ -558,8 +559,8 @@ impl Lifecycle {
         })
     }
 
-    /// Ends a container whose health check failed. One that cannot die must not pass for a task
-    /// that runs: the error is final, so that the task is replaced.
+    /// Stops an unhealthy container. If it cannot be killed, the error is permanent, so that the
+    /// task is replaced and does not count as running.
     async fn end_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
         self.note_unhealthy(task).await?;
         let patience = grace.saturating_add(defaults::STOP_SLACK);
@@ -569,7 +570,7 @@ impl Lifecycle {
         let Err(error) = self.kill(task).await else {
             return Ok(());
         };
-        // An engine that does not answer says nothing about the container.
+        // If the engine is unreachable, return that temporary error instead.
         self.phase(task).await?;
         Err(ExecError::rejected(format!(
             "its health check failed, and it does not die: {error}"
@@ -588,15 +589,15 @@ impl Lifecycle {
         self.ended(task).await
     }
 
-    /// The container of a task, after any start that is under way.
+    /// Waits for any start in progress, and returns the task's container.
     async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
         let entry = self.tasks.entry(task);
         let _after_start = entry.gate.lock().await;
         self.container(task).await
     }
 
-    /// The engine goes on with a stop whose answer took too long, and refuses one for what does not
-    /// run or is gone.
+    /// Ignores the harmless errors of a stop or kill. The engine continues a stop that timed out,
+    /// and rejects one for a container that is stopped or removed.
     fn accepted(&self, doing: &str, result: Result<(), Error>) -> Result<(), ExecError> {
         match result {
             Ok(()) | Err(Error::RequestTimeoutError) => Ok(()),
@@ -605,7 +606,7 @@ impl Lifecycle {
         }
     }
 
-    /// Waits until nothing of a task runs.
+    /// Waits until the task's container is not running.
     async fn ended(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
         let mut nudges = entry.subscribe();
@@ -616,14 +617,14 @@ impl Lifecycle {
                 Some(_) => nudged(&mut nudges, RECHECK_INTERVAL).await,
             }
         }
-        // Should it be started after all, its files are to be written again.
+        // If the container is started after all, its files must be written again.
         entry.take_fresh();
         self.close(task, &nudges);
         Ok(())
     }
 
-    /// Removes the secrets and configs of a task that has ended: it never runs again, and its
-    /// container may stay for long. What fails here is tried again, and told, by `remove`.
+    /// Removes the secrets and configs of a terminated task, whose container may remain for a long
+    /// time. `remove` retries and reports any failure.
     fn clear_files(&self, task: TaskId) {
         if let Err(error) = self.files.remove(task) {
             tracing::warn!(%task, %error, "cannot remove the files of secrets and configs");
@@ -639,7 +640,7 @@ impl Lifecycle {
             let Some(id) = self.container(task).await? else {
                 break;
             };
-            // Anonymous volumes go with their container.
+            // Anonymous volumes are removed with their container.
             let options = RemoveContainerOptionsBuilder::default()
                 .force(true)
                 .v(true)
@@ -652,7 +653,7 @@ impl Lifecycle {
             {
                 Ok(()) => break,
                 Err(error) if is_not_found(&error) => break,
-                // Another removal of it is under way.
+                // Another removal is in progress.
                 Err(error) if is_conflict(&error) => {
                     nudged(&mut nudges, ABSENT_RECHECK_INTERVAL).await;
                 }
@@ -689,7 +690,7 @@ impl Lifecycle {
         };
         let is_early = options.follow && phase == Phase::Created;
         if is_early {
-            // All of its output is still to come, and is followed.
+            // The container has no output yet, so follow all of it.
             options.tail = None;
         }
         let this = Arc::clone(self);
@@ -765,7 +766,7 @@ async fn shielded<T: Send + 'static>(
 }
 
 async fn nudged(nudges: &mut watch::Receiver<u64>, pause: Duration) {
-    // A timeout is a nudge too. The sender lives in the caller's entry.
+    // A timeout counts as a change. The caller's entry keeps the sender alive.
     let _ = tokio::time::timeout(pause, nudges.changed()).await;
 }
 

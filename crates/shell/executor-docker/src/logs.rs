@@ -1,4 +1,4 @@
-//! Output of containers as the engine's log driver kept it.
+//! Reads container logs from the engine's log driver.
 
 use bollard::container::LogOutput;
 use bollard::errors::Error;
@@ -11,15 +11,15 @@ use types::Timestamp;
 use crate::engine::Engine;
 use crate::time;
 
-/// How a frame with an error of the engine begins; its length follows.
+/// The prefix of a frame that holds an engine error. The length follows.
 const ERROR_FRAME: [u8; 4] = [3, 0, 0, 0];
 const FRAME_HEAD_BYTES: usize = 8;
 
-/// Longest line of a terminal that is kept together, as for other output.
+/// The maximum line length of terminal output, the same as for other output.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
-/// The output of a container, once it has begun: the engine ends the output of one that does not
-/// run at once, also for a follower. Empty if it never begins.
+/// Streams the logs of a container once it has started, because the engine immediately ends the
+/// stream of a container that is not running. The stream is empty if it never starts.
 pub(crate) fn open(
     engine: Engine,
     container: String,
@@ -41,7 +41,7 @@ pub(crate) fn open(
             () = sender.closed() => return,
         };
         if let Err(error) = reader {
-            // A reader that is gone needs no reason.
+            // The reader may have disconnected.
             let _ = sender
                 .send(Err(engine.failed("cannot read the output", &error)))
                 .await;
@@ -99,9 +99,9 @@ async fn copy(
 }
 
 async fn send(sender: &LogSender, chunk: LogChunk, since: Timestamp) {
-    // The engine counts whole seconds.
+    // The engine filters by whole seconds only.
     if chunk.timestamp >= since {
-        // A reader that is gone ends the copy from outside.
+        // `open` cancels the copy when the reader disconnects.
         let _ = sender.send(Ok(chunk)).await;
     }
 }

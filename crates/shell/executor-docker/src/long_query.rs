@@ -8,11 +8,11 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The query of a request whose URL is too long for a [`http::Uri`], as an extension of that request.
+/// A request extension that holds a query which is too long for a [`http::Uri`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LongQuery(pub Arc<str>);
 
-/// What follows the question mark of a request's URL, however long it is.
+/// Returns the query string of a request, including a [`LongQuery`].
 pub fn query_of<B>(request: &Request<B>) -> &str {
     match request.extensions().get() {
         Some(LongQuery(query)) => query,
@@ -20,7 +20,7 @@ pub fn query_of<B>(request: &Request<B>) -> &str {
     }
 }
 
-/// A connection to an engine on which the first request gets this query instead of its own.
+/// Wraps a connection so that the query of its first request is replaced with `query`.
 pub(crate) fn with_query(
     engine: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     query: LongQuery,

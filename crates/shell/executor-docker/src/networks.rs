@@ -1,5 +1,5 @@
-//! Puts containers on the networks of the cluster: the engine gets a network for each of them whose
-//! driver is this process, and no say in addresses.
+//! Connects containers to cluster networks. For each of them, the engine gets a local network that
+//! has this process as its driver, and no IPAM.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -25,49 +25,49 @@ use crate::engine::{Engine, is_not_found};
 use crate::release::API_INTERFACE_SYSCTLS;
 use crate::spec::{Endpoint, endpoints};
 
-/// Label of an engine's network with the id of the cluster's.
+/// The label of an engine network that holds the ID of the cluster network.
 pub const LABEL_NETWORK_ID: &str = "com.docker.swarm.network.id";
 
-/// The bridge through which the engine lets containers of such networks out.
+/// The bridge that gives containers on these networks external connectivity.
 const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
-/// Label of that bridge if it was made here, and not by the engine or an administrator.
+/// Marks that bridge as created by swarmd, not by the engine or an administrator.
 const LABEL_GATEWAY: &str = "swarmd.gateway";
 
 const UNABLE: &str = "cannot carry networks of the cluster";
 
 const PODMAN: &str = "the engine is Podman, which has no network plugins; install Docker Engine";
 
-/// How long a start waits until managers have said who else is on its networks; then it is tried
-/// again.
+/// How long a start waits for the managers to send the members of its networks before it is
+/// retried.
 const READY_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Networks that containers which have ended still name are looked at again this often.
+/// The interval between checks of networks that exited containers still refer to.
 const LEFTOVER_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// And this often while containers are being made.
+/// The interval between checks while containers are being created.
 const BUSY_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The networks of the cluster on this engine.
 #[derive(Debug)]
 pub(crate) struct Networks {
-    /// Or why there is none.
+    /// The network driver, or the reason why it is unavailable.
     plugin: Result<DockerPlugin, String>,
     /// `None` if the engine is on another machine.
     plugin_dir: Option<PathBuf>,
-    /// Held while a container is made, so that its networks are not removed meanwhile.
+    /// Held while a container is created, so that its networks are not removed meanwhile.
     in_use: Arc<RwLock<()>>,
-    /// Held while a network is made: engines make several of one name.
+    /// Held while a network is created, because engines allow duplicate names.
     making: Mutex<()>,
-    /// The containers on them that are no tasks.
+    /// The standalone containers on these networks.
     pub(crate) attachments: Arc<Attachments>,
-    /// One of the engine's networks may have lost its last container.
+    /// Notified when a network may have lost its last container.
     pub(crate) released: Notify,
 }
 
 impl Networks {
-    /// Finds out whether this node can carry them. One that cannot says so once and runs all other
-    /// tasks.
+    /// Starts the network driver. If the node does not support cluster networks, it logs that once
+    /// and still runs other tasks.
     pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
         let plugin = match engine.address.is_local() {
@@ -98,13 +98,13 @@ impl Networks {
         self.plugin.as_ref().map(DockerPlugin::plane)
     }
 
-    /// Follows what managers say; `None` if this node cannot carry networks.
+    /// Subscribes to the network state from the managers. Returns `None` without a data plane.
     pub(crate) fn told(&self) -> Option<watch::Receiver<Option<Attached>>> {
         self.plane().ok().map(|plane| plane.told().subscribe())
     }
 
-    /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
-    /// it lists the driver once it was used, for ever.
+    /// Adds the node's networking capabilities to its description. The engine's plugin list is
+    /// unreliable: once the driver has been used, it is listed forever.
     pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
         let trouble = match self.plane() {
             _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
@@ -124,7 +124,7 @@ impl Networks {
         let Ok(plugin) = &self.plugin else {
             return take_down_kernel(self.plugin_dir.as_deref()).await;
         };
-        // The engine asks the driver when it removes them, so that goes last.
+        // The engine calls the driver to remove networks, so the driver is stopped last.
         let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
         let _others_use_it = remove_labelled(engine, LABEL_GATEWAY, &HashSet::new()).await;
         plugin.take_down().await.map_err(not_removed)?;
@@ -132,7 +132,7 @@ impl Networks {
         is_clean.then_some(()).ok_or_else(|| not_removed(kept))
     }
 
-    /// Makes the engine know the networks of a task. They stay while the answer is held.
+    /// Creates the networks of a task in the engine. They remain while the guard is held.
     pub(crate) async fn provide(
         &self,
         engine: &Engine,
@@ -145,12 +145,12 @@ impl Networks {
         Ok(held)
     }
 
-    /// The engine's networks stay while the answer is held.
+    /// Prevents the removal of networks while the guard is held.
     pub(crate) async fn hold(&self) -> OwnedRwLockReadGuard<()> {
         self.in_use.clone().read_owned().await
     }
 
-    /// Makes the engine know a network by this name.
+    /// Creates a network with this name in the engine, unless it exists.
     pub(crate) async fn provide_one(
         &self,
         engine: &Engine,
@@ -164,8 +164,8 @@ impl Networks {
         provide(engine, name, network).await
     }
 
-    /// Puts a container that was not started on all networks of its task but the first, on which it
-    /// was made. May be repeated.
+    /// Connects a created container to the networks of its task, except the first, on which it was
+    /// created. Idempotent.
     pub(crate) async fn connect(
         &self,
         engine: &Engine,
@@ -186,21 +186,21 @@ impl Networks {
         Ok(())
     }
 
-    /// Notes that a task runs as this process, or none: ports that every node opens may lead to it.
+    /// Records the process of a task, or that it has none, for the routing mesh.
     pub(crate) fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
         if let Ok(plane) = self.plane() {
             plane.runs(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 
-    /// Waits until the ports that every node opens can lead to a task that runs.
+    /// Waits until the routing mesh can reach a running task.
     pub(crate) async fn settle(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
             plane.settle(task).await;
         }
     }
 
-    /// Waits until nothing is sent to a task that is to stop.
+    /// Waits until no traffic is sent to a task that is about to stop.
     pub(crate) async fn drain(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
             plane.drain(task).await;
@@ -266,7 +266,8 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
     }
 }
 
-/// Makes the bridge as the engine would, but with a label: leaving removes only what was made here.
+/// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
+/// removes it only if swarmd created it.
 async fn provide_gateway(engine: &Engine) {
     let options = [
         ("name", GATEWAY_BRIDGE),
@@ -312,7 +313,7 @@ async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), E
     Ok(())
 }
 
-/// Removes the engine's networks that nobody needs any more, for as long as it is wanted.
+/// Removes unused cluster networks from the engine until it is dropped.
 pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
     let Some(mut told) = networks.told() else {
         return;
@@ -326,7 +327,7 @@ pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
                     let is_clean = remove_labelled(&engine, LABEL_NETWORK_ID, &wanted).await;
                     (!is_clean).then_some(LEFTOVER_RECHECK_INTERVAL)
                 }
-                // A container is being made, and may be for one of them.
+                // A container is being created, and may need one of the networks.
                 Err(_) => Some(BUSY_RECHECK_INTERVAL),
             };
             kept = Some(wanted);
@@ -378,8 +379,8 @@ async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>)
     is_clean
 }
 
-/// Whether no container names a network, also none that has ended. Containers that were never
-/// started know it by its name only.
+/// Whether no container refers to a network, including exited ones. Containers that never started
+/// refer to it by name only.
 async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
     let on_it = HashMap::from([("network", name_and_id.to_vec())]);
     let options = ListContainersOptionsBuilder::default()

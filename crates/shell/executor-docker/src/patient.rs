@@ -1,4 +1,4 @@
-//! An engine that need not answer yet: for a node that went on with Docker and comes up before it.
+//! A Docker executor that connects lazily, for a node that starts before its engine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::{DockerConfig, DockerExecutor, networks};
 /// Pause between connection attempts of a call that cannot fail.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Connects with the first call that finds the engine answering; until then every call may be
-/// repeated, and says why.
+/// Connects on the first call that reaches the engine. Until then, calls fail with a temporary
+/// error.
 #[derive(Debug)]
 pub struct PatientDocker {
     config: DockerConfig,
@@ -31,7 +31,7 @@ pub struct PatientDocker {
 }
 
 impl PatientDocker {
-    /// Connects later.
+    /// Creates the executor without connecting.
     #[must_use]
     pub fn new(config: DockerConfig, plane: Arc<LazyPlane>) -> Self {
         Self {
@@ -202,7 +202,7 @@ impl EngineAccess for PatientDocker {
     }
 
     fn attach_through(&self, managers: Arc<dyn Attacher>) {
-        // A session begins with a description, so the engine was reached.
+        // A session starts only after `describe` has succeeded, so the engine is connected.
         if let Some(docker) = self.connected.get() {
             docker.attach_through(managers);
         }

@@ -1,4 +1,4 @@
-//! The few places in which containers are created and started.
+//! Limits how many containers are created or started concurrently.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Containers being created or started at a time. Measured on Docker 20.10 with two cores: one at
-/// a time is 1.7 times slower, sixteen gain little over eight and starve running tasks.
+/// The concurrency limit. Measured on Docker 20.10 with two cores: one at a time is 1.7 times
+/// slower, and sixteen gain little over eight but starve running tasks.
 const PLACES: usize = 8;
 
-/// How long a call may keep its place. One that takes longer does not work but hangs, say in a
-/// mount whose server is gone, and must not stop the others.
+/// How long a call may hold its permit. A longer call is stuck, for example on a mount whose server
+/// is gone, and must not block the others.
 const PLACE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Places for calls that burden the engine.
+/// Limits the concurrency of expensive engine calls.
 #[derive(Debug)]
 pub(crate) struct Places(Semaphore);
 
@@ -25,7 +25,7 @@ impl Default for Places {
 }
 
 impl Places {
-    /// Makes a call once there is a place, and waits for its answer however long that takes.
+    /// Waits for a permit, and runs the call without a timeout.
     pub(crate) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
         let place = self.0.acquire().await;
         let mut call = pin!(call);

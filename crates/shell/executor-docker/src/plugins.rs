@@ -1,5 +1,5 @@
-//! The plugins that the engine manages, as this node reports them for placement. `/info` lists
-//! only those that are built in or run by themselves.
+//! Lists the engine's managed plugins, which the node reports for placement. `/info` lists only
+//! built-in and legacy plugins.
 
 use bollard::errors::Error;
 use serde_json::Value;
@@ -10,13 +10,13 @@ use types::node::PluginDescription;
 use crate::engine::Engine;
 use crate::held::LOOK_TIME_MAX;
 
-/// The drivers that managed plugins provide, as of the last answer.
+/// The cached drivers of managed plugins.
 #[derive(Debug, Default)]
 pub(crate) struct Plugins(Mutex<Vec<PluginDescription>>);
 
 impl Plugins {
-    /// Drivers of the plugins that are enabled. An engine that does not answer in time leaves it at
-    /// what was seen last.
+    /// Returns the drivers of enabled plugins, or the previous list if the engine does not respond
+    /// in time.
     pub(crate) async fn drivers(&self, engine: &Engine) -> Vec<PluginDescription> {
         let mut last = self.0.lock().await;
         match timeout(LOOK_TIME_MAX, listed(engine)).await {
@@ -28,8 +28,8 @@ impl Plugins {
     }
 }
 
-/// What the engine lists, as it says it: bollard's model refuses all of it where a plugin has a
-/// variable, a mount or a device without a value.
+/// Returns the plugin list as raw JSON. bollard's model rejects the whole list if a plugin has a
+/// variable, mount or device without a value.
 async fn listed(engine: &Engine) -> Result<Value, Error> {
     match engine.docker().list_plugins(None).await {
         Ok(plugins) => Ok(serde_json::to_value(plugins)?),
@@ -54,7 +54,7 @@ fn drivers(plugins: &Value) -> Vec<PluginDescription> {
     plugins.filter(enabled).flat_map(of_one).collect()
 }
 
-/// What an interface like `docker.logdriver/1.0` is called in the description of a node.
+/// Returns the plugin type in a node description for an interface such as `docker.logdriver/1.0`.
 fn kind(interface: &str) -> Option<&'static str> {
     let (name, _version) = interface.split_once('/')?;
     match name {

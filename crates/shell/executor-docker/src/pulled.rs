@@ -1,4 +1,4 @@
-//! The images that this node pulled for tasks, which are the only ones that it ever removes.
+//! Image garbage collection. A node removes only the images that it pulled for tasks.
 //!
 //! The engine does not know who pulled an image, so the list is a file. Losing it is safe: the
 //! images then stay.
@@ -16,10 +16,10 @@ use tokio::sync::Mutex;
 
 use crate::engine::{Engine, is_not_found, words};
 
-/// An image has no container for a moment after its pull.
+/// Newer images are kept, because their containers may not have been created yet.
 const AGE_MIN: Duration = Duration::from_secs(60);
 
-/// Most images on the list. Beyond that the oldest are forgotten, and stay on the node.
+/// The maximum length of the list. Older images are dropped from it, and stay on the node.
 const IMAGES_MAX: usize = 10_000;
 
 /// How engines report a full disk.

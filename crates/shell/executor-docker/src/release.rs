@@ -1,4 +1,4 @@
-//! What differs between engines, as far as their `/version` tells.
+//! Differences between engine versions, detected from `/version`.
 
 use bollard::models::SystemVersion;
 
@@ -10,7 +10,7 @@ pub(crate) const API_SEVERAL_ENDPOINTS: ApiVersion = ApiVersion(1, 44);
 /// The first API with sysctls for each network interface.
 pub(crate) const API_INTERFACE_SYSCTLS: ApiVersion = ApiVersion(1, 46);
 
-/// The peculiarities of an engine.
+/// The quirks of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Release {
     /// The oldest API that it serves.
@@ -33,7 +33,7 @@ impl Release {
     }
 }
 
-/// The first two numbers of a version; 0 for what is missing.
+/// Parses the major and minor numbers of a version. A missing number is 0.
 pub(crate) fn numbers(version: Option<&str>) -> (usize, usize) {
     let mut parts = version.unwrap_or_default().split('.');
     let mut next = || parts.next().and_then(|n| n.parse().ok()).unwrap_or(0);

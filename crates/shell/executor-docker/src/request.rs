@@ -1,4 +1,4 @@
-//! Plain HTTP with the engine, for requests that are passed on as their clients made them.
+//! Forwards the Engine API requests that arrive from other nodes to the local engine.
 
 use std::fmt::Display;
 use std::io;
@@ -54,13 +54,13 @@ impl EngineAddress {
     }
 }
 
-/// Names and values of the headers that are text.
+/// Returns the names and values of the headers that are valid text.
 pub fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
     let pairs = headers.iter();
     pairs.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())))
 }
 
-/// The path of a request about a task's container, or else about the node, if it is offered.
+/// Checks that a request is allowed, and returns its path in the engine.
 async fn path(
     engine: &Engine,
     container: Option<String>,
@@ -82,7 +82,7 @@ async fn path(
     }
 }
 
-/// Begins a request.
+/// Starts forwarding a request.
 pub(crate) async fn run(
     proxy: Proxy,
     container: Option<String>,
@@ -90,7 +90,7 @@ pub(crate) async fn run(
 ) -> Result<RunningCommand, ExecError> {
     let engine = &proxy.engine;
     let (path, query) = (path(engine, container, &asked).await?, &asked.query);
-    // The client agreed on its version with another node's engine.
+    // The client negotiated its API version with another node's engine.
     let wanted = engine.api().min(ApiVersion(1, asked.api_minor as usize));
     let ApiVersion(major, minor) = wanted.max(engine.release().api_min);
     let mut head = Request::builder()
@@ -106,7 +106,7 @@ pub(crate) async fn run(
     Ok(running)
 }
 
-/// Carries both directions until the answer has ended or nobody wants it any more.
+/// Relays both directions until the response ends or the caller disconnects.
 async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
     let CommandLink { input, output } = link;
     let (body, pieces) = mpsc::channel(1);
@@ -127,7 +127,8 @@ async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
     let _nobody_reads = output.send(last).await;
 }
 
-/// A body that ends with `None`. Without that it fails: half an upload must not pass for one.
+/// Returns a body that ends at a `None` item. It fails if the channel closes first, so that a
+/// partial upload is not mistaken for a complete one.
 fn frames(pieces: mpsc::Receiver<Option<Bytes>>) -> impl Stream<Item = io::Result<Frame<Bytes>>> {
     stream::unfold(pieces, |mut pieces| async {
         let frame = match pieces.recv().await {
@@ -138,8 +139,8 @@ fn frames(pieces: mpsc::Receiver<Option<Bytes>>) -> impl Stream<Item = io::Resul
     })
 }
 
-/// Ends when nobody wants the answer any more. What the engine does not take is dropped: it may
-/// still have something to say.
+/// Forwards input until the caller disconnects. Input that the engine does not accept is discarded,
+/// because the engine may still send a response.
 async fn write(
     mut input: mpsc::Receiver<CommandInput>,
     body: mpsc::Sender<Option<Bytes>>,

@@ -21,10 +21,10 @@ use types::seed::{self, PARTS_LABEL, ROOT};
 use crate::engine::Engine;
 use crate::files::IdOffset;
 
-/// Beside the volume's directory: the volume was seeded, even if its application has emptied it.
+/// A file next to the volume's directory that marks it as seeded, even if it is emptied later.
 const MARKER: &str = "swarmd-seeded";
 
-/// Beside the volume's directory: what has been unpacked so far.
+/// The directory next to the volume's directory in which the archive is unpacked.
 const STAGING: &str = "swarmd-seeding";
 
 /// Tasks that share a volume are prepared at the same time.
@@ -115,7 +115,7 @@ fn remove(dir: &Path) -> io::Result<()> {
 }
 
 fn unpack(archive: &[u8], staging: &Path, offset: IdOffset) -> io::Result<()> {
-    // Made here, so that no link in the archive can take its place.
+    // Create the root first, so that no link in the archive can take its place.
     fs::create_dir_all(staging.join(ROOT))?;
     let mut archive = Archive::new(archive);
     archive.set_preserve_mtime(false);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_volume_is_seeded_once_even_if_it_is_emptied_later() {
         let (_root, data) = volume();
-        // What a crash has left.
+        // Simulate the leftovers of a crash.
         fs::create_dir_all(data.with_file_name(STAGING).join("data/half")).unwrap();
         seed(&data, &sample()).unwrap();
         assert_eq!(fs::read_to_string(data.join("a")).unwrap(), "one");

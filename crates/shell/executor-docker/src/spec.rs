@@ -1,4 +1,4 @@
-//! From a task to the engine's create request. Pure: asks nothing, changes nothing.
+//! Converts a task to the engine's container create request. Pure.
 
 mod host;
 mod mounts;
@@ -21,12 +21,12 @@ pub(crate) use network::{Endpoint, endpoints, host_ports, port_key, search_netwo
 /// The kernel's limit.
 const HOSTNAME_BYTES_MAX: usize = 64;
 
-/// The create request of a task whose templates are expanded into `spec` and whose secrets and
-/// configs are at `files`, for an engine that speaks `api` and may use SELinux.
+/// Builds the create request of a task. `spec` has its templates expanded, and `files` has the
+/// paths of its secrets and configs.
 ///
 /// # Errors
 ///
-/// [`ExecError::Rejected`] with what this engine cannot honour.
+/// [`ExecError::Rejected`] if the engine does not support a setting.
 pub(crate) fn create_body(
     run: &TaskRun,
     spec: &ContainerSpec,
@@ -82,7 +82,7 @@ pub(crate) fn create_body(
     })
 }
 
-/// All of the host configuration but mounts and ports.
+/// Builds the host configuration, except for mounts and ports.
 fn host_config(run: &TaskRun, spec: &ContainerSpec) -> Result<HostConfig, ExecError> {
     let dns = spec.dns.clone().unwrap_or_default();
     let sysctls: HashMap<_, _> = spec.sysctls.clone().into_iter().collect();
@@ -133,7 +133,7 @@ fn signal(name: &str) -> Result<Option<String>, ExecError> {
     Ok(text(name))
 }
 
-/// The engine counts whole seconds; a fraction is rounded up so that nobody gets less.
+/// Rounds a grace period up to whole seconds, which the engine requires.
 pub(crate) fn stop_timeout_secs(grace: Option<std::time::Duration>) -> i64 {
     let grace = grace.unwrap_or(defaults::STOP_GRACE_PERIOD);
     let secs = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);

@@ -1,6 +1,6 @@
-//! The task of a [standalone container](types::standalone): it begins when a client has made the
-//! container and ends when one has removed it. Nothing here touches the container, so it outlives a
-//! task that the cluster gives up.
+//! The task of a [standalone container](types::standalone). It starts when a client creates the
+//! container, and ends when one removes it. This module never changes the container, so that
+//! outlives a task which the cluster abandons.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use types::{TaskId, standalone};
 
 use crate::engine::Engine;
 
-/// How long the container may take to appear. Making one can copy gigabytes into a volume.
+/// How long the container may take to appear. Its creation can copy gigabytes into a volume.
 const MAKING_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// Pauses between looks at the engine. The first ones are short: the client waits.
+/// The range of the polling interval. It starts short, because a client is waiting.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Waits until the container is there.
+/// Waits until the container exists.
 pub(crate) async fn made(engine: &Engine, task: TaskId) -> Result<Started, ExecError> {
     let begun = Instant::now();
     while begun.elapsed() < MAKING_TIME_MAX {
@@ -44,7 +44,7 @@ pub(crate) async fn removed(engine: &Engine, task: TaskId) -> Result<Exit, ExecE
     let until_removed = WaitContainerOptionsBuilder::default().condition("removed");
     let until_removed = until_removed.build();
     loop {
-        // Also an engine that stops, or fails to remove it, ends the wait: only the list tells.
+        // The wait also ends if the engine stops or the removal fails, so check the list.
         let (docker, options) = (engine.docker(), Some(until_removed.clone()));
         let _over = docker.wait_container(&id, options).next().await;
         if find(engine, task).await?.as_ref() != Some(&id) {
@@ -61,6 +61,6 @@ async fn find(engine: &Engine, task: TaskId) -> Result<Option<String>, ExecError
         .filters(&HashMap::from([("label", vec![label])]));
     let listed = engine.docker().list_containers(Some(options.build())).await;
     let listed = listed.map_err(|error| engine.unclear("cannot list the containers", &error))?;
-    // A container of an image that was committed from it has its labels too, and is newer.
+    // Take the oldest: containers of an image that was committed from it inherit its labels.
     Ok(listed.into_iter().next_back().and_then(|found| found.id))
 }

@@ -20,7 +20,7 @@ use types::image::{self, Blob, Sha256};
 
 use crate::engine::Engine;
 
-/// Chunks on their way to the engine.
+/// The number of chunks that are queued for the engine.
 const CHUNKS_MAX: usize = 4;
 
 /// How many of the engine's newest stored images are compared for common layers.
@@ -47,7 +47,7 @@ impl Loader {
         source.ok_or_else(|| ExecError::retry("waiting for a connection to the managers"))
     }
 
-    /// Gives the engine the image of a [tag](image::engine_name), unless it has it.
+    /// Loads the image with this [tag](image::engine_name), unless the engine has it.
     pub(crate) async fn load(&self, engine: &Engine, name: &str) -> Result<(), ExecError> {
         if engine.docker().inspect_image(name).await.is_ok() {
             return Ok(());
@@ -131,7 +131,7 @@ async fn send(
     let produce = async move {
         for part in parts {
             match part {
-                // The engine has given up, and its answer says why.
+                // The engine has stopped reading, and its response has the reason.
                 _ if sink.is_closed() => break,
                 Part::Bytes(bytes) => drop(sink.send(bytes.into()).await),
                 Part::Blob(blob) => source.read(blob, &sink).await?,
@@ -151,7 +151,8 @@ async fn send(
     try_join(produce, post).await.map(drop)
 }
 
-/// It has no deadline: the engine answers only when it has unpacked all layers.
+/// Uploads the archive. There is no timeout, because the engine responds only after it has unpacked
+/// all layers.
 async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<Bytes> {
     let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
     let body = StreamBody::new(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))));
@@ -161,7 +162,7 @@ async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<
     Ok(answer.await.map_err(io::Error::other)?.to_bytes())
 }
 
-/// Why the engine did not load an image, from its sequence of JSON messages.
+/// Extracts the error of a failed load from the engine's JSON messages.
 fn refusal(answer: &[u8]) -> Option<String> {
     let mut is_loaded = false;
     let messages = serde_json::Deserializer::from_slice(answer).into_iter::<Value>();

@@ -1,5 +1,4 @@
-//! What the executor remembers of each task between calls. Containers can be found again by
-//! label.
+//! The executor's in-memory state for each task. After a restart, containers are found by label.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,26 +8,26 @@ use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use types::task::ContainerStatus;
 use types::{TaskId, Timestamp};
 
-/// The tasks this executor was asked about.
+/// The tasks that this executor has been called for.
 #[derive(Debug, Default)]
 pub(crate) struct TaskTable {
     entries: Mutex<HashMap<TaskId, Arc<Entry>>>,
-    /// The container of a task that has ended may run again.
+    /// Notified when the container of a terminated task may have been restarted.
     pub(crate) revived: Notify,
 }
 
-/// What this process has seen of a container.
+/// What this process has observed about a container.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Seen {
-    /// It was there, and has not been started.
+    /// The container existed, and has not been started.
     pub(crate) never_ran: bool,
-    /// It ran, and the engine has not gone away since.
+    /// The container was seen running, and the engine has been reachable since.
     pub(crate) is_watched: bool,
     /// It was sent a signal through the engine.
     pub(crate) is_signalled: bool,
     /// When the engine last finished stopping it.
     pub(crate) stopped_at: Option<Timestamp>,
-    /// It is stopped for its health check, which said this.
+    /// The health check output, if the container is being stopped as unhealthy.
     pub(crate) unhealthy: Option<String>,
     /// Its main process, if that was seen on this machine.
     pub(crate) process: Option<ContainerStatus>,
@@ -41,13 +40,13 @@ pub(crate) struct Seen {
 pub(crate) struct Entry {
     /// Id of its container, once known.
     container: Mutex<Option<String>>,
-    /// Created by this process and surely never started.
+    /// Whether this process created the container and has not attempted to start it.
     fresh: AtomicBool,
     seen: Mutex<Seen>,
-    /// Held while the container is created or started: one such call at a time, so that a
-    /// container that already ended is not mistaken for a new one.
+    /// Serializes the creation and start of the container, so that an exited container is not
+    /// mistaken for a new one.
     pub(crate) gate: Arc<tokio::sync::Mutex<()>>,
-    /// Counts nudges: "something about the container may have changed".
+    /// Counts the notifications that the container may have changed.
     nudges: watch::Sender<u64>,
 }
 
@@ -64,8 +63,8 @@ impl Default for Entry {
 }
 
 impl Entry {
-    /// Waits for the gate. A call that goes on without its caller takes it before it is spawned,
-    /// so that whatever the caller does next comes after it.
+    /// Acquires the operation lock. A call that outlives its caller acquires it before it is
+    /// spawned, so that the caller's next call is ordered after it.
     pub(crate) async fn turn(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.gate).lock_owned().await
     }
@@ -106,12 +105,12 @@ impl Entry {
 }
 
 impl TaskTable {
-    /// The task's entry, made if there is none.
+    /// Returns the task's entry, creating it if necessary.
     pub(crate) fn entry(&self, task: TaskId) -> Arc<Entry> {
         Arc::clone(self.lock().entry(task).or_default())
     }
 
-    /// Forgets a task and lets those who wait for it look again.
+    /// Removes a task's entry, and wakes its waiters.
     pub(crate) fn forget(&self, task: TaskId) {
         let entry = self.lock().remove(&task);
         if let Some(entry) = entry {
@@ -120,7 +119,7 @@ impl TaskTable {
         }
     }
 
-    /// Forgets a task that has no container, unless somebody is at work on it.
+    /// Removes the entry of a task that has no container, unless a call is using it.
     pub(crate) fn forget_unused(&self, task: TaskId) {
         let mut entries = self.lock();
         let is_unused =
@@ -138,14 +137,14 @@ impl TaskTable {
         self.lock().values().any(|entry| entry.seen().is_over)
     }
 
-    /// The engine may have gone away.
+    /// Marks all containers as unwatched, because the engine may have restarted.
     pub(crate) fn lose_sight(&self) {
         for entry in self.lock().values() {
             entry.seen().is_watched = false;
         }
     }
 
-    /// Nudges everybody.
+    /// Wakes the waiters of all tasks.
     pub(crate) fn nudge_all(&self) {
         for entry in self.lock().values() {
             entry.nudge();

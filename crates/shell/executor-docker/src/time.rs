@@ -1,8 +1,8 @@
-//! Reads the moments that the engine writes: RFC 3339 with up to nanoseconds.
+//! Parses the engine's timestamps: RFC 3339 with up to nanosecond precision.
 
 use types::Timestamp;
 
-/// The moment, or "not set" for anything else and for the engine's zero, the year 1.
+/// Parses a timestamp. Returns zero for invalid text and for the engine's zero time, the year 1.
 pub(crate) fn parse(text: &str) -> Timestamp {
     parse_parts(text).unwrap_or_default()
 }

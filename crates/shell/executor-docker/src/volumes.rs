@@ -18,8 +18,8 @@ const LOCAL_DRIVER: &str = "local";
 /// Checks mounts whose templates are expanded.
 ///
 /// # Errors
-/// [`ExecError::Retry`] while a volume that must exist is missing, or one has other options than
-/// its mount declares.
+/// [`ExecError::Retry`] while a required volume is missing, or the options of a volume differ from
+/// those of its mount.
 pub(crate) async fn check(engine: &Engine, mounts: &[Mount]) -> Result<(), ExecError> {
     let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
     for mount in mounts.iter().filter(is_named) {

@@ -1,8 +1,8 @@
-//! One event stream per engine, feeding every wait.
+//! Watches the engine's event stream, and wakes the calls that wait for containers.
 //!
-//! An event is only a nudge to look at its container again; what is true is what `inspect` says.
-//! So a lost, late or repeated event does no harm, and after an engine restart all there is to do
-//! is to nudge everybody. Only that a container was stopped is known from events alone.
+//! An event only triggers an inspection, so lost, late and repeated events are harmless. After a
+//! restart of the engine, all waiters are woken. The only fact that comes from events alone is that
+//! a container was stopped.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use types::{TaskId, Timestamp};
 use crate::engine::{Engine, words};
 use crate::tasks::TaskTable;
 
-/// First pause before the stream is opened again; doubles up to [`REOPEN_DELAY_MAX`].
+/// The initial delay before the stream is reopened. It doubles up to [`REOPEN_DELAY_MAX`].
 const REOPEN_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// Longest such pause: an engine restart should be noticed within about two seconds.
+/// The maximum delay: an engine restart should be noticed within about two seconds.
 const REOPEN_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// How far before its opening a stream reaches back, for events between the look and the
-/// opening. The engine keeps the last 256 events.
+/// How far back a new stream starts, to include the events between an inspection and its opening.
+/// The engine keeps the last 256 events.
 const OVERLAP: Duration = Duration::from_secs(2);
 
-/// Follows the engine's events for ever.
+/// Watches the engine's events until it is dropped.
 pub(crate) async fn follow(engine: Engine, tasks: Arc<TaskTable>) {
     let mut delay = REOPEN_DELAY_MIN;
     loop {
@@ -40,9 +40,9 @@ pub(crate) async fn follow(engine: Engine, tasks: Arc<TaskTable>) {
     }
 }
 
-/// Follows one stream to its end; returns how many events it gave.
+/// Reads one stream to its end, and returns the number of events.
 async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
-    // A stream breaks when the engine stops, and what comes back may be another version.
+    // The stream breaks when the engine stops, and it may restart as a different version.
     if let Err(error) = engine.connect_again().await {
         tracing::debug!(%error, "the engine's events cannot be followed");
         tasks.lose_sight();
@@ -71,13 +71,13 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
             }
         }
     }
-    // What ended the stream may have ended containers.
+    // Whatever broke the stream may also have stopped containers.
     tasks.lose_sight();
     tasks.nudge_all();
     count
 }
 
-/// Where a stream of events is to begin that is opened now.
+/// Returns the `since` parameter for a new event stream.
 pub(crate) fn reach_back() -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -104,7 +104,7 @@ fn nudge(tasks: &TaskTable, event: &EventMessage) {
     };
     let action = event.action.as_deref().unwrap_or_default();
     match action {
-        // Health checks run as "exec" and would make two inspections each.
+        // Health checks run as `exec`, and would cause two inspections each.
         _ if action.starts_with("exec_") => return,
         "kill" => entry.seen().is_signalled = true,
         "stop" => {
@@ -113,7 +113,8 @@ fn nudge(tasks: &TaskTable, event: &EventMessage) {
         }
         _ => {}
     }
-    // The nudge first: whoever notes the end right now either sees that or is seen here.
+    // Notify first: a concurrent `mark_terminated` either sees the notification, or its flag is
+    // seen here.
     entry.nudge();
     if action == "start" && entry.seen().is_over {
         tasks.revived.notify_one();

@@ -1,10 +1,9 @@
-//! The wall clock, for times that people read.
+//! The wall clock, for timestamps that users see.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use types::Timestamp;
 
-/// Now.
 pub(crate) fn now() -> Timestamp {
     Timestamp::ZERO.plus(
         SystemTime::now()

@@ -1,4 +1,4 @@
-//! What this machine says of itself.
+//! Builds the node description of this machine.
 
 use std::fs;
 use std::thread::available_parallelism;
@@ -8,7 +8,6 @@ use nix::unistd::gethostname;
 use types::node::{EngineDescription, NodeDescription, Platform};
 use types::{GenericResource, Labels, Resources};
 
-/// Billionths of a core in a core.
 const NANOS_PER_CPU: i64 = 1_000_000_000;
 
 pub(crate) fn description(generic: &[GenericResource]) -> Result<NodeDescription, ExecError> {

@@ -1,12 +1,12 @@
-//! Files that a process did not open and must not keep open: whoever started it may have had locks
-//! and pipes, and something that lives for weeks would hold them all that time.
+//! Closes inherited file descriptors. A long-lived process would otherwise hold its parent's locks
+//! and pipes open.
 //!
-//! Call it before the process opens anything itself.
+//! Call [`close`] before the process opens anything itself.
 
 use std::fs;
 use std::os::fd::RawFd;
 
-/// Standard input, output and error.
+/// The highest descriptor of the standard streams.
 const STANDARD: RawFd = 2;
 
 /// Closes everything but standard input, output and error.
@@ -19,7 +19,7 @@ pub fn close() {
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
         .collect();
     for number in numbers.into_iter().filter(|number| *number > STANDARD) {
-        // The listing itself was one of them and is closed by now.
+        // One descriptor belonged to the listing, and is already closed.
         let _ = nix::unistd::close(number);
     }
 }

@@ -1,13 +1,12 @@
-//! Runs tasks as plain child processes: the executor of nodes without a container engine.
+//! Runs tasks as host processes, on nodes without a container engine.
 //!
-//! A task's command, taken from `command` and `args`, runs in its own session with its own
-//! environment, directory, user and limits, and otherwise sees the node as it is. The image is
-//! ignored when there is a command; a spec that needs a container is rejected with what it needs.
+//! A task's `command` and `args` run in their own session, with their own environment, directory,
+//! user and limits, but without isolation. The image is ignored. A spec that needs a container is
+//! rejected, with a list of the unsupported settings.
 //!
-//! Between agent and command stands a [`shim`] per task, so that the command, its output and its
-//! exit code survive any death of the agent. What there is of a task is in its directory
-//! (`record`), and a process is only ever believed to be the task's by number, start time and
-//! boot. The agent's supervisor must not kill the shims with the agent (systemd:
+//! Each task has a [`shim`] process, so that its command, logs and exit code survive the agent. All
+//! state is in the task's directory (`task_dir`), and a process is identified by its ID, start time
+//! and boot ID. The service manager must not kill the shims with the agent (systemd:
 //! `KillMode=process`).
 
 mod clock;
@@ -33,10 +32,10 @@ use types::{GenericResource, NodeId, TaskId};
 
 use crate::lifecycle::Lifecycle;
 
-/// How processes are run.
+/// The configuration of a [`ProcessExecutor`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProcessConfig {
-    /// Where tasks have their directories; must survive a restart of the agent.
+    /// The parent of the task directories. It must survive a restart of the agent.
     pub dir: PathBuf,
     /// Program and first arguments of the shim; the task's directory is added.
     pub shim: Vec<String>,
@@ -45,7 +44,7 @@ pub struct ProcessConfig {
 }
 
 impl ProcessConfig {
-    /// Tasks below `dir`, with the running program's subcommand `task-shim` as the shim.
+    /// Stores tasks in `dir`, and uses the running program's `task-shim` subcommand as the shim.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -55,7 +54,7 @@ impl ProcessConfig {
     }
 }
 
-/// An executor over a directory of tasks.
+/// An executor that runs tasks as host processes.
 #[derive(Debug)]
 pub struct ProcessExecutor {
     lifecycle: Arc<Lifecycle>,
@@ -63,11 +62,11 @@ pub struct ProcessExecutor {
 }
 
 impl ProcessExecutor {
-    /// An executor over the directory, which is made if it is missing.
+    /// Opens the executor, and creates its directory if necessary.
     ///
     /// # Errors
     ///
-    /// Fails when the directory cannot be made.
+    /// If the directory cannot be created.
     pub fn open(config: ProcessConfig) -> std::io::Result<Self> {
         Ok(Self {
             lifecycle: Arc::new(Lifecycle::open(config.dir, config.shim)?),

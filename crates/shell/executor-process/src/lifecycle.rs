@@ -1,4 +1,4 @@
-//! The life of a task's process, seen from the agent: everything is read from its directory.
+//! The agent's side of a task's lifecycle. All state is read from the task's directory.
 
 mod logs;
 
@@ -30,21 +30,21 @@ use crate::record::{ChildRecord, ExitRecord, Stage, TaskDir};
 use crate::shim::{FAILED_LINE, NOT_RUN_CODE, STARTED_LINE};
 use crate::spec::Launch;
 
-/// How often a task is looked at when nothing can say when to look: before its shim works, and
-/// when its shim was killed and the command is not.
+/// The polling interval when there is no shim to wait for: before it has started, or after it was
+/// killed.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a killed task may take to be gone.
+/// How long a killed task may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an exit code is waited for after the command and all it left behind are gone: there may
-/// be no room to write it down.
+/// How long to wait for the exit code after all processes of the task have exited. The disk may be
+/// too full to record it.
 const UNWRITTEN_MAX: Duration = Duration::from_secs(15);
 
-/// How long a shim may take from its own start to that of the command.
+/// How long a shim may take to start the command.
 const SHIM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is done with processes of tasks.
+/// Manages the processes of tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     dir: PathBuf,
@@ -101,7 +101,7 @@ impl Lifecycle {
         Ok(Some(match dir.stage()? {
             Stage::Absent => return Ok(None),
             Stage::Prepared | Stage::Starting => FoundState::Prepared,
-            // That it ended is for `wait` to say, which hears how.
+            // `wait` reports the exit, once the shim has recorded it.
             Stage::Running(child) | Stage::Ending(child) => {
                 FoundState::Running(started(task, &child))
             }
@@ -112,7 +112,7 @@ impl Lifecycle {
 
     pub(crate) async fn prepare(&self, run: &TaskRun) -> Result<(), ExecError> {
         let (dir, run) = (self.dir_of(run.id()), run.clone());
-        // It waits for the disk.
+        // The write blocks on the disk.
         match tokio::task::spawn_blocking(move || write_dir(&dir, &run)).await {
             Ok(result) => result,
             Err(error) => Err(ExecError::retry(format!(
@@ -124,8 +124,8 @@ impl Lifecycle {
     // === start ===
 
     pub(crate) async fn start(self: &Arc<Self>, task: TaskId) -> Result<Started, ExecError> {
-        // Runs to its end even if the caller is dropped: a shim must not be left without the
-        // gate that keeps others from starting a second one.
+        // Run to completion even if the caller is dropped. Releasing the start lock early would
+        // allow a second shim.
         let this = Arc::clone(self);
         match tokio::spawn(async move { this.start_shim(task).await }).await {
             Ok(result) => result,
@@ -147,7 +147,7 @@ impl Lifecycle {
         loop {
             match stage(&dir)? {
                 Stage::Absent | Stage::Prepared => return Err(ExecError::NotFound(task)),
-                // It ran and may be done already: that it ended is for `wait` to say.
+                // The command has started. If it has already exited, `wait` reports that.
                 Stage::Running(child) | Stage::Ending(child) => return Ok(started(task, &child)),
                 Stage::Exited(record) if is_new => return Ok(ran(task, &record)),
                 Stage::Exited(record) => return Err(ExecError::Exited(exit(task, record))),
@@ -155,13 +155,13 @@ impl Lifecycle {
                 Stage::Starting if Instant::now() > deadline => {
                     return Err(ExecError::retry("the task's shim does not get ahead"));
                 }
-                // The shim of an earlier agent is at work.
+                // The shim of an earlier agent is starting the command.
                 Stage::Starting => tokio::time::sleep(LOOK_INTERVAL).await,
             }
         }
     }
 
-    /// Starts the shim and hears from it whether the command runs.
+    /// Starts the shim, and waits for it to report whether the command started.
     async fn run_shim(&self, dir: &TaskDir) -> Result<(), ExecError> {
         let fail = |error: io::Error| ExecError::retry(format!("cannot start a shim: {error}"));
         let (program, arguments) = self
@@ -218,7 +218,8 @@ impl Lifecycle {
                     end_left_behind(task, child.as_ref());
                     return Ok(lost(task, child));
                 }
-                // Only what was started is waited for: the disk lost that in a power cut.
+                // Only started tasks are awaited, so the record of the start was lost in a power
+                // cut.
                 Stage::Prepared => return Ok(lost(task, None)),
                 Stage::Running(child) => was_there = Some(Some(child)),
                 Stage::Ending(child) => {
@@ -250,7 +251,7 @@ impl Lifecycle {
             Duration::from_millis(launch.stop_grace_ms)
         });
         let signal = Signal::try_from(number).unwrap_or(Signal::SIGTERM);
-        // All of its group, so that a shell's children hear of it. Gone already is fine.
+        // Signal the whole group, to include a shell's children. It may have exited already.
         let _ = killpg(Pid::from_raw(child.process.pid), signal);
         match tokio::time::timeout(grace.unwrap_or(own), self.wait(task)).await {
             Ok(Ok(_) | Err(ExecError::NotFound(_))) => Ok(()),
@@ -265,10 +266,11 @@ impl Lifecycle {
             return Ok(());
         };
         let pid = Pid::from_raw(child.process.pid);
-        // Gone already is fine. The shim kills what else there is; if it is gone too, this does.
+        // The group may have exited already. The shim kills any other processes, or else the code
+        // below does.
         let _ = killpg(pid, Signal::SIGKILL);
         let ended = async {
-            // Not only the command: the shim ends what it left behind before it goes.
+            // Wait for the shim too, which kills the leftover processes before it exits.
             shim_gone(&dir).await;
             while let Ok(Stage::Running(_)) = stage(&dir) {
                 shim_gone(&dir).await;
@@ -285,7 +287,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// The command of a task if it runs, after any start or end that is under way.
+    /// Waits for any start or exit in progress, and returns the command if it is running.
     async fn running(&self, task: TaskId, dir: &TaskDir) -> Result<Option<ChildRecord>, ExecError> {
         let gate = self.gate(task);
         let _after_start = gate.lock().await;
@@ -294,7 +296,7 @@ impl Lifecycle {
             match stage(dir)? {
                 Stage::Running(child) => return Ok(Some(child)),
                 Stage::Ending(_) => {
-                    // Nothing is left to be stopped, even if its exit code is never written.
+                    // No process remains, even if the exit code is never written.
                     let _late = tokio::time::timeout(UNWRITTEN_MAX, shim_gone(dir)).await;
                     return Ok(None);
                 }
@@ -338,15 +340,15 @@ impl Lifecycle {
     }
 }
 
-/// Ends what a command left behind, where its shim was killed and cannot do that.
+/// Kills the leftover processes of a command whose shim was killed.
 fn end_left_behind(task: TaskId, child: Option<&ChildRecord>) {
     for left in child.map_or_else(Vec::new, |c| c.left_behind(task)) {
-        // Gone already is fine.
+        // The process may have exited already.
         let _ = kill(Pid::from_raw(left), Signal::SIGKILL);
     }
 }
 
-/// Makes the directory of a prepared task.
+/// Creates the directory of a prepared task.
 fn write_dir(dir: &TaskDir, run: &TaskRun) -> Result<(), ExecError> {
     if stage(dir)? != Stage::Absent {
         return Ok(());
@@ -365,7 +367,7 @@ fn write_dir(dir: &TaskDir, run: &TaskRun) -> Result<(), ExecError> {
         Ok(()) | Err(Errno::EEXIST) => {}
         Err(error) => return Err(fail(error.into())),
     }
-    // Last: it is what says that the task is prepared.
+    // This file comes last, because it marks the task as prepared.
     dir.write_launch(&launch).map_err(fail)
 }
 
@@ -376,8 +378,8 @@ fn stage(dir: &TaskDir) -> Result<Stage, ExecError> {
     })
 }
 
-/// Returns when the shim has ended or waits for nothing but room on the disk, or after a moment
-/// when there is none to wait for.
+/// Waits until the shim exits or is only waiting for disk space. Without a shim, waits for one
+/// polling interval.
 async fn shim_gone(dir: &TaskDir) {
     let began = Instant::now();
     if let Ok(Some(mut alive)) = held_by_shim(dir) {
@@ -389,8 +391,8 @@ async fn shim_gone(dir: &TaskDir) {
     }
 }
 
-/// The pipe that a shim holds as long as it is at work; `None` if none does. The end of a pipe that
-/// nobody held when it was opened is never announced.
+/// Opens the FIFO that a running shim holds, or returns `None` if no shim does. A FIFO that had no
+/// writer when it was opened never becomes readable.
 fn held_by_shim(dir: &TaskDir) -> io::Result<Option<pipe::Receiver>> {
     let mut options = fs::OpenOptions::new();
     let options = options.read(true).custom_flags(OFlag::O_NONBLOCK.bits());

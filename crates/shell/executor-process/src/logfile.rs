@@ -1,8 +1,8 @@
-//! Output of a task on disk: records in numbered files, the oldest dropped when there are too many.
+//! The log files of a task: records in numbered files, with rotation.
 //!
-//! A record is a 16-byte head (data length as u32, output as u8, three zero bytes, nanoseconds
-//! since the epoch as u64, all little-endian) and the data. A record cut short by a crash ends its
-//! file for readers.
+//! A record is a 16-byte header (data length as u32, stream as u8, three zero bytes, nanoseconds
+//! since the epoch as u64, all little-endian) and the data. Readers treat a truncated record as the
+//! end of its file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,7 +14,7 @@ use types::Timestamp;
 
 const HEAD_BYTES: usize = 16;
 
-/// Longest data of a record; longer lines are cut. The same as Docker's.
+/// The maximum data size of a record, as in Docker. Longer lines are split.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// Writes records, starting a new file when one is full.
@@ -25,7 +25,7 @@ pub(crate) struct LogWriter {
     number: u64,
     /// Bytes of whole records in the file.
     file_bytes: u64,
-    /// A record may have been written in part: the disk was full.
+    /// Whether the last record may be incomplete because the disk was full.
     is_torn: bool,
     file_bytes_max: u64,
     files_max: u64,
@@ -65,7 +65,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Takes back a record that was written in part: readers would take all that follows for it.
+    /// Truncates an incomplete record, which would corrupt all records after it.
     fn mend(&mut self) -> io::Result<()> {
         if self.is_torn {
             self.file.set_len(self.file_bytes)?;
@@ -89,7 +89,7 @@ impl LogWriter {
     }
 }
 
-/// Reads records, oldest first, and goes on where it stopped when there are more.
+/// Reads records, oldest first, and resumes when more are written.
 #[derive(Debug)]
 pub(crate) struct LogReader {
     dir: PathBuf,
@@ -113,7 +113,7 @@ impl LogReader {
             let Some((number, file)) = &mut self.current else {
                 return Ok(None);
             };
-            // Whether a newer file exists is asked first: once it does, this one is complete.
+            // Check for a newer file first: once one exists, the current file is complete.
             let number = *number;
             let newer = numbers(&self.dir)?.into_iter().find(|n| *n > number);
             if let Some(chunk) = read_record(file)? {
@@ -129,7 +129,7 @@ impl LogReader {
     fn open(&mut self, number: u64) -> io::Result<()> {
         match File::open(path(&self.dir, number)) {
             Ok(file) => self.current = Some((number, file)),
-            // Dropped between the listing and now: begin with what is the oldest then.
+            // The file was rotated away since the listing, so restart with the oldest one.
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.current = None,
             Err(error) => return Err(error),
         }
@@ -137,7 +137,7 @@ impl LogReader {
     }
 }
 
-/// The record at the file's position, which stays where it is if the record is not whole.
+/// Reads the next record. If it is incomplete, the file position is unchanged.
 fn read_record(file: &mut File) -> io::Result<Option<LogChunk>> {
     let start = file.stream_position()?;
     match read_whole(file) {
@@ -185,7 +185,7 @@ fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:010}.log"))
 }
 
-/// Numbers of the files there are, in order.
+/// Returns the numbers of the existing files, sorted.
 fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -1,15 +1,15 @@
-//! A task's directory: what executor and shim tell each other, and what survives them both.
+//! A task's directory: the persistent state that the executor and the shim share.
 //!
-//! | file | written by | says |
+//! | File | Writer | Content |
 //! |---|---|---|
-//! | `launch.json` | executor | what to run; the task is prepared |
-//! | `begun.json` | shim | a shim took the task, this one; created once, so no task runs twice |
-//! | `child.json` | shim | the command runs, as this process |
-//! | `exit.json` | shim | how it ended |
-//! | `alive` | shim holds it open | a FIFO whose readers see its end when the shim is gone |
-//! | `logs/` | shim | output, see [`crate::logfile`] |
+//! | `launch.json` | executor | the command to run; marks the task as prepared |
+//! | `begun.json` | shim | the shim's process; created exclusively, so no task runs twice |
+//! | `child.json` | shim | the command's process |
+//! | `exit.json` | shim | the exit status |
+//! | `alive` | held open by the shim | a FIFO that reaches end-of-file when the shim exits |
+//! | `logs/` | shim | the output, see [`crate::logfile`] |
 //!
-//! Every file appears whole or not at all. Nothing here holds secrets.
+//! Each JSON file is written atomically. None holds secrets.
 
 use std::fs;
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ use types::TaskId;
 
 use crate::spec::{Launch, TASK_ENV};
 
-/// A process that cannot be mistaken for a later one with the same number.
+/// Identifies a process, even if its ID is reused later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRef {
     /// Process id.
@@ -46,7 +46,7 @@ impl ProcessRef {
         })
     }
 
-    /// Whether it still runs. A dead process that nobody has waited for does not.
+    /// Whether the process is still running. A zombie is not.
     pub fn is_alive(&self) -> bool {
         let same = |stat: Stat| stat.start_ticks == self.start_ticks && !stat.is_dead;
         boot_id().is_ok_and(|boot| boot == self.boot_id) && Stat::read(self.pid).is_ok_and(same)
@@ -58,7 +58,7 @@ fn boot_id() -> io::Result<String> {
     Ok(text.trim().to_owned())
 }
 
-/// What `/proc/PID/stat` says of a process.
+/// Fields of `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stat {
     pub(crate) is_dead: bool,
@@ -87,7 +87,7 @@ impl Stat {
     }
 }
 
-/// The living processes of which this holds.
+/// Returns the IDs of the live processes that match a predicate.
 pub(crate) fn processes(is_wanted: impl Fn(&Stat) -> bool) -> Vec<i32> {
     let wanted = |pid: i32| {
         let stat = Stat::read(pid).ok()?;
@@ -99,17 +99,17 @@ pub(crate) fn processes(is_wanted: impl Fn(&Stat) -> bool) -> Vec<i32> {
         .collect()
 }
 
-/// The command runs.
+/// The record of a started command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChildRecord {
-    /// Its process; also the number of its session and process group.
+    /// The command's process. Its ID is also that of the session and the process group.
     pub(crate) process: ProcessRef,
 }
 
 impl ChildRecord {
-    /// What still runs of the command's session. When nothing does, the kernel may give its number
-    /// to another one, so one of the processes has to name the task. Not all do: some programs
-    /// write a title over their environment.
+    /// Returns the remaining processes of the command's session. The kernel may reuse the ID of an
+    /// empty session, so at least one process must have the task's ID in its environment. Not all
+    /// do, because some programs overwrite their environment with a title.
     pub(crate) fn left_behind(&self, task: TaskId) -> Vec<i32> {
         let mark = format!("{TASK_ENV}={task}");
         let is_marked = |pid: &i32| {
@@ -125,7 +125,7 @@ impl ChildRecord {
     }
 }
 
-/// The command ended.
+/// The record of an exited command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExitRecord {
     /// Exit code; 128 + number for a signal.
@@ -138,23 +138,23 @@ pub(crate) struct ExitRecord {
     pub(crate) pid: i32,
 }
 
-/// How far a task got.
+/// The lifecycle phase of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Nothing is there.
+    /// The task does not exist.
     Absent,
     /// Can be started.
     Prepared,
-    /// A shim is at work and the command does not run yet.
+    /// The shim is running, but the command is not yet.
     Starting,
     /// The command runs.
     Running(ChildRecord),
-    /// The command ended and its shim has not written down how: it ends what the command left
-    /// behind, or the disk has no room.
+    /// The command has exited, but the shim has not recorded that yet. It is killing leftover
+    /// processes, or the disk is full.
     Ending(ChildRecord),
-    /// It ended.
+    /// The command has exited.
     Exited(ExitRecord),
-    /// Its shim died before it could say how it ended.
+    /// The shim died before it could record the exit.
     Lost(Option<ChildRecord>),
 }
 
@@ -197,11 +197,11 @@ impl TaskDir {
         self.write("exit.json", exit)
     }
 
-    /// Takes the task for this shim.
+    /// Claims the task for this shim.
     ///
     /// # Errors
     ///
-    /// Fails when another shim, living or dead, took it before.
+    /// If another shim has ever claimed it.
     pub(crate) fn begin(&self, shim: &ProcessRef) -> io::Result<()> {
         let scratch = self.scratch("begun.json");
         write_synced(&scratch, shim)?;
@@ -215,7 +215,7 @@ impl TaskDir {
         if !matches!(stage, Stage::Lost(_)) {
             return Ok(stage);
         }
-        // The shim may have ended between two of the looks above: its last word counts.
+        // The shim may have recorded the exit and terminated between two of the reads above.
         match self.read("exit.json")? {
             Some(exit) => Ok(Stage::Exited(exit)),
             None => Ok(stage),
@@ -310,8 +310,8 @@ mod tests {
         let pid = leader.id().cast_signed();
         let process = ProcessRef::of(pid).unwrap();
         let child = ChildRecord { process };
-        // First it becomes the leader of a session, and then another program. In between it has no
-        // environment, so what was seen once need not be seen again.
+        // The child becomes a session leader and then calls `exec`, during which it has no
+        // environment. So keep the first matching result.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
         let mut left = child.left_behind(ours);
         while left != [pid] && std::time::Instant::now() < deadline {

@@ -1,9 +1,8 @@
-//! The process between a task's command and the agent, one per task.
+//! The shim: the parent process of a task's command.
 //!
-//! It outlives the agent, so that output is kept and the exit code is known whoever is there when
-//! the command ends. It runs the command through a second stage of itself (`launch`), which
-//! takes on session, limits and user and then becomes the command. It makes no decision of its
-//! own: signals to the command come from the executor, never through the shim.
+//! It outlives the agent, so that the logs and the exit code are always recorded. It starts the
+//! command through a second stage of itself (`launch`), which sets the session, limits and user and
+//! then calls `exec`. It decides nothing: the executor signals the command directly.
 
 mod launch;
 mod pump;
@@ -30,31 +29,31 @@ use crate::logfile::LogWriter;
 use crate::record::{ChildRecord, ExitRecord, ProcessRef, TaskDir, processes};
 use crate::spec::Launch;
 
-/// Tells the second stage of the shim that it is one.
+/// The environment variable that selects the second stage.
 const STAGE_ENV: &str = "SWARM_TASK_SHIM_STAGE";
 
-/// What the shim tells whoever started it, on standard output.
+/// The line that the shim prints once the command has started.
 pub(crate) const STARTED_LINE: &str = "task-shim: started";
-/// Begins the line that says why the command does not run.
+/// The prefix of the line that reports a failed start.
 pub(crate) const FAILED_LINE: &str = "task-shim: failed: ";
 
-/// Exit code of a command that could not be run, as shells have it.
+/// The exit code of a command that could not be run, as in shells.
 pub(crate) const NOT_RUN_CODE: i32 = 127;
 
-/// How often a shim looks for room on a full disk.
+/// The interval between write attempts on a full disk.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long processes the command left behind may take to die of SIGKILL.
+/// How long leftover processes may take to exit after SIGKILL.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the task whose directory this is; for the hidden subcommand of the agent's program, which
-/// must pass the directory as its last argument and do nothing else before.
+/// Runs the task in `dir`. The calling program must have the directory as its last argument, and
+/// must do nothing else first.
 pub fn main(dir: &Path) -> ExitCode {
     let task = TaskDir::new(dir);
     if std::env::var_os(STAGE_ENV).is_some() {
         return launch::main(&task);
     }
-    // The command would have it too.
+    // The command would inherit these descriptors too.
     inherited::close();
     match run(&task) {
         Ok(()) => ExitCode::SUCCESS,
@@ -66,13 +65,13 @@ pub fn main(dir: &Path) -> ExitCode {
 }
 
 fn say(line: &str) {
-    // Whoever started the shim may be gone.
+    // The agent may have exited.
     let _ = writeln!(io::stdout(), "{line}");
 }
 
 fn run(task: &TaskDir) -> io::Result<()> {
     let launch = read_launch(task)?;
-    // A session of its own, out of reach of the agent's terminal and its signals.
+    // A new session detaches the shim from the agent's terminal and its signals.
     setsid()?;
     prctl::set_child_subreaper(true)?;
     task.begin(&ProcessRef::of(std::process::id().cast_signed())?)?;
@@ -90,7 +89,7 @@ fn run(task: &TaskDir) -> io::Result<()> {
     let pid = Pid::from_raw(child.child.id().cast_signed());
     if verdict.is_empty() {
         if let Err(error) = record(task, pid) {
-            // A command that nobody can find again must not run.
+            // A command that cannot be found again must not run.
             end(pid);
             return Err(error);
         }
@@ -112,31 +111,31 @@ fn run(task: &TaskDir) -> io::Result<()> {
         pid: pid.as_raw(),
     };
     if !record.detail.is_empty() {
-        // Whoever started it has heard why; without room that has to do.
+        // The agent has received the reason, so do not wait for disk space.
         return task.write_exit(&record);
     }
-    // Whoever waits for the shim must not wait for room, which may come only when this task's
-    // directory is removed. That ends the shim too.
+    // On a full disk, close the FIFO so that the agent does not wait too. Space may be freed only
+    // by removing this task's directory, which also makes the shim exit.
     write_patiently(|| task.write_exit(&record), move || drop(alive))
 }
 
-/// Writes down which process the command is. Also one that ended at once has a status: nobody has
-/// waited for it yet.
+/// Records the command's process. Even if it has exited, it is still in `/proc`, because it has not
+/// been reaped.
 fn record(task: &TaskDir, pid: Pid) -> io::Result<()> {
     let process = ProcessRef::of(pid.as_raw())?;
     task.write_child(&ChildRecord { process })
 }
 
-/// Ends a command and all it started.
+/// Kills a command and its descendants.
 fn end(pid: Pid) {
-    // Gone already is fine.
+    // The command may have exited already.
     let _ = kill(pid, Signal::SIGKILL);
     let _ = wait_for(pid);
     sweep(pid);
 }
 
-/// Waits for room where there is none, after `let_go`: an exit code that is not written is lost for
-/// good.
+/// Retries a write while the disk is full, because an unwritten exit code is lost. Calls `on_full`
+/// before the first retry.
 fn write_patiently(
     mut write: impl FnMut() -> io::Result<()>,
     let_go: impl FnOnce(),
@@ -167,7 +166,7 @@ struct Running {
     pumps: pump::Pumps,
 }
 
-/// Starts the second stage and hears its verdict: empty when it became the command.
+/// Starts the second stage. Also returns its error message, which is empty on success.
 fn spawn_stage(log: LogWriter) -> io::Result<(Running, String)> {
     let (mut ours, theirs) = UnixStream::pair()?;
     let mut child = Command::new("/proc/self/exe")
@@ -183,7 +182,7 @@ fn spawn_stage(log: LogWriter) -> io::Result<(Running, String)> {
     Ok((Running { child, pumps }, verdict))
 }
 
-/// Waits for the command, and for whatever else becomes the shim's child meanwhile.
+/// Waits for the command to exit, and reaps orphans meanwhile.
 fn wait_for(command: Pid) -> io::Result<i32> {
     loop {
         match waitpid(None, None) {
@@ -197,17 +196,17 @@ fn wait_for(command: Pid) -> io::Result<i32> {
     }
 }
 
-/// Kills what the command left behind. As in a container, nothing outlives the main process.
+/// Kills the command's leftover processes. As in a container, nothing outlives the main process.
 ///
-/// Orphans become children of the shim, so no child left means nothing left at all; each death
-/// may bring new orphans, so each is followed by another look.
+/// Orphans become children of the shim, so the work is done when it has no children. Each exit may
+/// create new orphans, so the processes are listed again after each one.
 fn sweep(command: Pid) {
     let (alive, done) = channel::<()>();
     thread::spawn(move || {
         let _alive = alive;
         loop {
             for pid in left_behind(command) {
-                // That a process is gone already is what is wanted.
+                // The process may have exited already.
                 let _ = kill(pid, Signal::SIGKILL);
             }
             if waitpid(None, None) == Err(Errno::ECHILD) {

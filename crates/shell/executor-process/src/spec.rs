@@ -1,4 +1,4 @@
-//! From a task to what its process has, or to the reason why a plain process cannot be that.
+//! Converts a task to the settings of a host process, or rejects it if it needs a container.
 
 use std::fs;
 use std::io;
@@ -16,19 +16,19 @@ use types::{ContainerSpec, defaults};
 
 use crate::user::{self, Identity};
 
-/// Search path of commands whose environment has none; Docker's.
+/// The default `PATH`, as in Docker.
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Variable by which a command and all it starts know their task, and are known as its processes.
+/// The environment variable with the task's ID. It also identifies the task's processes.
 pub(crate) const TASK_ENV: &str = "SWARMD_TASK";
 
-/// Size at which a log file is closed, unless the log driver's `max-size` says otherwise.
+/// The default of the log option `max-size`.
 const LOG_FILE_BYTES_MAX: u64 = 10 << 20;
 
-/// Log files that are kept, unless the log driver's `max-file` says otherwise.
+/// The default of the log option `max-file`.
 const LOG_FILES_MAX: u64 = 3;
 
-/// Networks that mean "the node's own", which is what a process has.
+/// The only network that a host process can use.
 const NODE_NETWORK: &str = "host";
 
 /// What a shim runs.
@@ -44,7 +44,7 @@ pub(crate) struct Launch {
     pub(crate) env: Vec<(String, String)>,
     /// Working directory.
     pub(crate) dir: String,
-    /// As whom; `None` is whoever runs the agent.
+    /// The user and groups; `None` keeps those of the agent.
     pub(crate) identity: Option<Identity>,
     /// Resource limits: name, soft, hard.
     pub(crate) ulimits: Vec<(String, u64, u64)>,
@@ -63,11 +63,11 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// What the shim of a task runs.
+    /// Builds the launch settings of a task.
     ///
     /// # Errors
     ///
-    /// [`ExecError::Rejected`] with what a plain process cannot honour.
+    /// [`ExecError::Rejected`] if a host process does not support a setting.
     pub(crate) fn of(run: &TaskRun) -> Result<Self, ExecError> {
         let spec = executor::expand(run)?;
         refuse_what_needs_a_container(run, &spec)?;
@@ -110,7 +110,7 @@ impl Launch {
         })
     }
 
-    /// Gives this process what the command shall have, in the shim.
+    /// Applies the settings to the current process, in the shim's second stage.
     pub(crate) fn take_on(&self) -> Result<(), String> {
         let fail = |what: &str, error: io::Error| format!("cannot set {what}: {error}");
         setsid().map_err(|e| fail("the session", e.into()))?;
@@ -129,13 +129,13 @@ impl Launch {
         if let Some(identity) = &self.identity {
             user::assume(identity).map_err(|e| fail("the user", e.into()))?;
         }
-        // After the user: it is the user that must be allowed to be there.
+        // Change the directory last, so that the task's user needs permission to enter it.
         std::env::set_current_dir(&self.dir)
             .map_err(|e| fail(&format!("the working directory {:?}", self.dir), e))
     }
 }
 
-/// What a container spec may ask for that a process cannot have, and whether it does.
+/// Returns each setting that needs a container, and whether the spec uses it.
 fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, bool)> {
     // No `..`: a new field does not compile before it is honoured or refused.
     #[rustfmt::skip]
@@ -145,7 +145,7 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
         // In `Launch::of`.
         command: _, args: _, env: _, dir: _, user: _, groups: _, ulimits: _, oom_score_adj: _,
         stop_signal: _, stop_grace_period: _,
-        // Always so: the shim reaps orphans, and the command is not process 1.
+        // Always in effect: the shim reaps orphans, and the command is not process 1.
         init: _,
         // They change nothing about how a command runs.
         image: _, pull_options: _,
@@ -250,7 +250,7 @@ fn environment(
     Ok(env)
 }
 
-/// The file a command's name means: found along the task's `PATH`, or relative to its directory.
+/// Finds a program in the task's `PATH`, or relative to its working directory.
 fn find_program(name: &str, dir: &str, env: &[(String, String)]) -> Result<String, ExecError> {
     let is_program = |path: &Path| {
         fs::metadata(path)
@@ -293,7 +293,7 @@ fn stop_signal(text: &str) -> Result<i32, ExecError> {
     }
 }
 
-/// The resource limit of a name as container users write it.
+/// Returns the resource limit for a Docker ulimit name.
 fn resource(name: &str) -> Option<Resource> {
     Some(match name {
         "as" => Resource::RLIMIT_AS,
@@ -360,7 +360,7 @@ fn log_limits(run: &TaskRun) -> Result<(u64, u64), ExecError> {
     ))
 }
 
-/// A size such as `10m`; the letters are powers of 1024.
+/// Parses a size such as `10m`. The suffixes are powers of 1024.
 fn bytes_of(text: &str) -> Option<u64> {
     let lower = text.to_ascii_lowercase();
     let number = lower.trim_end_matches('b');

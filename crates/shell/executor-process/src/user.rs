@@ -1,4 +1,4 @@
-//! As whom a command runs: names and numbers of users and groups of this node.
+//! Resolves the user and groups that a command runs as.
 
 use std::ffi::CString;
 
@@ -19,7 +19,7 @@ pub(crate) struct Identity {
     pub(crate) home: String,
 }
 
-/// Makes this process that user.
+/// Switches the current process to this user and these groups.
 pub(crate) fn assume(identity: &Identity) -> nix::Result<()> {
     let groups: Vec<_> = identity.groups.iter().copied().map(Gid::from_raw).collect();
     setgroups(&groups)?;
@@ -27,13 +27,12 @@ pub(crate) fn assume(identity: &Identity) -> nix::Result<()> {
     setuid(Uid::from_raw(identity.uid))
 }
 
-/// The identity of `name|uid[:group|gid]` and supplementary groups; `None` when neither is given.
-/// As in containers, a user that this node knows brings its own groups unless one is named.
+/// Resolves `name|uid[:group|gid]` and supplementary groups. Returns `None` if both are empty. As
+/// in containers, an existing user gets its own groups unless a group is specified.
 ///
 /// # Errors
 ///
-/// [`ExecError::Rejected`] for names this node does not know, and when the agent has no right to
-/// become that user.
+/// [`ExecError::Rejected`] if a name does not exist on this node, or the agent is not root.
 pub(crate) fn resolve(user: &str, groups: &[String]) -> Result<Option<Identity>, ExecError> {
     if user.is_empty() && groups.is_empty() {
         return Ok(None);
@@ -84,7 +83,7 @@ pub(crate) fn resolve(user: &str, groups: &[String]) -> Result<Option<Identity>,
     }))
 }
 
-/// The groups of a user, with the one it logs in with.
+/// Returns the groups of a user, including the primary group.
 fn groups_of(user: &User) -> Result<Vec<u32>, ExecError> {
     let refuse = |why: &dyn std::fmt::Display| {
         let name = &user.name;

@@ -24,7 +24,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
         .expect("in time")
 }
 
-/// Waits for a condition that nothing announces.
+/// Polls until a condition holds.
 async fn until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
@@ -192,7 +192,7 @@ async fn nothing_a_command_leaves_behind_outlives_it() {
     let node = Node::new();
     let executor = node.open();
     let run = node.run(|spec| {
-        // One in the group, one that left the session and its parent: that is waited for.
+        // One child stays in the group. The script waits until the other has left the session.
         spec.command = shell(
             "sleep 1000 & echo $!; \
              echo $(setsid sh -c 'echo $$; exec sleep 1000 >/dev/null' &); exit 5",
@@ -332,11 +332,11 @@ async fn a_command_that_cannot_be_written_down_does_not_run() {
     let node = Node::new();
     let executor = node.open();
     let mark = node.dir.path().join("ran");
-    // The path tells its process from all others.
+    // The path makes the command line unique.
     let script = format!("sleep 900; touch {}", mark.display());
     let run = node.run(|spec| spec.command = shell(&script));
     within(executor.prepare(&run)).await.unwrap();
-    // The file that says which process it is cannot be made, as on a full disk.
+    // Prevent the creation of `child.json`, as a full disk would.
     fs::create_dir(node.task_dir(&run).join("child.json")).unwrap();
     let error = within(executor.start(&run)).await.unwrap_err();
     assert!(matches!(error, ExecError::Rejected(_)), "{error}");
@@ -361,7 +361,7 @@ async fn a_task_that_ended_on_a_full_disk_is_known_to_have_ended_and_can_be_remo
     let run = node.run(|spec| spec.command = shell(&format!("cat {}", gate.display())));
     let pid = started(&*executor, &run).await;
     let (dir, shim) = (node.task_dir(&run), node.shim_pid(&run).as_raw());
-    // Where the shim writes the exit code first there is no room.
+    // Simulate a full disk for the shim's temporary exit file.
     let scratch = dir.join(format!(".exit.json.{shim}"));
     std::os::unix::fs::symlink("/dev/full", scratch).unwrap();
     fs::write(&gate, "").unwrap();
@@ -380,7 +380,7 @@ async fn a_command_gets_nothing_that_the_agents_starter_had_open() {
     let node = Node::new();
     let executor = node.open();
     let path = node.dir.path().join("lock");
-    // Open for this process and, unlike what Rust opens, for all that it starts.
+    // Open without `O_CLOEXEC`, so that child processes inherit the descriptor.
     let flags = nix::fcntl::OFlag::O_CREAT | nix::fcntl::OFlag::O_RDWR;
     let _held = nix::fcntl::open(&path, flags, nix::sys::stat::Mode::S_IRUSR).unwrap();
     let run = node.run(|spec| spec.command = shell("sleep 900"));

@@ -21,14 +21,14 @@ use crate::script::Script;
 /// Exit code of a killed task: 128 + SIGKILL.
 const KILLED_CODE: i32 = 137;
 
-/// Where "any free port" begins: Linux's own range of ephemeral ports.
+/// The start of Linux's ephemeral port range.
 const EPHEMERAL_PORT_FIRST: u32 = 32_768;
 
 /// The engine of a simulated node.
 #[derive(Debug)]
 pub struct SimEngine {
     config: SimConfig,
-    /// The script of tasks whose labels say nothing: most of a node's, so they share it.
+    /// The script of tasks without `sim.*` labels. Most tasks share it.
     default_script: Arc<Script>,
     tasks: Mutex<Tasks>,
 }
@@ -46,7 +46,7 @@ struct Record {
     stop_grace: Duration,
     host_ports: Vec<PortConfig>,
     run: Option<Run>,
-    /// Wakes those who wait for the task when its end moves.
+    /// Wakes the task's waiters when its exit time changes.
     changed: Arc<Notify>,
 }
 
@@ -117,7 +117,7 @@ impl Record {
     }
 }
 
-/// Host-mode ports, with numbers for those that left the choice open.
+/// Returns the host-mode ports, and assigns a number to those that have none.
 fn published(ports: &[PortConfig], pid: i32) -> Vec<PortConfig> {
     let pick = |(index, port): (usize, &PortConfig)| {
         let mut port = port.clone();
@@ -147,12 +147,12 @@ impl SimEngine {
         }
     }
 
-    /// What the node is.
+    /// Returns the node's configuration.
     pub fn config(&self) -> &SimConfig {
         &self.config
     }
 
-    /// How many tasks run.
+    /// Returns the number of running tasks.
     pub fn running_count(&self) -> usize {
         let now = Instant::now();
         let tasks = self.lock();
@@ -233,7 +233,8 @@ impl SimEngine {
                         () = changed => {}
                     }
                 }
-                // Removed and prepared again in between: that one was not asked to start.
+                // The task was removed and prepared again meanwhile, and the new one was not
+                // started.
                 Phase::Prepared => return Err(ExecError::NotFound(id)),
             }
         }
@@ -247,7 +248,7 @@ impl SimEngine {
         }
     }
 
-    /// Sets the task's moments, unless it was started before.
+    /// Sets the task's start and exit times, unless it has already started.
     fn begin(&self, id: TaskId) -> Result<(), ExecError> {
         let mut tasks = self.lock();
         let pid = tasks.next_pid + 1;
@@ -293,7 +294,7 @@ impl SimEngine {
             let changed = changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            // Between the look and the registration the end may have moved: look again.
+            // The exit time may have changed before the waiter was registered, so read it again.
             let end = match self.look(id, Instant::now()) {
                 Ok((Phase::Ended(exit), _)) => return Ok(exit),
                 Ok((Phase::Running(_, end), _)) => end,
@@ -331,7 +332,7 @@ impl SimEngine {
                 return;
             }
         }
-        // Whether it ended or was removed meanwhile: it does not run any more.
+        // An error means that the task was removed, so it is not running either.
         let _ = self.wait(id).await;
     }
 
@@ -347,7 +348,8 @@ impl SimEngine {
         }
     }
 
-    /// A command that writes its own words, then what it reads. `exit N` ends with that code.
+    /// Simulates a command that echoes its arguments and then its input. `exit N` exits with that
+    /// code.
     pub(crate) fn command(
         &self,
         id: TaskId,
@@ -382,7 +384,7 @@ impl SimEngine {
         Ok(running)
     }
 
-    /// The lines of a task; following, the stream stays open until the task ends.
+    /// Streams the logs of a task. With `follow`, the stream stays open until the task exits.
     pub(crate) async fn logs(
         self: Arc<Self>,
         id: TaskId,
@@ -401,7 +403,6 @@ impl SimEngine {
             }
             if options.follow {
                 tokio::select! {
-                    // However it ended, nothing more comes.
                     _ended = self.wait(id) => {}
                     () = sender.closed() => {}
                 }
@@ -442,7 +443,7 @@ fn lost(container: ContainerStatus) -> Exit {
     }
 }
 
-/// A number in 0–1 that follows from the seed and the task.
+/// Returns a number from 0 to 1 that is derived from the seed and the task ID.
 fn draw(seed: u64, id: TaskId) -> f64 {
     let low_half = id.get() as u64;
     let word = SeededEntropy::new(seed ^ low_half).next_u64();

@@ -1,9 +1,8 @@
-//! Pretends to run tasks, by script: for tests, benchmarks and try-outs without an engine.
+//! Simulates tasks, for tests, benchmarks and trials without an engine.
 //!
-//! A task here is a record with three moments: when it is prepared, when it runs, when it ends.
-//! What state it is in follows from the clock, so nothing runs per task and one node can stand
-//! for many thousands. What happens to a task is scripted by labels of its service or container,
-//! see [`Script`]; what is random follows from a seed and the task's id.
+//! A task is a record with a start time and an exit time. Its state is computed from the clock, so
+//! nothing runs for each task, and one node can hold many thousands. Service and container labels
+//! define its behaviour (see [`Script`]). Random failures are derived from a seed and the task ID.
 //!
 //! The records live in a [`SimEngine`], which outlives its executors as a real engine outlives an
 //! agent. Nothing is ever executed, opened or written.
@@ -24,28 +23,28 @@ use types::{Labels, NodeId, Resources, TaskId};
 pub use engine::SimEngine;
 pub use script::Script;
 
-/// Cores of a simulated node unless told otherwise, in billionths.
+/// The default CPUs of a simulated node, in billionths.
 const NANO_CPUS_DEFAULT: i64 = 8_000_000_000;
 
-/// Memory of a simulated node unless told otherwise, in bytes: 32 GiB.
+/// The default memory of a simulated node: 32 GiB.
 const MEMORY_BYTES_DEFAULT: i64 = 32 << 30;
 
-/// What a simulated node is, and what its tasks do where their labels say nothing.
+/// The configuration of a simulated node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SimConfig {
     /// Host name.
     pub hostname: String,
     /// Architecture and operating system.
     pub platform: Platform,
-    /// What the node has.
+    /// The node's resources.
     pub resources: Resources,
     /// Labels of the engine.
     pub labels: Labels,
-    /// Decides what is random.
+    /// The seed for random failures.
     pub seed: u64,
-    /// What tasks do where their labels say nothing.
+    /// The default behaviour of tasks, which labels override.
     pub script: Script,
-    /// The run options that the node offers; `None` is a node that does not know any.
+    /// The run options that the node offers; `None` simulates a node that predates them.
     pub offer: Option<Offer>,
 }
 

@@ -1,12 +1,11 @@
-//! What a simulated task does, and the labels that say so.
+//! The behaviour of a simulated task, and the labels that configure it.
 
 use std::time::Duration;
 
 use executor::{ExecError, TaskRun};
 use types::Labels;
 
-/// What a task does. Each field can be set by a label of the service or, over it, of the
-/// container; the label's name is given with the field.
+/// The behaviour of a task. Each field has a label, and container labels override service labels.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Script {
     /// `sim.prepare-delay-ms`: time that preparing takes.
@@ -46,7 +45,7 @@ impl Default for Script {
 }
 
 impl Script {
-    /// The script of a task: this one, changed by the labels of its service and container.
+    /// Returns this script with the labels of a task's service and container applied.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The simulated executor keeps every executor's rules and its own script.
+//! Tests the conformance and the scripts of the simulated executor.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Containers that are no tasks, on networks of the cluster: what an executor asks of managers for
-//! them, and how their owners' requests reach its engine.
+//! Forwarding of clients' Engine API requests, and network attachments of standalone containers.
 
 use std::io;
 use std::sync::Arc;
@@ -11,52 +10,55 @@ use types::{Attachment, Network, TaskId};
 
 use crate::{BoxFuture, EngineRequest, ExecError, RunningCommand};
 
-/// What an executor with a Docker Engine offers besides running tasks.
+/// The features of an executor that only a Docker Engine provides.
 pub trait EngineAccess: Send + Sync {
-    /// Passes a request to the engine that has a task's container; without a task, to the node's
-    /// engine. The input up to its end is the body; after an answer of 101 what follows, up to a
-    /// second end, is for the upgraded connection. The output begins with
-    /// [`CommandOutput::Answer`](crate::CommandOutput::Answer).
+    /// Forwards a client's request about the container of `task`, or about the node if that is
+    /// `None`.
+    ///
+    /// The input up to the first end marker is the request body. After a 101 response, the input up
+    /// to a second end marker goes to the upgraded connection. The output begins with
+    /// [`CommandOutput::Response`](crate::CommandOutput::Response).
     ///
     /// # Errors
     ///
-    /// [`ExecError::NotFound`] when there is no such container, [`ExecError::Rejected`] when the
-    /// operation is not [`offered`](crate::offered).
+    /// [`ExecError::NotFound`] if the container does not exist, [`ExecError::Rejected`] if the
+    /// operation is not [allowed](crate::check_container_request).
     fn request(
         &self,
         task: Option<TaskId>,
         request: EngineRequest,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
-    /// The way for clients' requests to the engine, once it has answered.
+    /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;
 
-    /// Tells whom to ask for standalone containers, in place of whom it asked before.
+    /// Sets the client that allocates network attachments, replacing the previous one.
     fn attach_through(&self, managers: Arc<dyn Attacher>);
 }
 
-/// The managers, as one session reaches them. Each call may be repeated; [`ExecError::Retry`] says
-/// that it should be.
+/// Allocates network attachments on the managers, over one session. All calls are idempotent, and
+/// should be repeated after [`ExecError::Retry`].
 pub trait Attacher: Send + Sync + std::fmt::Debug {
-    /// The attachable network that a name or an id means; `None` if it means none of the cluster.
+    /// Looks up an attachable cluster network by name or ID.
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>>;
 
-    /// The record of a container on a network, and its addresses in CIDR notation, IPv4 first.
+    /// Attaches a container to a network. Returns the ID of the attachment task, and the
+    /// container's addresses in CIDR notation, IPv4 first.
     fn attach(&self, wanted: Attachment)
     -> BoxFuture<'_, Result<(TaskId, Vec<String>), ExecError>>;
 
-    /// Gives up what an endpoint holds.
+    /// Releases the attachment of an endpoint.
     fn detach<'a>(&'a self, endpoint: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
 }
 
-/// The body of a request or an answer.
+/// The body of a request or a response.
 pub type HttpBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// A node's Docker Engine as clients see it: it knows the attachable networks of the cluster.
+/// A proxy to the node's Docker Engine that adds the cluster's attachable networks.
 pub trait EngineProxy: Send + Sync {
-    /// Sends a client's request over a connection of its own. Fails if the engine gives no answer.
+    /// Sends a client's request over a new connection. Fails if the engine does not respond.
     fn send(&self, request: Request<HttpBody>) -> BoxFuture<'_, io::Result<Response<HttpBody>>>;
 
-    /// As [`Attacher::find`], for a node that has no tables.
+    /// Calls [`Attacher::find`], for a node that does not have the cluster state.
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>>;
 }

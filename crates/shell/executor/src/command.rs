@@ -1,4 +1,4 @@
-//! Commands that people run in tasks, beside what the tasks run themselves.
+//! Commands that users run inside running tasks (`exec`).
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -6,34 +6,33 @@ use tokio::sync::mpsc;
 use crate::error::ExecError;
 use crate::log::Output;
 
-/// Pieces of input that may be on their way to a command: whoever sends more than it took has to
-/// wait.
+/// The flow control window: the maximum number of input chunks that are not yet acknowledged.
 pub const INPUT_PIECES_MAX: usize = 16;
 
-/// Most bytes in a piece of a request or its answer, so that a bound on pieces is one on memory.
+/// The maximum size of a chunk of a request or response. It makes the window a memory limit.
 pub const PIECE_BYTES_MAX: usize = 32 << 10;
 
-/// Pieces that wait on either way: input never fills it, and a slow reader lets the command wait.
+/// The queue length in each direction. Input never fills it, and a slow reader blocks the command.
 const QUEUE_PIECES_MAX: usize = 2 * INPUT_PIECES_MAX;
 
-/// What to run in a task.
+/// A command to run in a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Command {
     /// The program and its arguments.
     pub words: Vec<String>,
-    /// Variables as `KEY=VALUE`, beside those of the task.
+    /// Environment variables as `KEY=VALUE`, in addition to those of the task.
     pub env: Vec<String>,
-    /// Who runs it; empty for the task's own user.
+    /// The user; empty for the task's user.
     pub user: String,
-    /// Where it runs; empty for the task's own directory.
+    /// The working directory; empty for the task's directory.
     pub dir: String,
-    /// Gives it a terminal of this size.
+    /// Allocates a terminal of this size.
     pub terminal: Option<TerminalSize>,
-    /// Whether it gets anything on standard input.
+    /// Whether standard input is attached.
     pub takes_input: bool,
 }
 
-/// How much a terminal shows.
+/// The size of a terminal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TerminalSize {
     /// Lines.
@@ -42,50 +41,50 @@ pub struct TerminalSize {
     pub columns: u16,
 }
 
-/// What a command is told while it runs.
+/// A message to a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandInput {
-    /// For standard input.
+    /// A chunk of standard input.
     Data(Bytes),
     /// Standard input has ended.
     End,
-    /// The terminal has another size.
+    /// The terminal was resized.
     Size(TerminalSize),
 }
 
-/// What a command says.
+/// A message from a running command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandOutput {
-    /// Status and headers of the engine's answer to a request.
+    /// The status and headers of the engine's response to a forwarded request.
     Answer(u16, Vec<(String, String)>),
-    /// It wrote something. With a terminal all of it is standard output.
+    /// A chunk of output. With a terminal, all output is standard output.
     Data(Output, Bytes),
-    /// It took a piece of input.
+    /// Acknowledges one chunk of input.
     Taken,
-    /// It has ended, with this code. Nothing follows.
+    /// The exit code. This is the last message.
     Exit(i32),
 }
 
-/// A command that runs in a task. It is ended when either side of this is dropped.
+/// A running command. Dropping either channel terminates it.
 #[derive(Debug)]
 pub struct RunningCommand {
-    /// For what it is told.
+    /// Messages to the command.
     pub input: mpsc::Sender<CommandInput>,
-    /// What it says. After an error nothing follows.
+    /// Messages from the command. An error is the last message.
     pub output: mpsc::Receiver<Result<CommandOutput, ExecError>>,
 }
 
 /// The executor's side of a [`RunningCommand`].
 #[derive(Debug)]
 pub struct CommandLink {
-    /// What the command is told; `None` when it is to end.
+    /// Messages to the command. The command must be terminated when this closes.
     pub input: mpsc::Receiver<CommandInput>,
-    /// For what it says.
+    /// Messages from the command.
     pub output: mpsc::Sender<Result<CommandOutput, ExecError>>,
 }
 
 impl RunningCommand {
-    /// Both sides of a command.
+    /// Creates the caller's side and the executor's side of a command.
     pub fn channel() -> (Self, CommandLink) {
         let (input, told) = mpsc::channel(QUEUE_PIECES_MAX);
         let (said, output) = mpsc::channel(QUEUE_PIECES_MAX);

@@ -1,7 +1,7 @@
-//! What every executor must do, as one test that each of them runs against itself.
+//! The conformance test suite that every executor must pass.
 //!
-//! Panics with the rule that was broken; meant for tests only. It never sleeps for a result: it
-//! waits for conditions, each with a deadline.
+//! For tests only: it panics with the rule that was broken. It never sleeps for a result, but waits
+//! for conditions with a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,36 +13,36 @@ use crate::{
     Output, Started, TaskRun,
 };
 
-/// Longest any single call may take; far above what a busy machine needs.
+/// The timeout of each call, far above what a busy machine needs.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long a follower of a task that has not started is watched: its output must not end.
+/// How long the followed logs of a task that has not started must stay open and empty.
 const QUIET_PERIOD: Duration = Duration::from_millis(200);
 
 /// Exit code of a task that was killed: 128 + SIGKILL.
 const KILLED_CODE: i32 = 137;
 
-/// What a task of the suite does.
+/// The behaviour of a test task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Script {
     /// Runs until its stop signal and then ends.
     Run,
-    /// Ignores its stop signal, then writes `deaf` to standard output and runs on; its grace period
-    /// is a second.
+    /// Ignores its stop signal, writes `deaf` to standard output and keeps running. Its grace
+    /// period is one second.
     IgnoreStop,
     /// Writes `out 1` and `out 2` to standard output, then ends with this exit code.
     Exit(i32),
-    /// Cannot be honoured.
+    /// Has a spec that the executor must reject.
     Impossible,
 }
 
-/// An executor under test with the node it works for.
+/// The executor under test, and its node.
 pub trait Subject: Sync {
-    /// A new executor over the same node, as after a restart of the agent.
+    /// Opens a new executor on the same node, as after a restart of the agent.
     fn open(&self) -> BoxFuture<'_, Arc<dyn Executor>>;
-    /// The node.
+    /// Returns the ID of the node.
     fn node(&self) -> NodeId;
-    /// A new task that does what the script says.
+    /// Returns a new task that follows the script.
     fn run(&self, script: Script) -> TaskRun;
 }
 

@@ -1,4 +1,4 @@
-//! The answers of an executor that has no Docker Engine.
+//! Method implementations for executors that have no Docker Engine.
 
 pub use types::container::PullOptions;
 pub use types::{ContainerSpec, TaskId};

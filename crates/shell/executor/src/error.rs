@@ -1,19 +1,19 @@
-//! Why an executor could not do what it was asked. Never says what to do about the task's state.
+//! Errors of executor calls. The caller decides what they mean for the task's state.
 
 use types::TaskId;
 
 use crate::outcome::Exit;
 
-/// Why an executor call failed. Each text is one sentence for the person who wrote the service.
+/// The error of an executor call. Each message is one sentence for the author of the service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExecError {
-    /// It will fail again however often it is tried: the spec asks for what this node cannot do.
+    /// A permanent failure, such as a spec that this node cannot run.
     #[error("{0}")]
     Rejected(String),
-    /// It may work later: the engine does not answer, a resource is busy.
+    /// A temporary failure, such as an unreachable engine or a busy resource.
     #[error("{0}")]
     Retry(String),
-    /// There is nothing of that task on this node.
+    /// The task does not exist on this node.
     #[error("nothing of task {0} is on this node")]
     NotFound(TaskId),
     /// The task has already ended.
@@ -22,12 +22,12 @@ pub enum ExecError {
 }
 
 impl ExecError {
-    /// A failure that repeating cannot cure.
+    /// Creates a permanent error.
     pub fn rejected(reason: impl Into<String>) -> Self {
         Self::Rejected(reason.into())
     }
 
-    /// A failure that may pass.
+    /// Creates a temporary error.
     pub fn retry(reason: impl Into<String>) -> Self {
         Self::Retry(reason.into())
     }

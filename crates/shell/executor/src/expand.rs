@@ -1,5 +1,4 @@
-//! The container spec of a task as its node sees it: templates expanded, generic resources added
-//! to the environment.
+//! Expands the templates in a container spec, and adds generic resources to its environment.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +10,12 @@ use crate::error::ExecError;
 use crate::run::TaskRun;
 use crate::template::{expand_text, facts_of};
 
-/// The container spec with the templates of its host name, environment and mounts expanded and
-/// `DOCKER_RESOURCE_<KIND>` set for each kind of generic resource the task holds.
+/// Returns the container spec with the templates in its host name, environment and mounts expanded.
+/// `DOCKER_RESOURCE_<KIND>` is set for each kind of generic resource that the task has.
 ///
 /// # Errors
 ///
-/// [`ExecError::Rejected`] when the task is no container or a template is wrong.
+/// [`ExecError::Rejected`] if the task is not a container, or a template is invalid.
 pub fn expand(run: &TaskRun) -> Result<ContainerSpec, ExecError> {
     let mut spec = run.container()?.clone();
     let facts = facts_of(run);

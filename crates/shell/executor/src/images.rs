@@ -1,4 +1,4 @@
-//! Images that the managers store, as an executor reaches them.
+//! An executor's access to the images that the managers store.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -6,15 +6,15 @@ use types::image::{Blob, Manifest};
 
 use crate::{BoxFuture, ExecError};
 
-/// Takes a stream of bytes, and makes a sender wait that is too fast.
+/// Receives a stream of bytes, with backpressure.
 pub type ByteSink = mpsc::Sender<Bytes>;
 
 /// The managers, as the source of the images of this node's tasks.
 pub trait ImageSource: Send + Sync + std::fmt::Debug {
-    /// What an image consists of. `image` is a spec's reference or a
-    /// [name in the engine](types::image::engine_name).
+    /// Returns the manifest of an image. `image` is the reference in a spec, or a [name in the
+    /// engine](types::image::engine_name).
     fn describe<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Result<Manifest, ExecError>>;
 
-    /// Sends all of a blob, or fails. It also ends, without an error, when the sink is closed.
+    /// Sends a whole blob to the sink. Returns early, without an error, if the sink is closed.
     fn read<'a>(&'a self, blob: Blob, sink: &'a ByteSink) -> BoxFuture<'a, Result<(), ExecError>>;
 }

@@ -1,4 +1,4 @@
-//! The labels that mark what belongs to a task. Names are Docker's, so its tools find our tasks.
+//! The labels of task containers. They have Docker's names, so that its tools find our tasks.
 
 use types::Labels;
 use types::naming::container_labels;

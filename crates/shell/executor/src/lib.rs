@@ -1,18 +1,18 @@
-//! What an executor of tasks must do, and what all of them share.
+//! The [`Executor`] trait, and the code that all executors share.
 //!
-//! An executor turns a task into something that runs: a container, a process, a timer. It knows
-//! nothing of managers, sessions or task states; the agent's worker decides what is wanted next
-//! and an executor makes it so or says in one sentence why it cannot.
+//! An executor runs a task as a container, a host process or a simulation. It knows nothing about
+//! managers, sessions or task states. The agent decides the next operation, and the executor
+//! performs it or returns an error of one sentence.
 //!
 //! Rules for every implementation, checked by [`conformance`]:
 //!
-//! - *Idempotent.* Each call may be repeated, also by a later process on the same node; a call
-//!   whose work is already done returns as if it had just done it.
-//! - *Cancel-safe.* A call's future may be dropped at any point. What it began is finished or
-//!   found again by the same call made later; nothing is left half-made under another name.
-//! - *Never doubled.* Two starts of one task, whenever and by whomever, run it once.
-//! - *Independent of the caller's life.* What was started keeps running when the executor is
-//!   dropped or its process dies.
+//! - *Idempotent.* Each call may be repeated, even by a later process on the same node. If the work
+//!   is already done, the call returns the same result.
+//! - *Cancel-safe.* A call's future may be dropped at any point. Repeating the call finds or
+//!   finishes the earlier work, and leaves no partial result under another name.
+//! - *At most once.* A task runs once, however often and by whichever process it is started.
+//! - *Independent of the caller.* Tasks keep running when the executor is dropped or its process
+//!   dies.
 //!
 //! This crate never runs anything itself.
 
@@ -66,25 +66,27 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The usual order for a task is `prepare`, `start`, `wait`, then `remove`; `stop` and `kill` may
 /// come at any time, also before `prepare`.
 ///
-/// No method has a default, so a wrapper that forgets one does not compile. An executor that has
-/// no Docker Engine uses [`without_engine!`].
+/// A wrapper must forward every method. Only two have defaults, `is_disk_full` and `fetch_image`,
+/// so the compiler checks the others. An executor that has no Docker Engine uses
+/// [`without_engine!`].
 pub trait Executor: Send + Sync + 'static {
     /// Short name for logs, for example `docker`.
     fn name(&self) -> &'static str;
 
-    /// Whether the process ids of its tasks are those of processes of this machine.
+    /// Whether the process IDs of its tasks refer to processes on this machine.
     fn is_local(&self) -> bool;
 
-    /// What this node is and has.
+    /// Returns the node's host name, platform, resources and engine.
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>>;
 
-    /// What of this node's tasks is already there, whoever started it.
+    /// Lists the existing tasks of this node, whichever process started them.
     ///
-    /// The agent calls it once after its start, keeps what it knows and calls
-    /// [`Executor::remove`] for the rest.
+    /// The agent calls this once at startup. It keeps the tasks that are assigned to the node, and
+    /// removes the others.
     fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>>;
 
-    /// Gets everything ready so that [`Executor::start`] is quick: image, container, files.
+    /// Gets the image and creates the container and its files, so that [`Executor::start`] is
+    /// quick.
     ///
     /// # Errors
     ///
@@ -92,43 +94,41 @@ pub trait Executor: Send + Sync + 'static {
     /// the engine cannot be reached.
     fn prepare<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<(), ExecError>>;
 
-    /// Starts a prepared task. Where it has a health check, returns when it is healthy.
+    /// Starts a prepared task. If the task has a health check, waits until it is healthy.
     ///
-    /// A task without a health check that ends at once has started: the call that started it
-    /// returns `Ok`, and how it ended is for [`Executor::wait`] to say. A repeated call returns
-    /// [`ExecError::Exited`] then, as does every call for a task that ended before it was healthy;
-    /// either may be a success.
+    /// A task without a health check counts as started even if it exits immediately: the first call
+    /// returns `Ok`, and [`Executor::wait`] returns the exit. A repeated call returns
+    /// [`ExecError::Exited`], as does every call for a task that exited before it was healthy. In
+    /// both cases the exit may be a success.
     ///
     /// # Errors
     ///
-    /// [`ExecError::NotFound`] when it is not prepared, [`ExecError::Exited`] when it ended
-    /// before it could be called running (also if that was long ago), else as `prepare`.
+    /// [`ExecError::NotFound`] if the task is not prepared, [`ExecError::Exited`] as described
+    /// above, and the errors of [`Self::prepare`].
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>>;
 
-    /// Waits for the end of a started task; returns at once if it ended long ago.
+    /// Waits for a started task to exit. Returns immediately if it has already exited.
     ///
     /// # Errors
     ///
-    /// [`ExecError::NotFound`] when there is no such task, [`ExecError::Retry`] when it cannot
-    /// be said whether it runs, [`ExecError::Rejected`] when it failed its health check and does
-    /// not die.
+    /// [`ExecError::NotFound`] if the task does not exist, [`ExecError::Retry`] if its state cannot
+    /// be determined, [`ExecError::Rejected`] if it is unhealthy and cannot be killed.
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>>;
 
-    /// Completes when the process of a task that was seen running is gone while its
-    /// engine does not answer. The exit code is not known then. While the engine answers, this
-    /// never completes, and `wait` tells how the task ended.
+    /// Completes if the process of a running task disappears while the engine is unreachable. The
+    /// exit code is unknown then. While the engine responds, this never completes, and `wait`
+    /// returns the exit.
     fn vanished(&self, task: TaskId) -> BoxFuture<'_, Exit>;
 
-    /// Asks the task to end with its stop signal, waits its grace period, then kills it. Returns
-    /// when it has ended. A task that is not there has ended.
+    /// Sends the stop signal, kills the task after its grace period, and waits for the exit.
+    /// Succeeds if the task does not exist.
     ///
     /// # Errors
     ///
     /// [`ExecError::Retry`] when the engine cannot be reached.
     fn stop(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// As [`Self::stop`], with another grace period than it was prepared with, where the executor
-    /// can change that.
+    /// Like [`Self::stop`], but overrides the grace period if the executor supports that.
     ///
     /// # Errors
     ///
@@ -139,14 +139,14 @@ pub trait Executor: Send + Sync + 'static {
         grace: Option<std::time::Duration>,
     ) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// Ends the task at once. Returns when it has ended. A task that is not there has ended.
+    /// Kills the task and waits for the exit. Succeeds if the task does not exist.
     ///
     /// # Errors
     ///
     /// [`ExecError::Retry`] when the engine cannot be reached.
     fn kill(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// Ends the task if it runs and removes all of it: container, files, logs.
+    /// Kills the task if it is running, and removes its container, files and logs.
     ///
     /// # Errors
     ///
@@ -161,44 +161,46 @@ pub trait Executor: Send + Sync + 'static {
     /// As [`Self::remove`].
     fn remove_keeping_data(&self, task: TaskId) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// The containers of tasks in this node's engine, whichever node or cluster they belong to.
+    /// Lists all task containers in this node's engine, including those of other nodes and
+    /// clusters.
     ///
     /// # Errors
     ///
     /// [`ExecError::Retry`] when the engine cannot be reached.
     fn task_containers(&self) -> BoxFuture<'_, Result<Vec<TaskContainer>, ExecError>>;
 
-    /// What the task wrote, oldest first. A follower of a prepared task either hears from its start
-    /// on, or is told [`ExecError::NotFound`] and asks again.
+    /// Streams the task's logs, oldest first. When the logs of a prepared task are followed, the
+    /// stream either waits for the start, or the call returns [`ExecError::NotFound`] and must be
+    /// repeated.
     ///
     /// # Errors
     ///
-    /// [`ExecError::NotFound`] when there is no such task, [`ExecError::Rejected`] when its
-    /// output is not kept here, with the reason.
+    /// [`ExecError::NotFound`] if the task does not exist, [`ExecError::Rejected`] if its logs are
+    /// not stored on the node.
     fn logs(
         &self,
         task: TaskId,
         options: LogOptions,
     ) -> BoxFuture<'_, Result<LogStream, ExecError>>;
 
-    /// Runs a command in a task that runs, beside what the task runs itself.
+    /// Runs an additional command in a running task.
     ///
     /// # Errors
     ///
-    /// [`ExecError::NotFound`] when there is no such task, [`ExecError::Rejected`] when it does not
-    /// run, or nothing can be run in tasks here.
+    /// [`ExecError::NotFound`] if the task does not exist, [`ExecError::Rejected`] if it is not
+    /// running or the executor does not support commands.
     fn command(
         &self,
         task: TaskId,
         command: Command,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
-    /// Asks the registry of an image what its name means now. `None` where what runs here comes
-    /// from no registry.
+    /// Resolves an image reference to its current digest in the registry. Returns `None` if the
+    /// executor does not use images.
     ///
     /// # Errors
     ///
-    /// In one sentence, why the registry did not tell.
+    /// If the registry is unreachable or rejects the request.
     fn resolve<'a>(
         &'a self,
         image: &'a str,
@@ -210,15 +212,15 @@ pub trait Executor: Send + Sync + 'static {
         false
     }
 
-    /// Removes what was set up on this machine for the cluster as a whole, by this process or an
-    /// earlier one: the node leaves. Comes after the removal of the tasks, and nothing follows it.
+    /// Removes the cluster-wide setup from this machine when the node leaves, even if an earlier
+    /// process created it. This is the last call, after all tasks have been removed.
     ///
     /// # Errors
     ///
-    /// What is left; the rest is removed all the same.
+    /// If something could not be removed. Everything else is still removed.
     fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>>;
 
-    /// Tells where to fetch the images that the managers store.
+    /// Sets the source of the images that the managers store.
     fn fetch_images_from(&self, managers: Arc<dyn ImageSource>);
 
     /// Pulls the image of a spec if necessary, for a task that this node is about to get.
@@ -241,7 +243,8 @@ pub trait Executor: Send + Sync + 'static {
         sink: ByteSink,
     ) -> BoxFuture<'a, Result<(), ExecError>>;
 
-    /// Direct access to its Docker Engine; `None` if it has none.
+    /// Returns direct access to the Docker Engine, if the executor has one. It is for forwarding
+    /// the requests of clients; the node's own features use typed operations.
     fn engine(&self) -> Option<&dyn EngineAccess>;
 }
 

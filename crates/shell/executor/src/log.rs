@@ -6,11 +6,11 @@ use types::Timestamp;
 
 use crate::error::ExecError;
 
-/// Chunks that wait for a slow reader; then the source waits too. A chunk is a line or at most
-/// 16 KiB (the engine's longest record), so a reader costs at most 1 MiB.
+/// The number of chunks that are queued for a slow reader before the source blocks. A chunk is a
+/// line of at most 16 KiB (the engine's longest record), so a reader costs at most 1 MiB.
 pub const LOG_QUEUE_CHUNKS_MAX: usize = 64;
 
-/// Which output of a task.
+/// An output stream of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Output {
     /// Standard output.
@@ -19,14 +19,14 @@ pub enum Output {
     Stderr,
 }
 
-/// Which part of the output is wanted.
+/// Selects the log records to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Go on until the task has ended, instead of stopping at what is there.
+    /// Keep streaming until the task exits.
     pub follow: bool,
-    /// Only the last records; `None` is all.
+    /// Read only this many of the last records; `None` reads all.
     pub tail: Option<u64>,
-    /// Only records of this moment or later; zero is all.
+    /// Read only records from this time on; zero reads all.
     pub since: Timestamp,
     /// Include standard output.
     pub stdout: bool,
@@ -47,7 +47,7 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
-    /// Whether an output is wanted.
+    /// Whether an output stream is selected.
     pub fn wants(&self, output: Output) -> bool {
         match output {
             Output::Stdout => self.stdout,
@@ -56,7 +56,7 @@ impl LogOptions {
     }
 }
 
-/// A piece of a task's output, usually a line with its line feed.
+/// A chunk of a task's output, usually a line with its line feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
     /// When it was written.
@@ -67,7 +67,7 @@ pub struct LogChunk {
     pub data: Bytes,
 }
 
-/// The output of a task. Dropping it ends the work behind it.
+/// The logs of a task. Dropping the stream stops the reading.
 #[derive(Debug)]
 pub struct LogStream {
     receiver: mpsc::Receiver<Result<LogChunk, ExecError>>,
@@ -77,13 +77,13 @@ pub struct LogStream {
 pub type LogSender = mpsc::Sender<Result<LogChunk, ExecError>>;
 
 impl LogStream {
-    /// A stream and its sending end, [`LOG_QUEUE_CHUNKS_MAX`] deep.
+    /// Creates a stream and its sender, with a queue of [`LOG_QUEUE_CHUNKS_MAX`] chunks.
     pub fn channel() -> (LogSender, Self) {
         let (sender, receiver) = mpsc::channel(LOG_QUEUE_CHUNKS_MAX);
         (sender, Self { receiver })
     }
 
-    /// The next chunk; `None` at the end. After an error there is nothing more.
+    /// Returns the next chunk, or `None` at the end. An error is the last item.
     pub async fn next(&mut self) -> Option<Result<LogChunk, ExecError>> {
         self.receiver.recv().await
     }

@@ -1,4 +1,4 @@
-//! What executor calls return: how a task started, how it ended, what was found on the node.
+//! The results of executor calls: the status of started, exited and adopted tasks.
 
 use std::fmt;
 
@@ -7,21 +7,21 @@ use types::service::PortConfig;
 use types::task::ContainerStatus;
 use types::{TaskId, Timestamp};
 
-/// What the name of an image means in its registry.
+/// An image reference that its registry has resolved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolvedImage {
-    /// The same image with its tag and its digest.
+    /// The reference with its tag and digest.
     pub image: String,
-    /// What it was built for; empty if the registry does not say.
+    /// The supported platforms; empty if the registry does not list any.
     pub platforms: Vec<Platform>,
 }
 
-/// A task that runs.
+/// The status of a running task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Started {
-    /// What runs.
+    /// The container and its process.
     pub container: ContainerStatus,
-    /// Host-mode ports as really published.
+    /// The host-mode ports, with the numbers that they were published on.
     pub ports: Vec<PortConfig>,
 }
 
@@ -32,16 +32,16 @@ pub struct Exit {
     pub code: i32,
     /// What ended it.
     pub cause: ExitCause,
-    /// The engine's own words, where it has any.
+    /// The engine's message, if any.
     pub detail: String,
     /// When it ended; zero if that is not known.
     pub at: Timestamp,
-    /// What ran.
+    /// The container that exited.
     pub container: ContainerStatus,
 }
 
 impl Exit {
-    /// Whether it ended by itself with success.
+    /// Whether the task exited by itself with code 0.
     pub fn is_success(&self) -> bool {
         self.code == 0 && self.cause == ExitCause::Ended
     }
@@ -87,20 +87,20 @@ pub enum ExitCause {
     OutOfMemory,
     /// Its health check failed and it was stopped.
     Unhealthy,
-    /// It was stopped, so its exit code of 0 does not say that its work is done.
+    /// It was stopped, so exit code 0 does not mean that its work is done.
     Stopped,
-    /// The engine or the machine went down under it: neither a success nor its fault.
+    /// The engine or the machine restarted. This is neither a success nor a failure of the task.
     Interrupted,
-    /// It was removed behind the executor's back or lost in a crash of the node.
+    /// It was removed outside the executor, or lost in a crash of the node.
     Lost,
 }
 
-/// Something of a task that was there before the agent started.
+/// A task that existed on the node before the agent started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// The task.
     pub task_id: TaskId,
-    /// How far it got.
+    /// Its state.
     pub state: FoundState,
 }
 
@@ -119,13 +119,13 @@ pub struct TaskContainer {
     pub is_running: bool,
 }
 
-/// How far a found task got.
+/// The state of a [`FoundTask`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FoundState {
     /// Ready to be started.
     Prepared,
-    /// Runs.
+    /// Running.
     Running(Started),
-    /// Ended.
+    /// Exited.
     Exited(Exit),
 }

@@ -1,9 +1,8 @@
-//! Requests to the engine about the container of one task, and about what standalone containers
-//! need.
+//! The Engine API requests that one node may forward to another, and their allowlists.
 
 use crate::error::ExecError;
 
-/// What may be asked about a container. Nothing here makes, renames or removes one.
+/// The allowed operations on a task's container. None creates, renames or removes a container.
 const OF_CONTAINER: [(&str, &str); 4] = [
     ("GET", "archive changes export json logs stats top"),
     ("HEAD", "archive"),
@@ -14,30 +13,30 @@ const OF_CONTAINER: [(&str, &str); 4] = [
     ),
 ];
 
-/// What may be asked about a command in it.
+/// The allowed operations on an exec instance.
 const OF_EXEC: [(&str, &str); 2] = [("GET", "json"), ("POST", "resize start")];
 
 /// Length of the id of a container.
 const ID_LEN: usize = 64;
 
-/// The head of an HTTP request. With a task it cannot name a container: the executor puts in the
-/// task's.
+/// The head of an HTTP request. A request for a task cannot name a container: the executor inserts
+/// the ID of the task's container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineRequest {
     /// Method.
     pub method: String,
-    /// What follows the container in the path, or `exec/ID/` and what follows that. Without a
-    /// task, the whole path.
+    /// The path after the container ID, or `exec/ID/OPERATION`. Without a task, the whole path.
     pub operation: String,
-    /// What follows the question mark.
+    /// The query string.
     pub query: String,
-    /// Names and values.
+    /// Header names and values.
     pub headers: Vec<(String, String)>,
-    /// The client speaks version 1.`api_minor` of the API.
+    /// The client uses API version 1.`api_minor`.
     pub api_minor: u32,
 }
 
-/// Checks that an operation is offered, and gives the id of the engine's exec if it is about one.
+/// Checks that an operation on a task's container is allowed. Returns the exec ID if the operation
+/// has one.
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.
@@ -57,7 +56,7 @@ pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, 
     }
 }
 
-/// Checks that a request which names no task is offered.
+/// Checks that a request without a task is allowed.
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.

@@ -1,4 +1,4 @@
-//! A task together with everything its node adds: node facts and the contents of its files.
+//! A task together with the facts of its node and the contents of its secrets and configs.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ use types::{ConfigId, ContainerSpec, NodeId, Secret, SecretBytes, SecretId, Task
 use crate::error::ExecError;
 use crate::template::{self, PayloadSource};
 
-/// Longest secret after expansion, as SwarmKit has it.
+/// The maximum size of a secret after expansion, as in SwarmKit.
 const SECRET_BYTES_MAX: usize = 500 * 1024;
 
-/// Longest config after expansion, as SwarmKit has it.
+/// The maximum size of a config after expansion, as in SwarmKit.
 const CONFIG_BYTES_MAX: usize = 1000 * 1024;
 
-/// Driver name that asks for expansion of a secret's or config's content.
+/// The templating driver that enables expansion of a secret or config.
 const TEMPLATING_DRIVER: &str = "golang";
 
-/// What a task may know of its node.
+/// The properties of a node that templates can use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeFacts {
     /// Node id; `None` only before the node has one.
@@ -30,7 +30,7 @@ pub struct NodeFacts {
     pub platform: Platform,
 }
 
-/// What a file of a task comes from.
+/// The source of a task's file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
     /// A secret; relative names are below `/run/secrets`.
@@ -39,14 +39,14 @@ pub enum FileKind {
     Config,
 }
 
-/// A file a task gets. Its content is never written to a persistent disk in clear.
+/// A secret or config file of a task. Its content is never written to disk in plain text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskFile {
     /// Secret or config.
     pub kind: FileKind,
     /// Name of the object.
     pub name: String,
-    /// Where it appears.
+    /// The path, owner and mode in the container.
     pub target: FileTarget,
     /// Content.
     pub content: SecretBytes,
@@ -64,11 +64,11 @@ impl TaskFile {
     }
 }
 
-/// Where the secrets and configs of a node's tasks are found.
+/// Looks up the secrets and configs of a node's tasks.
 pub trait TaskObjects {
-    /// A secret this node was given.
+    /// Returns a secret that is assigned to this node.
     fn secret(&self, id: SecretId) -> Option<Arc<Secret>>;
-    /// A config this node was given.
+    /// Returns a config that is assigned to this node.
     fn config(&self, id: ConfigId) -> Option<Arc<Config>>;
 }
 
@@ -93,7 +93,7 @@ impl TaskRun {
         }
     }
 
-    /// A task with its secrets and configs looked up and, where they ask for it, expanded.
+    /// Looks up the secrets and configs of a task, and expands those that are templates.
     ///
     /// # Errors
     ///
@@ -145,7 +145,7 @@ impl TaskRun {
     ///
     /// # Errors
     ///
-    /// [`ExecError::Rejected`] when the task runs something else.
+    /// [`ExecError::Rejected`] if the task is not a container.
     pub fn container(&self) -> Result<&ContainerSpec, ExecError> {
         self.task.spec().container().ok_or_else(|| {
             ExecError::rejected("this node runs containers only, and the task is something else")

@@ -1,6 +1,6 @@
-//! Names and numbers of signals as specs write them.
+//! Parses the signal names and numbers in specs.
 
-/// Why a text is not a signal.
+/// An invalid signal name or number.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a signal; write a name such as SIGTERM or a number from 1 to 64")]
 pub struct SignalError {
@@ -8,7 +8,7 @@ pub struct SignalError {
     pub text: String,
 }
 
-/// Number of a real-time signal's first, on Linux with glibc and musl as containers see it.
+/// The first real-time signal, as containers on Linux see it.
 const SIGRTMIN: i32 = 34;
 
 /// Highest signal number of Linux.
@@ -21,7 +21,7 @@ const NAMES: [&str; 31] = [
     "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
 ];
 
-/// The number of a signal written as `SIGTERM`, `term`, `15`, `RTMIN+3` or `RTMAX-1`.
+/// Parses a signal such as `SIGTERM`, `term`, `15`, `RTMIN+3` or `RTMAX-1` into its number.
 ///
 /// # Errors
 ///

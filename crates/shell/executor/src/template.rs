@@ -1,18 +1,17 @@
-//! What the templates of a task may name: its surroundings, and in payloads its secrets, its
-//! configs and its environment. What templates look like is the business of the crate `template`.
+//! The values that a task's templates can use. The `template` crate implements the language.
 
 use ::template::spec::Lookup;
 pub use ::template::spec::{TemplateContext, TemplateError, expand_payload, expand_text};
 
 use crate::run::{FileKind, TaskFile, TaskRun};
 
-/// The facts of a task on its node.
+/// Returns the `.Service`, `.Node` and `.Task` values of a task.
 pub fn facts_of(run: &TaskRun) -> TemplateContext {
     let node = run.node.id.or(run.task.node_id);
     TemplateContext::of(&run.task, node, &run.node.hostname, &run.node.platform)
 }
 
-/// What payload templates may name besides the facts.
+/// The additional values that templates in secrets and configs can use.
 #[derive(Debug, Clone, Copy)]
 pub struct PayloadSource<'a> {
     /// The task's secrets and configs, by target name.

@@ -20,12 +20,12 @@ pub fn entropy() -> SeededEntropy {
     SeededEntropy::new(nanos ^ (u64::from(std::process::id()) << 40) ^ (call << 20))
 }
 
-/// A node id no other call returns.
+/// Returns a unique node ID.
 pub fn node_id() -> NodeId {
     NodeId::random(&mut entropy())
 }
 
-/// A task of slot 1 of a service, with a container spec to fill in.
+/// Returns a task in slot 1 of a service. `fill` edits its container spec.
 pub fn task(service: &str, fill: impl FnOnce(&mut ContainerSpec)) -> Task {
     task_of(service, |spec| {
         if let Some(container) = spec.task.container_mut() {
@@ -34,7 +34,7 @@ pub fn task(service: &str, fill: impl FnOnce(&mut ContainerSpec)) -> Task {
     })
 }
 
-/// A task of slot 1 of a service, with a service spec to fill in.
+/// Returns a task in slot 1 of a service. `fill` edits its service spec.
 pub fn task_of(service: &str, fill: impl FnOnce(&mut ServiceSpec)) -> Task {
     let mut spec = ServiceSpec {
         annotations: Annotations::named(service),

@@ -1,4 +1,4 @@
-//! What each request does to the model, and its answer.
+//! Applies each request to the model, and builds its response.
 
 use std::collections::HashMap;
 
@@ -52,7 +52,7 @@ pub(crate) fn answer(model: &mut Model, call: &Call) -> Answer {
         })),
         ["GET ", "networks" | "plugins"] | ["GET ", "images", "json"] => ok(json!([])),
         ["GET ", "volumes"] => ok(json!({"Volumes": []})),
-        // It has every image.
+        // Every image exists.
         ["GET ", "images", .., "json"] => ok(json!({"Id": format!("sha256:{:064}", 0)})),
         ["GET ", "events"] => {
             let (sender, events) = mpsc::unbounded_channel();

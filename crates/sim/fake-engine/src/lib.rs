@@ -4,8 +4,8 @@
 //! records and run nothing. A test decides the order of events: it edits the [`Model`] directly,
 //! publishes events when it chooses, and injects a fault into the next request of a kind.
 //!
-//! It shows what our code does in a given order of events. That a real engine behaves like this is
-//! for the tests with real engines to show.
+//! It shows what our code does for a given order of events. Only the tests with real engines show
+//! that an engine behaves this way.
 
 mod api;
 mod model;
@@ -38,7 +38,7 @@ pub struct FakeEngine {
     _runtime: Runtime,
 }
 
-/// An answer that is held back until this is dropped.
+/// Delays a response until it is dropped.
 #[derive(Debug)]
 #[must_use = "dropping it releases the answer"]
 pub struct Hold {
@@ -87,23 +87,23 @@ impl FakeEngine {
         assert!(is_met, "timed out waiting for {what}: {:#?}", self.shared);
     }
 
-    /// Answers the next such request with an error, and does not carry it out.
+    /// Responds to the next matching request with an error, without executing it.
     pub fn refuse(&self, request: &'static str, status: u16, message: &'static str) {
         self.shared.inject(request, Fault::Refuse(status, message));
     }
 
-    /// Closes the connection of the next such request, and does not carry it out.
+    /// Closes the connection of the next matching request, without executing it.
     pub fn lose_request(&self, request: &'static str) {
         self.shared.inject(request, Fault::LoseRequest);
     }
 
-    /// Carries the next such request out, and closes its connection without an answer.
+    /// Executes the next matching request, and closes its connection without a response.
     pub fn lose_answer(&self, request: &'static str) {
         self.shared.inject(request, Fault::LoseAnswer);
     }
 
-    /// Carries the next such request out, and holds its answer back. The test can then make the
-    /// answer stale.
+    /// Executes the next matching request, and delays its response. The test can then make the
+    /// response stale.
     pub fn hold_answer(&self, request: &'static str) -> Hold {
         let ((arrived, reached), (release, released)) = (mpsc::channel(), oneshot::channel());
         self.shared.inject(request, Fault::Hold(arrived, released));
@@ -114,14 +114,14 @@ impl FakeEngine {
         }
     }
 
-    /// Whether every injected fault has met a request. If not, the test missed its situation.
+    /// Whether every injected fault has matched a request. If not, the test missed its scenario.
     pub fn used_all_faults(&self) -> bool {
         self.shared.faults().is_empty()
     }
 }
 
 impl Hold {
-    /// Waits until the request has arrived and its answer is fixed.
+    /// Waits until the request has arrived and its response has been computed.
     ///
     /// # Panics
     /// If it does not arrive within the [`DEADLINE`].

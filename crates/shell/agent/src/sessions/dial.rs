@@ -16,10 +16,11 @@ use crate::session::SessionError;
 /// a healthy cluster sees one connection from each node.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// The first of `peers` that accepts a connection. `failed` is told of each that does not.
+/// Returns the first of `peers` that accepts a connection, and calls `failed` for each that fails.
 ///
 /// # Errors
-/// If none does: why the last did not, or that one has another root, which says more than silence.
+/// If all fail. A root CA mismatch is the most informative error; otherwise the last one is
+/// returned.
 pub(super) async fn any(
     connect: &dyn Connect,
     peers: Vec<Peer>,
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
     use crate::connect::ConnectError;
 
-    /// Managers that behave as their addresses say.
+    /// Fake managers whose address selects their behaviour.
     struct Named;
 
     impl Connect for Named {
@@ -81,7 +82,7 @@ mod tests {
         }
     }
 
-    /// Who was reached, after how many milliseconds.
+    /// Returns the manager that was reached, and the elapsed milliseconds.
     async fn round(addrs: &[&str]) -> (Result<String, SessionError>, u128) {
         let peer = |addr: &&str| Peer {
             node: None,

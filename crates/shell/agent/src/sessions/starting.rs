@@ -1,5 +1,5 @@
-//! Asks the leader to await a node whose executor is slow to give its first answers. Otherwise a
-//! restart on a busy machine would have the node declared down, and its running tasks replaced.
+//! Sends heartbeats while the executor is slow to respond at startup. Otherwise a node that
+//! restarts on a busy machine would be marked as down, and its running tasks replaced.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::peers::Peer;
 /// node that is down, so they never hide that the executor has failed.
 pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> Infallible {
     loop {
-        // An ordinary start is over before the first call.
+        // A normal startup finishes before the first call.
         sleep(HEARTBEAT_PERIOD_MIN).await;
         let channel = match connect.local() {
             Some(channel) => channel,
@@ -36,8 +36,8 @@ pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> I
     }
 }
 
-/// Sends one heartbeat. A refusal for a node that is down also counts: the executor may be away for
-/// days, and the connection is kept meanwhile.
+/// Sends one heartbeat, and returns whether it reached the leader. A refusal for a node that is
+/// down counts too, so that the connection is reused: the executor may be unavailable for days.
 async fn reaches_leader(channel: Channel) -> bool {
     let session_id = ABSENCE_TASKS_RUN.to_owned();
     let mut client = DispatcherClient::new(channel);

@@ -1,5 +1,4 @@
-//! A manager that only talks: it serves the calls of agents on loopback, without TLS, and lets a
-//! test decide what is assigned.
+//! A fake manager. It serves agents on loopback without TLS, and the test decides the assignments.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +22,7 @@ use wire::api::{self, assignment::Item, assignment_change::AssignmentAction};
 type Stream_<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 type Sender<T> = mpsc::Sender<Result<T, Status>>;
 
-/// Longest any condition is waited for.
+/// The timeout of each wait for a condition.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
@@ -36,15 +35,15 @@ pub(crate) struct State {
     /// Heartbeats are refused, as for a node that is down.
     pub is_down: bool,
     pub description: Option<api::NodeDescription>,
-    /// What the node has to run.
+    /// The assigned tasks.
     pub tasks: BTreeMap<TaskId, Task>,
     /// The latest status of each task.
     pub statuses: BTreeMap<TaskId, TaskStatus>,
     pub log_lines: Vec<(TaskId, String)>,
     pub logs_closed: bool,
-    /// Nobody reads what is published from now on.
+    /// Whether new log streams are left unread.
     pub logs_stall: bool,
-    /// Streams of output that nobody reads.
+    /// The number of unread log streams.
     pub stalled: u64,
     sequence: u64,
     news: Option<Sender<api::SessionMessage>>,
@@ -52,7 +51,7 @@ pub(crate) struct State {
     subscriptions: Option<Sender<api::SubscriptionMessage>>,
 }
 
-/// A fake manager; clones are the same one.
+/// A fake manager. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Manager {
     pub addr: SocketAddr,
@@ -143,7 +142,7 @@ impl Manager {
         sender.unwrap().send(Ok(message)).await.unwrap();
     }
 
-    /// Loses a message: the chain has a gap from now on.
+    /// Skips a sequence number, as if a message had been lost.
     pub(crate) fn lose_message(&self) {
         self.with(|s| s.sequence += 1);
     }

@@ -13,13 +13,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Mode, OFlags};
 
-/// The clock of files is coarse, and a write sets the change time before it changes the data.
+/// File timestamps are coarse, and a write sets the change time before it changes the data.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Each level of directories takes two descriptors and a frame of the stack.
 const DEPTH_MAX: usize = 256;
 
-/// What a volume looked like before a pass.
+/// The state of a volume before a pass.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// In seconds. Files that changed from then on may have been copied in an earlier state.
@@ -42,7 +42,7 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Surveys a volume, and writes the files that changed since an earlier survey to `list`.
+/// Scans a volume, and writes the files that changed since an earlier scan to `list`.
 pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::Result<Survey> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -57,7 +57,7 @@ pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::
         },
         list: BufWriter::new(File::create(list)?),
     };
-    // After the clock was set back, change times say nothing.
+    // Change times are meaningless after the clock was set back.
     let is_suspect = earlier.is_some_and(|earlier| earlier.taken > now.as_secs());
     walk.directory(root, Path::new(""), is_suspect, 0)?;
     walk.list.flush()?;
@@ -160,7 +160,7 @@ mod tests {
         let mut first = survey(&root, None, &list).unwrap();
         first.since = root.join("a/f").metadata().unwrap().ctime() - 5;
         assert_eq!(listed(&first).0, ["./a/f", "./b/f", "./c/f"]);
-        // As if they had changed long before, but not so that the clock seems to have gone back.
+        // Simulates files that changed long ago, without making the clock appear to have gone back.
         let first = Survey {
             since: i64::MAX,
             taken: 0,

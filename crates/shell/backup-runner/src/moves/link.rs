@@ -111,7 +111,8 @@ impl Link {
         };
         let receive = async {
             while let Ok(Some(frame)) = incoming.message().await {
-                // A program that has ended may have last words on their way, such as an error.
+                // Ignore write errors: the program may have exited while its last output, such as
+                // an error message, is still being sent.
                 let _discarded = writer.write_all(&frame.data).await;
             }
         };

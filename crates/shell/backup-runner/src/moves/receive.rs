@@ -18,7 +18,7 @@ use crate::job::Job;
 use crate::journal::{Incoming, Journal};
 use crate::{disk, restore};
 
-/// Time between two looks at the free disk space.
+/// The interval between checks of the free disk space.
 const ROOM_PERIOD: Duration = Duration::from_millis(100);
 
 /// How long rsync may take to end once its socket is closed.
@@ -26,7 +26,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volumes, and returns once they are durable under their own names.
 pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Outcome> {
-    // After a power cut, files may be damaged that the source takes for copied.
+    // After a power cut, files that the source considers copied may be damaged.
     if job.operation.phase != Phase::Assigned {
         return Err("swarmd was restarted during the move".to_owned());
     }
@@ -94,7 +94,7 @@ async fn check_unused(job: &Job, volume: &str) -> Result<()> {
     }
 }
 
-/// Does what the source asks for, until it says that the copy is final.
+/// Serves the source's requests until it declares the copy final.
 async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
     let (mut links, mut begun) = (Links::new(job), BTreeSet::new());
     loop {
@@ -134,7 +134,7 @@ async fn sync(spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// One run of rsync. The source learns whether it has succeeded.
+/// Runs the receiving rsync once. The source checks whether the run succeeded.
 async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
     let ((mut child, socket), sent) = (rsync::receiver(work, dir)?, AtomicU64::new(0));
     let is_full = async {
@@ -155,7 +155,7 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
 async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
     let (engine, incoming) = (&job.node.engine, &journal.notes.incoming[index]);
     let (volume, spare) = (&incoming.volume, &incoming.spare);
-    // A volume that was pruned and created again would pass for complete.
+    // A volume that was pruned and created again must not be mistaken for the complete copy.
     let received = engine.volume(spare).await?;
     let received = received.filter(|dir| incoming.is_received(dir));
     let lost = || format!("the received data is no longer in volume {spare:?}");

@@ -21,7 +21,8 @@ use crate::job::Job;
 use crate::journal::Journal;
 use crate::runner::RETRY_PAUSE;
 
-/// Passes while tasks run. They end early with one that is this short, as the last will be too.
+/// The maximum number of passes while tasks run. They end early after a short pass, because the
+/// final pass will then be short too.
 const PASSES_MAX: usize = 3;
 const SHORT_PASS: Duration = Duration::from_secs(2);
 
@@ -36,7 +37,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
 struct Volume {
     name: String,
     dir: PathBuf,
-    /// From before the last pass that succeeded.
+    /// The scan from before the last successful pass.
     copied: Option<Arc<Survey>>,
 }
 
@@ -132,7 +133,8 @@ impl Sender<'_> {
         is_reached.then_some(()).ok_or_else(|| CANCELED.to_owned())
     }
 
-    /// The directory of a volume that nothing writes to but tasks which will be stopped.
+    /// Returns the directory of a volume, after checking that its only writers are tasks that will
+    /// be stopped.
     async fn check(&self, name: &str) -> Result<PathBuf> {
         let engine = &self.job.node.engine;
         let users = engine.users(name).await?;
@@ -147,7 +149,7 @@ impl Sender<'_> {
         engine.volume(name).await?.ok_or_else(missing)
     }
 
-    /// The last pass counts only if it has read one state. A volume may be pruned meanwhile.
+    /// Checks that the volume did not change during the final pass. It may even have been pruned.
     async fn check_unchanged(&self, volume: &Volume) -> Result<()> {
         let now = self.survey(&volume.dir, None).await?;
         self.check(&volume.name).await?;
@@ -211,7 +213,7 @@ impl Sender<'_> {
         Err(format!("cannot copy volume {:?}: {failure}", volume.name))
     }
 
-    /// Runs rsync. Returns why it has failed, if it has.
+    /// Runs rsync. Returns its error message if it failed.
     async fn copy(&mut self, volume: &Volume, survey: &Survey) -> Result<Option<String>> {
         let scopes: &[Scope] = match (&volume.copied, survey.listed) {
             (None, _) => &[Scope::All],

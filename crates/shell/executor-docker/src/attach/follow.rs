@@ -1,6 +1,7 @@
-//! Makes the records of this node agree with its engine: containers are renamed without a word to
-//! the driver, end while this process is not there, and outlive their records on a node that was
-//! lost for a day.
+//! Reconciles this node's attachment records with its engine.
+//!
+//! They can differ because the driver is not notified of renames, containers exit while the daemon
+//! is stopped, and records are removed when a node has been down for a day.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,23 +24,23 @@ use crate::engine::Engine;
 use crate::networks::Networks;
 use crate::watch::reach_back;
 
-/// Pause after the engine or the managers did not answer.
+/// The delay after the engine or the managers failed to respond.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// How often records and engine are compared without a reason, while either has attachments.
+/// The interval of the periodic reconciliation, while the records or the engine have attachments.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// The names of containers, by their endpoints.
 type Names = BTreeMap<String, String>;
 
-/// Follows both for as long as it is wanted.
+/// Watches the records and the engine until it is dropped.
 pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
     if let Some(told) = networks.told() {
         follow_told(networks, engine, told).await;
     }
 }
 
-/// The same, with the records that `told` carries.
+/// Like [`run`], with the records from `state`.
 pub(super) async fn follow_told(
     networks: Arc<Networks>,
     engine: Engine,
@@ -63,7 +64,7 @@ async fn listen(proxy: &Proxy, networks: &Networks) {
     let options = EventsOptionsBuilder::default()
         .since(&reach_back())
         .filters(&HashMap::from([("event", kinds)]));
-    // For what happened while there was no stream: a starting engine starts containers first.
+    // Catch up on missed events: a starting engine starts containers before it serves streams.
     if resolv::amend_all(proxy).await.is_err() {
         return;
     }
@@ -84,7 +85,7 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
         _ if about.contains_key(LABEL_TASK) => None,
         "rename" => return networks.attachments.doubt.notify_one(),
         "destroy" => {
-            // Its end may have come while this process did not know its endpoints yet.
+            // The container may have exited before this process knew its endpoints.
             networks.attachments.doubt.notify_one();
             return networks.released.notify_one();
         }
@@ -98,7 +99,8 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     };
     if let Some(container) = moved {
         resolv::amend(proxy, container).await;
-        // That has waited for the end of a start, which may not have known the container's name.
+        // The inspection waited for the start to finish. That start may have recorded an outdated
+        // name.
         networks.attachments.doubt.notify_one();
     }
 }
@@ -142,7 +144,7 @@ async fn compare(
     }
 }
 
-/// Whether the record of an endpoint surely has the name of its container.
+/// Whether the record of an endpoint is known to have the current name of its container.
 fn is_recorded(recorded: &Names, endpoint: &str, row: &ContainerSummary) -> bool {
     let had = recorded.get(endpoint);
     had.is_some_and(|had| name_of(row) == Some(had))
@@ -172,7 +174,7 @@ async fn reconcile(
             attachments.detach(endpoint).await?;
         }
     }
-    // One container that cannot be inspected must not keep the others from their turn.
+    // One container that cannot be inspected must not block the others.
     let mut all = Ok(());
     for (endpoint, row) in &running {
         if !is_recorded(recorded, endpoint, row) {
@@ -185,7 +187,7 @@ async fn reconcile(
     all.map(|()| recorded.len() + running.len())
 }
 
-/// An inspection that failed says nothing of a container, unless that is gone.
+/// Returns `None` if the container was removed. Any other failure must be retried.
 fn unless_removed(inspected: Result<Value, Failure>) -> Result<Option<Value>, ExecError> {
     let why = match inspected {
         Ok(container) => return Ok(Some(container)),
@@ -198,7 +200,7 @@ fn unless_removed(inspected: Result<Value, Failure>) -> Result<Option<Value>, Ex
     )))
 }
 
-/// Tells managers of an endpoint of an inspected container, with the address that it has.
+/// Registers an endpoint of an inspected container with the managers, with its current address.
 async fn restate(
     attachments: &Attachments,
     container: &Value,

@@ -31,23 +31,23 @@ impl HostsFiles {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the engine's data directory.
+    /// Sets the engine's data directory.
     pub(crate) fn set_engine_dir(&self, dir: Option<&str>) {
         self.state().engine_dir = dir.map(PathBuf::from);
     }
 
-    /// Notes whose an endpoint is.
+    /// Records the container and the address of an endpoint.
     pub(super) fn attach(&self, endpoint: &str, container: String, address: Ipv4Addr) {
         let attached = (container, address);
         self.state().attached.insert(endpoint.to_owned(), attached);
     }
 
-    /// The container of such an endpoint.
+    /// Returns the container of a recorded endpoint.
     pub(super) fn container(&self, endpoint: &str) -> Option<String> {
         Some(self.state().attached.get(endpoint)?.0.clone())
     }
 
-    /// Removes the line of such an endpoint, which the engine no longer recognizes as its own.
+    /// Removes the line of a recorded endpoint, which the engine no longer recognizes as its own.
     pub(super) fn detach(&self, endpoint: &str) {
         let attached = self.state().attached.remove(endpoint);
         if let Some((container, address)) = attached {
@@ -55,12 +55,12 @@ impl HostsFiles {
         }
     }
 
-    /// Makes a container's lines for an address plain.
+    /// Replaces the IPv4-mapped form of an address with the IPv4 form.
     pub(super) fn unmap(&self, container: &str, address: Ipv4Addr) {
         self.edit(container, |file| unmapped(file, address));
     }
 
-    /// In place, since the file is mounted.
+    /// Edits the file in place, because it is bind-mounted.
     fn edit(&self, container: &str, change: impl FnOnce(&str) -> String) {
         let is_id = container.bytes().all(|byte| byte.is_ascii_hexdigit());
         let Some(dir) = self.state().engine_dir.clone().filter(|_| is_id) else {

@@ -1,5 +1,5 @@
-//! The one way by which clients' requests reach this node's engine. What names no network of the
-//! cluster passes as it is.
+//! The proxy through which all client requests reach this node's engine. Requests that do not
+//! involve a cluster network are forwarded unchanged.
 
 use std::fmt::Display;
 use std::io;
@@ -25,10 +25,10 @@ use crate::release::{self, API_SEVERAL_ENDPOINTS};
 type Request = http::Request<HttpBody>;
 type Response = http::Response<HttpBody>;
 
-/// Largest body of a request that is read here.
+/// The maximum size of a request body that the proxy parses.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Why a request ends before the engine has answered it.
+/// The reason why the proxy could not complete a request.
 pub(super) enum Failure {
     Silent(io::Error),
     Refused(StatusCode, String),
@@ -80,10 +80,10 @@ impl Proxy {
         }
     }
 
-    /// Sends a client's request over a connection of its own.
+    /// Forwards a client's request over a new connection.
     ///
     /// # Errors
-    /// If the engine gives no answer.
+    /// If the engine does not respond.
     pub(crate) async fn pass(&self, request: Request) -> io::Result<Response> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -138,7 +138,7 @@ impl Proxy {
         Ok(self.unchanged(Request::from_parts(head, body)).await?)
     }
 
-    /// A call of our own; `null` is no body.
+    /// Sends a request of the proxy itself. A `null` body is omitted.
     pub(super) async fn call(
         &self,
         method: Method,
@@ -171,8 +171,8 @@ impl Proxy {
         self.call(Method::GET, &path, &Value::Null).await
     }
 
-    /// The network of the cluster that a name means. The engine's own go first, as they did before
-    /// the node was in a cluster.
+    /// Resolves a name to a cluster network. The engine's local networks take precedence, so that
+    /// joining a cluster does not change what a name means.
     async fn resolve(&self, name: &str) -> Result<Option<Network>, Failure> {
         if !rewrite::may_be_ours(name) {
             return Ok(None);
@@ -204,7 +204,8 @@ impl Proxy {
         provided.map_err(|error| not_attached(&network.spec.annotations.name, &error))
     }
 
-    /// Runs what puts containers on the engine's networks to its end, also if its client goes away.
+    /// Runs `work` to completion even if the client disconnects, and prevents the removal of
+    /// networks meanwhile.
     async fn holding<F>(&self, work: impl FnOnce(Self) -> F) -> Result<Response, Failure>
     where
         F: Future<Output = Result<Response, Failure>> + Send + 'static,
@@ -233,7 +234,7 @@ impl Proxy {
             if let Some(network) = self.resolve(&name).await? {
                 let asked = rewrite::take_endpoint(&mut body, &name, &network);
                 rewrite::address(&asked).map_err(invalid)?;
-                // It may be named once by its id and once by its name.
+                // A network may appear twice, by ID and by name.
                 match ours.iter_mut().find(|(known, _)| known.id == network.id) {
                     Some((_, settings)) => *settings = asked,
                     None => ours.push((network, asked)),
@@ -260,7 +261,7 @@ impl Proxy {
         mut body: Value,
         ours: &[(Network, Value)],
     ) -> Result<Response, Failure> {
-        // In the cluster view, the client may have agreed on its version with a newer engine.
+        // In the cluster view, the client may have negotiated its API version with a newer engine.
         let later = match self.engine.api() < API_SEVERAL_ENDPOINTS {
             true => rewrite::keep_one_endpoint(&mut body),
             false => Vec::new(),
@@ -282,7 +283,8 @@ impl Proxy {
         Ok(answer_with(StatusCode::CREATED, &made))
     }
 
-    /// The driver is not told whose an endpoint is, so the settings of each must say it.
+    /// Reconnects a new container with its ID in each endpoint's options, because the engine does
+    /// not pass the ID to the driver.
     async fn connect_anew(
         &self,
         id: &str,
@@ -342,7 +344,8 @@ impl Proxy {
         .await
     }
 
-    /// Asks no manager: the container knows its networks, also those that were removed.
+    /// Disconnects a container without asking a manager: the container lists its networks,
+    /// including removed ones.
     async fn disconnect(&self, name: &str, request: Request) -> Result<Response, Failure> {
         let (head, bytes) = read(request).await?;
         let body = parse(&bytes);
@@ -412,7 +415,7 @@ async fn read(request: Request) -> Result<(Parts, Bytes), Failure> {
     Ok((head, body.to_bytes()))
 }
 
-/// What is no JSON names no network, and is the engine's to refuse.
+/// Invalid JSON becomes `null`. It names no network, so the engine gets to reject it.
 fn parse(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_default()
 }

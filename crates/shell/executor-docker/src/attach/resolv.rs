@@ -1,5 +1,5 @@
-//! The name servers of a container that is not on the network that it was made on. The engine has
-//! no call to change them, so its `resolv.conf` is changed while it runs.
+//! Updates the DNS servers of a container whose networks changed after its creation. The engine has
+//! no API for that, so the `resolv.conf` of the running container is edited.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,19 +11,19 @@ use serde_json::Value;
 use super::rewrite::{self, LABEL_SERVERS, text, texts};
 use super::{Proxy, endpoints_of, id_of};
 
-/// Where the engine answers in each container.
+/// The address of the engine's embedded DNS server.
 const OF_ENGINE: &str = "127.0.0.11";
 
-/// Most of the file that is read: the container can write to it.
+/// The maximum number of bytes to read, because the container can write to the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Whom an inspected container is to ask, in this order.
+/// Returns the DNS servers that an inspected container should use, in order.
 fn servers(container: &Value) -> Vec<String> {
     let wishes = rewrite::endpoints(container).filter_map(|(_, endpoint)| rewrite::wish(endpoint));
     let mut servers: Vec<_> = wishes.map(|wish| wish.resolver).collect();
     match rewrite::added_servers(container).first() {
         Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
-        // The engine would wait for one that is out of reach now.
+        // The engine would wait for a server that is now unreachable.
         Some(_) => {
             servers.truncate(1);
             servers.extend(texts(&container["HostConfig"]["Dns"]).into_iter().nth(1));
@@ -34,7 +34,8 @@ fn servers(container: &Value) -> Vec<String> {
     servers
 }
 
-/// The file with these servers; `None` if it does not name the engine's, or is as it should be.
+/// Returns the file with these servers, or `None` if it is up to date or does not list the embedded
+/// server.
 fn amended(file: &str, servers: &[String]) -> Option<String> {
     let server = |line: &str| Some(line.strip_prefix("nameserver")?.trim().to_owned());
     let had: Vec<_> = file.lines().filter_map(server).collect();
@@ -48,7 +49,7 @@ fn amended(file: &str, servers: &[String]) -> Option<String> {
     Some(ours.chain(rest.map(|line| format!("{line}\n"))).collect())
 }
 
-/// In place, since the file is mounted.
+/// Writes the file in place, because it is bind-mounted.
 fn write(path: &str, servers: &[String]) -> io::Result<()> {
     let mut file = String::new();
     File::open(path)?
@@ -57,13 +58,13 @@ fn write(path: &str, servers: &[String]) -> io::Result<()> {
     amended(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
 }
 
-/// Has a container ask for names on a network that it is on now.
+/// Points a container at the DNS server of a network that it is connected to.
 pub(super) async fn amend(proxy: &Proxy, id: &str) {
     let Ok(container) = proxy.inspect(id).await else {
         return;
     };
     let path = text(&container["ResolvConfPath"]);
-    // Any other file is its owner's, or another container's.
+    // A file at any other path belongs to the user or to another container.
     if container["State"]["Running"] == true
         && path.ends_with(&format!("/{id}/resolv.conf"))
         && let Err(error) = write(path, &servers(&container))
@@ -72,7 +73,7 @@ pub(super) async fn amend(proxy: &Proxy, id: &str) {
     }
 }
 
-/// The same for all that run, and are on a network of the cluster or were made on one.
+/// Updates all running containers that are on a cluster network or were created on one.
 pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
     let docker = proxy.engine.docker();
     for row in docker

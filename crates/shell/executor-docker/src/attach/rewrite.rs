@@ -1,7 +1,7 @@
-//! What is changed in clients' requests and in the engine's answers, as functions of JSON.
+//! Pure functions that rewrite the JSON of client requests and engine responses.
 //!
-//! Aliases are kept from the engine: it would answer for them before the cluster is asked, with its
-//! own containers alone. Addresses are kept from it since its networks manage none.
+//! Aliases are hidden from the engine, which would otherwise resolve them to its local containers
+//! without asking the cluster. Addresses are hidden because its networks have no IPAM.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use types::network_status::SYSCTLS_OPTION;
 use super::Wish;
 use super::task_networks::TaskNetworks;
 
-/// Label of a container with the name servers that were added to its own, the cluster's first.
+/// The container label that lists the DNS servers which the proxy added, the cluster's first.
 pub(super) const LABEL_SERVERS: &str = "swarmd.nameservers";
 
 const ENDPOINTS: &str = "/NetworkingConfig/EndpointsConfig";
@@ -32,7 +32,7 @@ pub(super) fn texts(value: &Value) -> Vec<String> {
     items.map(|item| text(item).to_owned()).collect()
 }
 
-/// The object under a key of an object; whatever else is there gives way.
+/// Returns the object under `key`, replacing any other value with an empty object.
 fn object<'a>(parent: &'a mut Value, key: &str) -> &'a mut Value {
     if !parent[key].is_object() {
         parent[key] = json!({});
@@ -44,7 +44,7 @@ fn remove(parent: Option<&mut Value>, key: &str) -> Option<Value> {
     parent?.as_object_mut()?.shift_remove(key)
 }
 
-/// Whether a name can mean a network of the cluster.
+/// Whether a name can refer to a cluster network.
 pub(super) fn may_be_ours(name: &str) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     !["", "default"].contains(&name) && !NODE_NETWORKS.contains(&name) && name.bytes().all(is_plain)
@@ -63,8 +63,9 @@ pub(super) fn named(body: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Gives a network its engine's name in the body of `containers/create`, and takes out what was
-/// asked for on it: that needs the container's id.
+/// Replaces a network's name with its name in the engine in the body of `containers/create`.
+/// Removes and returns the endpoint settings, which can be applied only once the container has an
+/// ID.
 pub(super) fn take_endpoint(body: &mut Value, name: &str, network: &Network) -> Value {
     let of_engine = attached_network_name(network);
     if let Some(mode) = body.pointer_mut(MODE).filter(|mode| *mode == name) {
@@ -77,8 +78,8 @@ pub(super) fn take_endpoint(body: &mut Value, name: &str, network: &Network) -> 
     asked.unwrap_or_default()
 }
 
-/// Has a new container ask the cluster for names. Its own servers come next, or else its node's,
-/// as they would without us.
+/// Adds the cluster's DNS server to a new container. The container's own servers follow, or else
+/// those of the node, as they would without a cluster.
 pub(super) fn ask_for_names(body: &mut Value, network: &Network, of_node: &[IpAddr]) {
     let own = body.pointer(DNS).map(texts).unwrap_or_default();
     let of_node = of_node
@@ -101,8 +102,8 @@ pub(super) fn search_networks(body: &mut Value, networks: &[&str], of_node: &str
     }
 }
 
-/// Leaves one endpoint in the body of `containers/create` for an engine that takes no more, and
-/// returns the others that are not the cluster's. All are connected afterwards.
+/// Leaves one endpoint in the body of `containers/create`, for an engine that accepts only one.
+/// Returns the removed endpoints on local networks. All are connected afterwards.
 pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
     let mode = body.pointer(MODE).map_or("", text).to_owned();
     let Some(Value::Object(endpoints)) = body.pointer_mut(ENDPOINTS) else {
@@ -122,8 +123,8 @@ pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
     others
 }
 
-/// What was asked for an endpoint, with the driver options that the engine has made of the
-/// container's sysctls.
+/// Returns the requested endpoint settings, with the driver options that the engine derived from
+/// the container's sysctls.
 pub(super) fn with_engine_options(asked: &Value, made: &Value) -> Value {
     let mut asked = Some(asked.clone())
         .filter(Value::is_object)
@@ -141,11 +142,11 @@ fn resolver(network: &Network) -> String {
     subnet.map(|s| s.gateway.clone()).unwrap_or_default()
 }
 
-/// The name servers that [`ask_for_names`] gave an inspected container.
+/// Returns the DNS servers that [`add_cluster_dns`] added to an inspected container.
 pub(super) fn added_servers(container: &Value) -> Vec<&str> {
     let label = container["Config"]["Labels"][LABEL_SERVERS].as_str();
     let dns = &container["HostConfig"]["Dns"];
-    // An image that was made of a container has its labels.
+    // The label alone is not reliable: an image that was committed from a container inherits it.
     let added = label.into_iter().flat_map(|label| label.split(','));
     let added = added
         .enumerate()
@@ -153,16 +154,16 @@ pub(super) fn added_servers(container: &Value) -> Vec<&str> {
     added.map(|(_, server)| server).collect()
 }
 
-/// The address that the settings of an endpoint ask for.
+/// Returns the static address that the settings of an endpoint request.
 ///
 /// # Errors
-/// If they ask for what networks of the cluster do not have.
+/// If the settings request something that cluster networks do not support.
 pub(super) fn address(asked: &Value) -> Result<Option<std::net::Ipv4Addr>, String> {
     let ipam = &asked["IPAMConfig"];
     if !text(&ipam["IPv6Address"]).is_empty() || !texts(&ipam["LinkLocalIPs"]).is_empty() {
         return Err("on networks of the cluster a container has one IPv4 address".to_owned());
     }
-    // Tools that copy a container hand back the one that it was given.
+    // Tools that clone a container pass the MAC address that it was assigned.
     let mac = text(&asked["MacAddress"]);
     if !mac.is_empty() && !mac.starts_with(dataplane::MAC_PREFIX) {
         return Err(dataplane::NO_OWN_MAC.to_owned());
@@ -206,20 +207,20 @@ pub(super) fn connection(
     Ok(json!({"Container": id, "EndpointConfig": settings}))
 }
 
-/// The networks of the cluster that an inspected container is on: the engine's name of each, and
-/// its endpoint.
+/// Returns the endpoints of an inspected container on cluster networks, each with the network's
+/// name in the engine.
 pub(super) fn endpoints(container: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let networks = container.pointer(NETWORKS).and_then(Value::as_object);
     let networks = networks.into_iter().flatten();
     networks.filter(|(name, _)| read_attached_network_name(name).is_some())
 }
 
-/// What was asked for an endpoint.
+/// Returns the attachment request that is stored in an endpoint.
 pub(super) fn wish(endpoint: &Value) -> Option<Wish> {
     serde_json::from_str(endpoint["DriverOpts"][ATTACHMENT_OPTION].as_str()?).ok()
 }
 
-/// Whether a name, an id or its beginning means the network that an engine calls so.
+/// Whether `wanted`, a name, ID or ID prefix, refers to the network with this name in the engine.
 pub(super) fn means(wanted: &str, of_engine: &str) -> bool {
     let is_it = |(name, id): (&str, types::NetworkId)| {
         name == wanted
@@ -228,13 +229,14 @@ pub(super) fn means(wanted: &str, of_engine: &str) -> bool {
     read_attached_network_name(of_engine).is_some_and(is_it)
 }
 
-/// Whether [`show`] may change anything in this JSON. Most lists need not be parsed.
+/// Whether [`restore_client_view`] may change this JSON. Most lists need not be parsed.
 pub(super) fn may_differ(json: &[u8]) -> bool {
     let marks = [overlay::ATTACHED_SUFFIX, LABEL_SERVERS];
     str::from_utf8(json).is_ok_and(|json| marks.iter().any(|mark| json.contains(mark)))
 }
 
-/// Makes an inspection or a row of a list say what its client asked for.
+/// Undoes the proxy's changes in an inspection or a list row, so that the client sees what it
+/// requested.
 pub(super) fn show(container: &mut Value) {
     let added = added_servers(container).len();
     if let Some(Value::Array(servers)) = container.pointer_mut(DNS) {
@@ -268,8 +270,11 @@ pub(super) fn show(container: &mut Value) {
     }
 }
 
-/// Our own `connect` gave a new container its short id as an alias. Compose would take that for a
-/// sign that it has connected it already, and leave `compose run` the service's alias.
+/// Restores the requested aliases and address of an endpoint.
+///
+/// The proxy's `connect` gives a new container its short ID as an alias, which is hidden here.
+/// Compose would conclude that it has already connected the container, and `compose run` would keep
+/// the service's alias.
 fn show_wish(endpoint: &mut Value, is_new: bool) {
     let Some(wish) = wish(endpoint) else { return };
     remove(endpoint.get_mut("DriverOpts"), ATTACHMENT_OPTION);
@@ -283,7 +288,8 @@ fn show_wish(endpoint: &mut Value, is_new: bool) {
     }
 }
 
-/// The query of a list, if it filters by networks: with the engine's names for them added.
+/// Adds the engine's network names to the `network` filter of a query. Returns `None` if it has no
+/// such filter.
 pub(super) fn filter(query: &str, known: &TaskNetworks) -> Option<String> {
     let mut pairs: Vec<_> = form_urlencoded::parse(query.as_bytes())
         .into_owned()

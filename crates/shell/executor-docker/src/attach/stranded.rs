@@ -1,5 +1,7 @@
-//! Containers that the cluster's absence concerns. An engine tries a restart once: if that fails
-//! because this process or the managers are not there, as after a boot, it is made up for here.
+//! Handles attached containers when the cluster is unavailable, or the node leaves it.
+//!
+//! The engine attempts a restart only once. If that fails because the daemon or the managers are
+//! unavailable, as after a boot, the container is *stranded*, and this module starts it later.
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State};
 use bollard::query_parameters::ListContainersOptionsBuilder;
@@ -13,10 +15,10 @@ use super::proxy::Failure;
 use super::rewrite::text;
 use super::{Attachments, Proxy, id_of, resolv};
 
-/// Lets the engine record a failure, and paces the tries.
+/// The delay before each attempt, which also lets the engine record the failure.
 const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// All containers that name a network of the cluster, with the engine's names of those.
+/// Lists the containers on cluster networks, with the names of those networks in the engine.
 async fn attached(proxy: &Proxy) -> Option<Vec<(ContainerSummary, Vec<String>)>> {
     let all = ListContainersOptionsBuilder::default().all(true).build();
     let rows = proxy
@@ -43,7 +45,7 @@ fn is_stranded(container: &Value) -> bool {
     is_ours && !["", "no"].contains(&policy)
 }
 
-/// Starts them with each new session, and after each start that failed so.
+/// Starts stranded containers after each new session, and after each start that failed temporarily.
 pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
     loop {
         attachments.stranded.notified().await;
@@ -54,14 +56,14 @@ pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
     }
 }
 
-/// Returns whether the engine has answered for each.
+/// Returns whether no container needs another attempt.
 async fn start_all(proxy: &Proxy) -> bool {
     let Some(rows) = attached(proxy).await else {
         return false;
     };
     let mut is_done = true;
     for (row, _) in rows {
-        // A busy engine may not have given the restart up yet.
+        // A busy engine may still show the container as restarting.
         if matches!(row.state, Some(State::EXITED | State::RESTARTING)) {
             is_done &= start(proxy, id_of(&row)).await;
         }
@@ -69,7 +71,8 @@ async fn start_all(proxy: &Proxy) -> bool {
     is_done
 }
 
-/// Starts one if it is stranded; returns whether that is settled. Its state says why a start fails.
+/// Starts a container if it is stranded. Returns `false` if it needs another attempt. The engine
+/// records a failed start in the container's state.
 async fn start(proxy: &Proxy, id: &str) -> bool {
     let answer = match proxy.inspect(id).await {
         Ok(container) if !is_stranded(&container) => return true,
@@ -83,7 +86,7 @@ async fn start(proxy: &Proxy, id: &str) -> bool {
     !matches!(answer, Err(Failure::Silent(_)))
 }
 
-/// Takes all containers off the networks of the cluster: the node leaves. They run on.
+/// Disconnects all containers from cluster networks when the node leaves. They keep running.
 pub(crate) async fn disconnect_all(proxy: &Proxy) {
     for (row, networks) in attached(proxy).await.unwrap_or_default() {
         let id = id_of(&row);

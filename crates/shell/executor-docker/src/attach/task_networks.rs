@@ -15,7 +15,7 @@ use crate::LABEL_NETWORK_ID;
 pub(super) struct TaskNetworks(BTreeMap<String, (String, String)>);
 
 impl TaskNetworks {
-    /// From the engine's list of networks.
+    /// Builds the map from the engine's list of networks.
     pub(super) fn of(list: &Value) -> Self {
         let known = |network: &Value| {
             let (of_engine, id) = (text(&network["Name"]), &network["Labels"][LABEL_NETWORK_ID]);
@@ -37,7 +37,7 @@ impl TaskNetworks {
         str::from_utf8(json).is_ok_and(|json| json.contains(executor::LABEL_TASK_ID))
     }
 
-    /// The engine's names for what a client calls a network: a name, an id or its beginning.
+    /// Returns the engine's names for the networks that match a name, ID or ID prefix.
     pub(super) fn meant(&self, wanted: &str) -> Vec<&str> {
         let is_meant = |(name, id): &(String, String)| {
             name == wanted || (wanted.len() >= SHORT_ID_LEN && id.starts_with(wanted))
@@ -46,7 +46,7 @@ impl TaskNetworks {
         meant.map(|(of_engine, _)| of_engine.as_str()).collect()
     }
 
-    /// Renames them in an inspection or a row of a list.
+    /// Renames the networks in an inspection or a list row.
     pub(super) fn show(&self, container: &mut Value) {
         if let Some(mode) = container.pointer_mut("/HostConfig/NetworkMode")
             && let Some((name, _)) = self.0.get(text(mode))

@@ -17,7 +17,7 @@ use super::follow::follow_told;
 use crate::engine::Engine;
 use crate::networks::Networks;
 
-/// Where names are resolved on the network.
+/// The network's DNS server.
 const RESOLVER: &str = "10.9.0.1";
 
 fn network() -> Arc<Network> {
@@ -64,7 +64,7 @@ fn container(n: u8) -> Container {
     }
 }
 
-/// Managers that keep records, tell the node of them, and report each call to the test.
+/// Fake managers that store records, publish them to the node, and report each call to the test.
 #[derive(Debug)]
 struct Managers {
     /// Endpoints with the names of their containers.
@@ -179,13 +179,13 @@ impl Node {
             .wait_until("a stream of events", Model::has_listeners);
     }
 
-    /// Asserts what managers are asked next, so any other call before it fails the test.
+    /// Asserts the next call to the managers, so any other call before it fails the test.
     #[track_caller]
     fn expect(&self, call: &str) {
         assert_eq!(self.calls.recv_timeout(DEADLINE).as_deref(), Ok(call));
     }
 
-    /// What the engine asks of the driver when container `cN` starts.
+    /// Calls the driver as the engine does when container `cN` starts.
     fn begin(&self, n: u8) {
         let (endpoint, option) = (format!("e{n}"), option(n));
         let begun = self.networks.attachments.begin(&endpoint, &option);
@@ -214,7 +214,8 @@ fn a_container_that_is_still_listed_under_its_old_name_gets_the_new_one() {
 #[test]
 fn a_failed_inspection_is_repeated_and_does_not_hold_up_other_containers() {
     let node = Node::new(vec![container(1), container(2)]);
-    // More than the node asks for without a pause: each change of its records makes it look.
+    // Inject more faults than the node retries without a delay: each change of its records triggers
+    // a reconciliation.
     for _ in 0..2 {
         node.engine.refuse("GET /containers/c1/json", 500, "busy");
         node.engine.lose_answer("GET /containers/c1/json");

@@ -1,4 +1,4 @@
-//! Where an image comes from: the managers, or its registry with one login or the other.
+//! Chooses the source of an image (the managers or its registry) and the credentials.
 
 use std::time::Duration;
 
@@ -46,9 +46,9 @@ impl Images {
         }
     }
 
-    /// Gets an image that is not on the node, and returns its name in the engine. If the pull fails
-    /// or is slow, that is the managers' copy where they have one. `failure` is the outcome of a
-    /// pull that was just tried.
+    /// Fetches a missing image, and returns its name in the engine. If the pull fails or is slow,
+    /// uses the managers' copy if there is one. `failure` is the error of a pull that was just
+    /// attempted.
     pub(crate) async fn fetch_or_copy(
         &self,
         engine: &Engine,

@@ -1,7 +1,7 @@
-//! Why a container ended, and that it stays so.
+//! Determines why a container exited, and keeps it from running again.
 //!
-//! The engine keeps only the exit code, and a program that is told to stop ends with 0 like one
-//! whose work is done.
+//! The engine stores only the exit code, and a program that was stopped exits with 0 just like one
+//! that finished its work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use crate::engine::{is_conflict, is_not_found};
 use crate::inspect::{self, Phase, task_of};
 use crate::time;
 
-/// How long after its end the engine may tell that it stopped a container.
+/// How long after the exit the engine's `stop` event may arrive.
 const STOP_EVENT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Least time between two looks for containers that run again.
+/// The minimum interval between checks for restarted containers.
 const LIST_PAUSE: Duration = Duration::from_millis(500);
 
 impl Lifecycle {
-    /// Notes that a container is about to be stopped for its health check, which may pass again
-    /// before it has ended.
+    /// Records that a container is about to be stopped as unhealthy, because its health check may
+    /// pass again before it exits.
     pub(super) async fn note_unhealthy(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
         let inspect = self.inspect(&entry.container().unwrap_or_default()).await?;
@@ -39,7 +39,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// An end as the engine tells it, with the cause that is known here.
+    /// Refines the cause of an exit with what this process has observed.
     pub(super) async fn explained(&self, task: TaskId, mut exit: Exit) -> Result<Exit, ExecError> {
         let seen = self.tasks.entry(task).seen().clone();
         if let Some(output) = seen.unhealthy.or_else(|| self.files.unhealthy(task)) {
@@ -56,7 +56,7 @@ impl Lifecycle {
         Ok(exit)
     }
 
-    /// Whether the signal before an end was part of a stop. The engine tells just after the end.
+    /// Whether the signal before an exit was part of a stop. The event follows the exit.
     async fn was_stopped(&self, task: TaskId, ended: Timestamp) -> bool {
         let entry = self.tasks.entry(task);
         let mut nudges = entry.subscribe();
@@ -64,8 +64,8 @@ impl Lifecycle {
         timeout(STOP_EVENT_TIME_MAX, told).await.is_ok()
     }
 
-    /// The last start that no container outlived: that of the engine, which makes its default
-    /// network anew then, or with `live-restore` that of the machine.
+    /// Returns the time of the last restart that stopped all containers: that of the engine, which
+    /// recreates its default network then, or with `live-restore` that of the machine.
     async fn last_restart(&self) -> Result<Timestamp, ExecError> {
         let boot = self.engine.address.is_local().then(boot_time).flatten();
         let boot = boot.unwrap_or_default();
@@ -83,7 +83,7 @@ impl Lifecycle {
         }
     }
 
-    /// Notes that a task has ended for good; `nudges` are those since that was seen.
+    /// Marks a task as terminated. `changes` has the notifications since its exit was observed.
     pub(super) fn close(&self, task: TaskId, nudges: &watch::Receiver<u64>) {
         self.tasks.entry(task).seen().is_over = true;
         if nudges.has_changed().unwrap_or_default() {
@@ -93,8 +93,8 @@ impl Lifecycle {
         self.clear_files(task);
     }
 
-    /// Kills the containers of ended tasks that somebody starts again, for ever. There is no grace
-    /// period: the next task of the slot may be using the same volumes.
+    /// Kills the containers of terminated tasks whenever someone restarts them. Never returns.
+    /// There is no grace period, because the next task of the slot may be using the same volumes.
     pub(crate) async fn kill_revived(self: Arc<Self>) {
         loop {
             let _due = timeout(RECHECK_INTERVAL, self.tasks.revived.notified()).await;
@@ -104,7 +104,7 @@ impl Lifecycle {
             if !self.kill_all_revived().await {
                 self.tasks.revived.notify_one();
             }
-            // Many tasks that end together cost few lists.
+            // The delay batches tasks that exit together.
             tokio::time::sleep(LIST_PAUSE).await;
         }
     }
@@ -123,7 +123,7 @@ impl Lifecycle {
                     "killed a container whose task had ended; restart tasks with \
                      `swarmctl service update --force`"
                 ),
-                // The list may be from before its end.
+                // The container has exited since it was listed.
                 Ok(Err(error)) if is_not_found(&error) || is_conflict(&error) => {}
                 Ok(Err(_)) | Err(_) => is_done = false,
             }
@@ -131,7 +131,8 @@ impl Lifecycle {
         is_done
     }
 
-    /// An image committed from a task's container has its labels, so id or name must fit as well.
+    /// Whether this is a running container of a terminated task. An image that was committed from a
+    /// task's container inherits its labels, so the ID or name must match too.
     fn is_revived(&self, container: &ContainerSummary) -> bool {
         let Some(entry) = task_of(container).and_then(|task| self.tasks.get(task)) else {
             return false;

@@ -12,8 +12,8 @@ impl Lifecycle {
         Ok(listed.iter().filter_map(described).collect())
     }
 
-    /// The container stays with its volumes: it tells whose they are, and protects them from
-    /// `docker volume prune`.
+    /// Keeps a container that has anonymous volumes. It identifies their owner, and protects them
+    /// from `docker volume prune`.
     pub(crate) async fn remove_keeping_data(&self, task: TaskId) -> Result<(), ExecError> {
         let listed = self.listed(task).await?;
         let Some(container) = listed.filter(has_anonymous_data) else {

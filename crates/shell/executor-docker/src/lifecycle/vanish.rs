@@ -14,7 +14,7 @@ use types::task::ContainerStatus;
 use super::{Lifecycle, RECHECK_INTERVAL, nudged};
 use crate::tasks::Entry;
 
-/// Time between two looks at a process while the engine's events cannot be relied on.
+/// The interval between checks of a process while the engine's events are unreliable.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long the engine may take to answer a ping. With socket activation, calls to an engine that
@@ -22,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Lifecycle {
-    /// Notes the process of a running container if this process can see it. With the engine on
-    /// another machine or in another PID namespace, the number means some other process here.
+    /// Records the process of a running container if it is visible. If the engine is on another
+    /// machine or in another PID namespace, the ID refers to an unrelated process.
     pub(super) fn note_process(&self, entry: &Entry, container: &ContainerStatus) {
         let is_visible = || {
             let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", container.pid));

@@ -1,4 +1,4 @@
-//! Resources, security and name service of a container.
+//! The resource, security, hosts and logging settings of a container.
 
 use bollard::models::{HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, ResourcesUlimits};
 use executor::{ExecError, TaskRun};
@@ -48,7 +48,7 @@ pub(super) fn isolation(isolation: Isolation) -> Option<HostConfigIsolationEnum>
     }
 }
 
-/// The lines of a hosts file, `IP name [name…]`, as the engine wants them: `name:IP`.
+/// Converts hosts file lines, `IP name [name…]`, to the engine's form, `name:IP`.
 pub(super) fn extra_hosts(lines: &[String]) -> Result<Vec<String>, ExecError> {
     let mut hosts = Vec::new();
     for line in lines {
@@ -121,7 +121,8 @@ pub(super) fn log_config(run: &TaskRun) -> Option<HostConfigLogConfig> {
     })
 }
 
-/// The log rotation of a new cluster must not divert logs from where an administrator sends them.
+/// Drops the cluster's default log rotation if the engine is configured with a different log
+/// driver.
 pub(crate) fn keep_log_driver(
     body: &mut bollard::models::ContainerCreateBody,
     run: &TaskRun,

@@ -13,10 +13,10 @@ use super::{map, some, text};
 use crate::engine::ApiVersion;
 use crate::files::PlacedFile;
 
-/// First API with a path within a volume.
+/// The first API version with volume subpaths.
 const API_SUBPATH: ApiVersion = ApiVersion(1, 45);
 
-/// First API in which read-only may be forced upon submounts.
+/// The first API version with forced recursive read-only mounts.
 const API_READONLY_RECURSIVE: ApiVersion = ApiVersion(1, 44);
 
 /// Adds the mounts of the spec and the task's files.
@@ -31,7 +31,8 @@ pub(super) fn add(
     for mount in &spec.mounts {
         check(mount, api)?;
         match mount.kind {
-            // The structured form of these needs a newer API; the text form is as old as Docker.
+            // The structured form of these options needs a newer API; all engines accept the text
+            // form.
             MountKind::Tmpfs if has_options(mount) => {
                 let tmpfs = host.tmpfs.get_or_insert_default();
                 tmpfs.insert(mount.target.clone(), tmpfs_text(mount));
@@ -43,8 +44,8 @@ pub(super) fn add(
         }
     }
     for file in files {
-        // An engine that does not see the agent's files refuses the structured form; for the text
-        // form it makes a directory in place of each.
+        // Prefer the structured form. An engine that cannot see the agent's files rejects it,
+        // whereas for the text form it creates a directory in place of each file.
         match file_bind(file).filter(|_| has_selinux) {
             Some(bind) => host.binds.get_or_insert_default().push(bind),
             None => mounts.push(file_mount(file)),
@@ -125,8 +126,8 @@ fn tmpfs_text(mount: &Mount) -> String {
     parts.join(",")
 }
 
-/// Options as an engine takes them for a container, from the form that they have in the spec of a
-/// service: lists in JSON (moby's `convertMount`), or the same text.
+/// Converts the tmpfs options of a service spec to those of a container. The spec has either JSON
+/// lists (moby's `convertMount`) or the same text.
 fn tmpfs_words(text: &str) -> String {
     let listed = serde_json::from_str::<Vec<Vec<String>>>(text);
     let joined = |list: Vec<Vec<String>>| {
@@ -215,8 +216,8 @@ fn tmpfs_options(tmpfs: &TmpfsOptions) -> MountTmpfsOptions {
     }
 }
 
-/// The text form of a file's mount: only that can tell the engine to label the file, without
-/// which the container may not read it under SELinux. `None` for paths that it cannot hold.
+/// Returns the text form of a file's mount, or `None` if a path cannot be expressed in it. Only
+/// this form makes the engine relabel the file, which SELinux requires.
 fn file_bind(file: &PlacedFile) -> Option<String> {
     let (source, target) = (file.source.to_str()?, &file.target);
     let is_plain = !source.contains(':') && !target.contains(':');

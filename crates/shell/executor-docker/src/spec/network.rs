@@ -49,18 +49,17 @@ pub(crate) fn port_key(port: &PortConfig) -> String {
     format!("{}/{}", port.target_port, port.protocol.name())
 }
 
-/// A container's place on a network of the cluster.
+/// A container's endpoint on a cluster network.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Endpoint {
-    /// What the engine calls the network.
+    /// The network's name in the engine.
     pub(crate) name: String,
-    /// The network.
     pub(crate) network: Arc<Network>,
-    /// What its driver is told.
+    /// The settings that the engine passes to the driver.
     pub(crate) settings: EndpointSettings,
 }
 
-/// The places of a task on networks of the cluster, in the order of its spec.
+/// Returns the endpoints of a task on cluster networks, in the order of its spec.
 ///
 /// # Errors
 ///
@@ -107,7 +106,7 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
     of_cluster.map(endpoint).collect()
 }
 
-/// What the spec of a task sets for its interface on a network.
+/// Returns the sysctls of a task's interface on a network.
 fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
     let names = [
         network.id.to_string(),
@@ -137,8 +136,7 @@ pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_
     }
 }
 
-/// Has a container ask for names where the tasks of its first network do. Servers of its own come
-/// next.
+/// Puts the DNS server of a container's first network before its own servers.
 pub(super) fn ask_for_names(host: &mut HostConfig, endpoints: &[Endpoint]) {
     let subnet = endpoints
         .first()
@@ -157,7 +155,7 @@ pub(super) fn add(
 ) -> Result<(), ExecError> {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
     for port in ports {
-        // An empty text lets the engine choose.
+        // An empty string lets the engine choose the port.
         let number = Some(port.published_port).filter(|number| *number != 0);
         let binding = PortBinding {
             host_ip: None,
@@ -171,8 +169,8 @@ pub(super) fn add(
     Ok(())
 }
 
-/// The network that the container is made on: the first of the cluster's, or the engine's own that
-/// the task asks for, if any.
+/// Returns the network to create the container on: its first cluster network, or else the
+/// predefined network that the task requests, if any.
 fn network_mode(run: &TaskRun) -> Result<Option<String>, ExecError> {
     if let Some(first) = endpoints(run)?.into_iter().next() {
         return Ok(Some(first.name));

@@ -12,7 +12,7 @@ use super::{some, text};
 /// The engine's device driver for CDI names.
 const CDI_DRIVER: &str = "cdi";
 
-/// The options of a container, whatever the managers have checked.
+/// Reads the run options of a container, and checks them independently of the managers.
 ///
 /// # Errors
 ///
@@ -35,7 +35,7 @@ pub(crate) fn add(
     let RunOptions {
         privileged, devices, device_cgroup_rules, gpus, security, pid, ipc, uts, userns, cgroupns,
         shm_bytes, cpu_shares, cpuset, domainname, runtime,
-        // When the image is pulled and the container is created.
+        // Applied when the image is pulled and the container is created.
         platform: _, pull: _,
     } = options.clone();
     body.domainname = domainname;

@@ -1,4 +1,4 @@
-//! An engine that only talks, for what a real one cannot be made to say.
+//! A stub engine with scripted responses, for cases that a real engine cannot be made to produce.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,10 +16,10 @@ use crate::support::{TestNode, head, serve_each};
 /// Status and body for a call like `GET /containers/json`; `None` leaves it without an answer.
 type Answer = dyn Fn(&str) -> Option<(u16, String)> + Send + Sync;
 
-/// The status of an engine that ends while it is asked.
+/// A pseudo status that closes the connection without a response.
 pub(crate) const HANGS_UP: u16 = 0;
 
-/// What follows a call in the list of calls once its asker gave it up.
+/// The suffix of a recorded call that the client canceled.
 const GIVEN_UP: &str = " given up";
 
 /// Serves on a socket of its own until it is dropped.
@@ -30,13 +30,13 @@ pub(crate) struct FakeEngine {
     _server: JoinSet<()>,
 }
 
-/// What all connections share.
+/// The state that all connections share.
 struct Mind {
     answer: Box<Answer>,
     calls: watch::Sender<Vec<String>>,
-    /// Logins for registries, as they came.
+    /// The registry credentials that were received.
     logins: Mutex<Vec<String>>,
-    /// It speaks API 1.this and no other.
+    /// The minor version of the only API that the stub supports.
     api_minor: AtomicUsize,
 }
 
@@ -63,7 +63,7 @@ impl FakeEngine {
         }
     }
 
-    /// What an executor needs to take this for the engine.
+    /// Returns an executor configuration for this stub.
     pub(crate) fn config(&self, node: &TestNode) -> DockerConfig {
         DockerConfig {
             address: EngineAddress::Unix(self.dir.path().join("engine.sock")),
@@ -71,19 +71,19 @@ impl FakeEngine {
         }
     }
 
-    /// An executor that takes this for the engine.
+    /// Returns an executor that is connected to this stub.
     pub(crate) async fn executor(&self, node: &TestNode) -> DockerExecutor {
         DockerExecutor::connect(self.config(node), &LazyPlane::default())
             .await
             .unwrap()
     }
 
-    /// Goes on as an engine of another version.
+    /// Changes the API version.
     pub(crate) fn upgrade(&self, api_minor: usize) {
         self.mind.api_minor.store(api_minor, Ordering::Relaxed);
     }
 
-    /// How often something was asked.
+    /// Returns how often a call was received.
     pub(crate) fn count(&self, call: &str) -> usize {
         self.mind
             .calls
@@ -93,30 +93,30 @@ impl FakeEngine {
             .count()
     }
 
-    /// The logins for registries that came with the calls.
+    /// Returns the registry credentials that were received.
     pub(crate) fn logins(&self) -> Vec<String> {
         self.mind.logins.lock().unwrap().clone()
     }
 
-    /// All that was asked, in its order.
+    /// Returns all calls in order.
     pub(crate) fn calls(&self) -> Vec<String> {
         self.mind.calls.borrow().clone()
     }
 
-    /// Waits until something was asked so often.
+    /// Waits until a call has been received `count` times.
     pub(crate) async fn until(&self, call: &str, count: usize) {
         let mut calls = self.mind.calls.subscribe();
         let often = |calls: &Vec<String>| calls.iter().filter(|c| *c == call).count() >= count;
         calls.wait_for(often).await.unwrap();
     }
 
-    /// Waits until whoever asked something hung up without an answer.
+    /// Waits until the client cancels a call.
     pub(crate) async fn until_given_up(&self, call: &str) {
         self.until(&format!("{call}{GIVEN_UP}"), 1).await;
     }
 }
 
-/// One call for each connection.
+/// Serves one request on a connection.
 async fn serve(stream: UnixStream, mind: Arc<Mind>) {
     let mut stream = BufReader::new(stream);
     let Some(head) = head(&mut stream).await else {
@@ -144,7 +144,7 @@ async fn serve(stream: UnixStream, mind: Arc<Mind>) {
     };
     mind.calls.send_modify(|calls| calls.push(call.clone()));
     let Some((status, body)) = answer else {
-        // However that ends, the asker is gone.
+        // Both an error and the end of the stream mean that the client has disconnected.
         let _ = stream.read_to_end(&mut Vec::new()).await;
         let given_up = format!("{call}{GIVEN_UP}");
         return mind.calls.send_modify(|calls| calls.push(given_up));
@@ -157,11 +157,11 @@ async fn serve(stream: UnixStream, mind: Arc<Mind>) {
         "HTTP/1.1 {status} Said\r\nContent-Type: application/json\r\nConnection: close\r\n\
          Content-Length: {length}\r\n\r\n{body}"
     );
-    // Whoever asked may have gone away.
+    // The client may have disconnected.
     let _ = stream.write_all(text.as_bytes()).await;
 }
 
-/// What an engine says to a client of a version that it does not speak.
+/// Returns an engine's response to an unsupported API version.
 pub(crate) fn refusal(version: &str) -> (u16, String) {
     let why = format!(r#"{{"message":"client version {version} is too old"}}"#);
     (400, why)

@@ -1,5 +1,5 @@
-//! The Docker executor against the machine's own engine. Skipped, with the reason printed, where
-//! there is none; a failure there if `CI` is set.
+//! Tests the Docker executor against the local engine. Without an engine, the tests are skipped, or
+//! fail if `CI` is set.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -261,7 +261,7 @@ async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
         file(FileKind::Config, "conf", "setting\n", "0"),
     ];
     let files = |run: &TaskRun| node.files_dir.join(run.id().to_string());
-    // As an agent does first: it tells whether the files need labels.
+    // Describe first, as the agent does. That determines whether the files need SELinux labels.
     within(executor.describe()).await.unwrap();
     within(executor.prepare(&run)).await.unwrap();
     assert!(files(&run).exists());
@@ -404,7 +404,7 @@ async fn a_container_removed_behind_our_back_is_lost() {
     assert!(matches!(found[0].state, FoundState::Running(_)));
     docker(&["rm", "-f", &started.container.container_id]).unwrap();
     let exit = within(wait).await.unwrap().unwrap();
-    // The engine kills first; whoever looks between kill and removal sees the kill.
+    // The engine kills the container first, so an inspection before the removal sees the kill.
     assert!(exit.cause == ExitCause::Lost || exit.code == 137, "{exit}");
 }
 
@@ -477,7 +477,7 @@ async fn an_end_while_the_engine_was_out_of_reach_is_seen_when_it_is_back() {
 const INSPECT: &str = "GET /containers/c1/json";
 const PULL: &str = "POST /images/create";
 
-/// What an engine says that lost the layer of a container in a power cut.
+/// Returns an engine that lost the layer of a container in a power cut.
 fn broken(state: &str, status: &str, task: TaskId) -> FakeEngine {
     let list = format!(
         r#"[{{"Id":"c1","State":"{state}","Status":"{status}",
@@ -544,7 +544,7 @@ async fn the_kill_of_an_ended_tasks_container_is_repeated_soon_if_it_fails() {
     within(executor.adopt(node.id)).await.unwrap();
     within(executor.wait(task)).await.unwrap();
     *state.lock().unwrap() = "running";
-    // This engine sends no events, so the look of each minute has to find it.
+    // This engine sends no events, so the periodic check has to find the container.
     let began = std::time::Instant::now();
     while engine.count(KILL) == 0 {
         assert!(began.elapsed() < DEADLINE, "{:?}", engine.calls());
@@ -593,7 +593,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
         plugin("vieux/sshfs:latest", "docker.volumedriver/1.0", false),
     ];
     let mut plugins = serde_json::to_value(&plugins).unwrap();
-    // As the engine lists a variable without a value, which bollard does not know.
+    // The engine lists a variable without a value like this, and bollard rejects it.
     let variable = r#"{"Name":"DEBUG","Description":"","Settable":null,"Value":null}"#;
     let variable: serde_json::Value = serde_json::from_str(variable).unwrap();
     plugins[1]["Config"]["Env"] = vec![variable].into();
@@ -611,7 +611,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
         kind: "Log".into(),
         name: "loki:latest".into(),
     };
-    // What the machine's networks can do is not the engine's doing.
+    // The network plugins depend on the machine, not on the engine.
     let is_own = |plugin: &PluginDescription| plugin.name.starts_with("swarmd");
     let offered = described.engine.plugins.into_iter();
     let offered: Vec<_> = offered.filter(|plugin| !is_own(plugin)).collect();
@@ -626,18 +626,18 @@ async fn drivers_of_enabled_plugins_are_offered() {
     );
 }
 
-/// An answer with which a container was created.
+/// Returns the response to a successful creation.
 fn created(id: &str) -> Option<(u16, String)> {
     Some((201, format!(r#"{{"Id":"{id}","Warnings":[]}}"#)))
 }
 
-/// What an engine says of a container that runs.
+/// Returns the inspection of a running container.
 fn running(id: &str) -> Option<(u16, String)> {
     let body = format!(r#"{{"Id":"{id}","State":{{"Status":"running"}}}}"#);
     Some((200, body))
 }
 
-/// Lets time pass at once for all that wait by the clock.
+/// Advances the runtime's clock.
 async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
@@ -671,7 +671,7 @@ async fn an_engine_that_was_upgraded_is_known_as_what_it_is() {
     let error = within(executor.prepare(&run)).await.unwrap_err();
     assert!(error.to_string().contains("needs Docker 26"), "{error}");
     engine.upgrade(45);
-    // The next may have asked for the version before.
+    // The next stream may have negotiated its version before the upgrade.
     let follows = engine.count("GET /events") + 2;
     within(engine.until("GET /events", follows)).await;
     within(executor.describe()).await.unwrap();
@@ -751,7 +751,7 @@ const STOP: &str = "POST /containers/c1/stop";
 const KILL: &str = "POST /containers/c1/kill";
 const RUNNING: &str = r#"{"Id":"c1","State":{"Status":"running"}}"#;
 
-/// An engine with a container that stays as it is, whatever is done to it.
+/// Returns an engine with a container whose state never changes.
 fn immortal(task: TaskId, inspect: &str, kill: Option<(u16, String)>) -> FakeEngine {
     let inspect = inspect.to_owned();
     let list =
@@ -823,7 +823,7 @@ async fn a_stop_is_not_given_up_within_a_long_grace_period() {
     skip(Duration::from_secs(3600)).await;
     let given_up = tokio::time::timeout(Duration::from_millis(300), engine.until_given_up(STOP));
     assert!(given_up.await.is_err(), "the engine would kill it");
-    // Whoever does give it up is seen.
+    // Verify that the stub does detect a canceled call.
     stop.abort();
     within(engine.until_given_up(STOP)).await;
 }
@@ -886,7 +886,7 @@ async fn a_container_that_ends_before_it_is_healthy_has_not_started() {
         })
     };
     let run = node.run(|_| {});
-    // As the engine leaves it when it no longer checks.
+    // The engine reports this state once it has stopped checking.
     let checked = with_health(r#","Health":{"Status":"unhealthy","FailingStreak":1}"#);
     let executor = checked.executor(&node).await;
     within(executor.prepare(&run)).await.unwrap();
@@ -929,7 +929,7 @@ async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_nam
     let refused = within(executor.resolve("private", &nobody)).await;
     assert_eq!(refused.unwrap_err().to_string(), "not logged in");
 
-    // These characters become `+` and `/` in the alphabet that engines do not read.
+    // These characters become `+` and `/` in standard base64, which engines do not accept.
     let json = r#"{"username":"u","password":"~~~???>>>"}"#;
     let login = PullOptions {
         registry_auth: URL_SAFE.encode(json),

@@ -1,4 +1,4 @@
-//! A registry with one image, on loopback, where engines ask without TLS.
+//! A registry with one image. It listens on loopback, where engines do not require TLS.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -26,7 +26,7 @@ enum Fault {
     None,
     /// It answers requests for manifests with this status.
     Status(u16),
-    /// It never sends a layer; with whether one was asked for.
+    /// It never sends a layer. The flag is set once one has been requested.
     Stalls(bool),
 }
 
@@ -108,7 +108,7 @@ fn content(layer: Vec<u8>) -> Content {
     content
 }
 
-/// One call for each connection.
+/// Serves one request on a connection.
 async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>, fault: watch::Sender<Fault>) {
     let mut stream = BufReader::new(stream);
     let Some(head) = head(&mut stream).await else {
@@ -135,7 +135,7 @@ async fn serve(stream: TcpStream, content: Arc<Mutex<Content>>, fault: watch::Se
         "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {length}\r\n\
          Docker-Content-Digest: {digest}\r\nConnection: close\r\n\r\n"
     );
-    // Whoever asked may have gone away.
+    // The client may have disconnected.
     let _ = stream.write_all(head.as_bytes()).await;
     if method == "GET" {
         let _ = stream.write_all(&bytes).await;

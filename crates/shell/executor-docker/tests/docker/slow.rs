@@ -1,4 +1,4 @@
-//! Engines and registries that are slow, busy or away.
+//! Engines and registries that are slow, busy or unreachable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

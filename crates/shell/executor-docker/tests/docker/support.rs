@@ -1,4 +1,4 @@
-//! A real engine for tests: the machine's own, with an image made of a static busybox.
+//! Test fixtures for the local engine, with an image that is built from a static busybox.
 
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -84,7 +84,7 @@ pub(crate) fn root_file_system() -> Result<Vec<u8>, String> {
     Ok(tar.map_err(|e| e.to_string())?.stdout)
 }
 
-/// Runs the docker command; its output, or what it complained about.
+/// Runs `docker`, and returns its output or its error message.
 pub(crate) fn docker(args: &[&str]) -> Result<String, String> {
     let output = Command::new("docker")
         .args(args)
@@ -96,7 +96,7 @@ pub(crate) fn docker(args: &[&str]) -> Result<String, String> {
     Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-/// A node of the test; its containers and files go with it.
+/// A test node. Dropping it removes its containers and files.
 pub(crate) struct TestNode {
     pub id: NodeId,
     pub files_dir: PathBuf,
@@ -178,7 +178,7 @@ pub(crate) async fn output(executor: &dyn Executor, run: &TaskRun) -> String {
     text
 }
 
-/// Serves every connection that `accept` gives, each by itself. Dropping the set ends them all.
+/// Serves each accepted connection in its own task. Dropping the set closes them all.
 pub(crate) fn serve_each<S, F>(
     mut accept: impl FnMut(&mut Context<'_>) -> Poll<io::Result<S>> + Send + 'static,
     serve: impl Fn(S) -> F + Send + 'static,
@@ -209,7 +209,7 @@ pub(crate) async fn head(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<Str
     Some(head)
 }
 
-/// A socket in front of the engine's that can be cut, as a restart of the engine cuts it.
+/// A relay to the engine's socket that can be cut to simulate a restart of the engine.
 pub(crate) struct Relay {
     socket: PathBuf,
     // Dropped with the relay, and with it every connection.

@@ -9,7 +9,7 @@ use crate::{run_to_end, within};
 
 const MUST_EXIST: &str = "swarm.volume.must-exist";
 
-/// The name of a volume of the test, which is removed with it.
+/// The name of a test volume. Dropping it removes the volume.
 struct Volume(String);
 
 impl Drop for Volume {
@@ -64,7 +64,7 @@ async fn a_volume_that_must_exist_is_awaited_and_never_created() {
     assert!(why.ends_with("create it on this node"), "{why}");
     assert!(docker(&["volume", "inspect", name]).is_err());
 
-    // Both go while the task waits for its turn to start.
+    // The container and the volume are removed while the task waits to start.
     docker(&["volume", "create", name]).unwrap();
     within(executor.prepare(&claimed)).await.unwrap();
     let container = types::naming::task_name(&claimed.task);

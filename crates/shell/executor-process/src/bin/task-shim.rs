@@ -1,5 +1,5 @@
-//! The shim as a program of its own, for tests and for nodes that want it small. `swarmd` has the
-//! same as a hidden subcommand.
+//! The shim as a separate program, for tests and for nodes that need a small one. `swarmd` has the
+//! same code as a hidden subcommand.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -8,13 +8,13 @@ use executor::{ExecError, LogChunk, LogOptions, LogStream};
 use crate::logfile::LogReader;
 use crate::record::{Stage, TaskDir};
 
-/// Chunks read at a time before they are handed on.
+/// The number of chunks that are read in one batch.
 const BATCH_CHUNKS: usize = 64;
 
-/// How often a follower looks for more.
+/// The polling interval when logs are followed.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The output of a task.
+/// Streams the logs of a task.
 pub(super) fn open(dir: TaskDir, options: LogOptions) -> LogStream {
     let (sender, stream) = LogStream::channel();
     tokio::spawn(async move {
@@ -26,7 +26,7 @@ pub(super) fn open(dir: TaskDir, options: LogOptions) -> LogStream {
         {
             Ok(skip) => skip,
             Err(error) => {
-                // A reader that is gone needs no reason.
+                // The reader may have disconnected.
                 let _ = sender.send(Err(error)).await;
                 return;
             }
@@ -80,7 +80,7 @@ struct Batch {
 
 impl Cursor {
     fn batch(mut self) -> io::Result<(Self, Batch)> {
-        // Asked before reading: output precedes the end.
+        // Check before reading, so that no output from just before the exit is missed.
         let has_ended = !self.options.follow || has_ended(&self.dir)?;
         let mut chunks = Vec::new();
         while chunks.len() < BATCH_CHUNKS {

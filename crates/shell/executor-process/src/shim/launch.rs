@@ -1,4 +1,4 @@
-//! The shim's second stage: takes on what the command shall have, then becomes the command.
+//! The shim's second stage: applies the command's process settings, and then executes it.
 
 use std::fs;
 use std::io::{self, Write};
@@ -11,19 +11,19 @@ use nix::unistd::dup2_stdin;
 use super::read_launch;
 use crate::record::TaskDir;
 
-/// Runs the stage. Standard input is the channel on which the reason of a failure is told; it
-/// closes unused when the command takes over.
+/// Runs the stage. Standard input is a socket for reporting a failure. It closes without data when
+/// `exec` succeeds.
 pub(super) fn main(task: &TaskDir) -> ExitCode {
     let reason = match take_channel() {
         Ok(channel) => {
             let reason = become_command(task);
-            // Nobody else is there to be told.
+            // There is nowhere else to report the failure.
             let _ = fs::File::from(channel).write_all(reason.as_bytes());
             return ExitCode::FAILURE;
         }
         Err(error) => error,
     };
-    // The shim holds the other end and reads the end of the channel as success, so say it aloud.
+    // The shim treats a closed socket as success, so write the error to the task's log.
     let _ = writeln!(io::stderr(), "cannot run the command: {reason}");
     ExitCode::FAILURE
 }
@@ -35,7 +35,7 @@ fn take_channel() -> io::Result<OwnedFd> {
     Ok(channel)
 }
 
-/// Returns only if that failed, with the reason.
+/// Executes the command. Returns only on failure, with the reason.
 fn become_command(task: &TaskDir) -> String {
     let launch = match read_launch(task) {
         Ok(launch) => launch,

@@ -1,4 +1,4 @@
-//! Carries a command's output into its log, line by line.
+//! Copies a command's output to its log, line by line.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::process::{ChildStderr, ChildStdout};
@@ -12,11 +12,11 @@ use executor::Output;
 use crate::clock;
 use crate::logfile::{LogWriter, RECORD_BYTES_MAX};
 
-/// How long after the command's end its output may take to drain: all writers are dead by then,
-/// so only a stuck disk can need it.
+/// How long the output may take to drain after the exit. All writers are dead by then, so only a
+/// stuck disk reaches this timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The threads that carry output, one per stream.
+/// The threads that copy the output, one for each stream.
 pub(super) struct Pumps {
     /// Closes when the last thread is done.
     done: Receiver<()>,
@@ -58,7 +58,7 @@ fn carry(
         let mut line = Vec::new();
         while let Ok(true) = read_line(&mut source, &mut line) {
             let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
-            // A full disk costs output, never the task: go on reading, or the command would block.
+            // On a full disk, drop the output but keep reading, or the command would block.
             let _ = log.write(output, clock::now(), &line);
         }
     });
