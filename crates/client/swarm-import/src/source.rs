@@ -1,26 +1,19 @@
 //! Reads the source swarm through the Engine API of one of its managers.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use engine_client::{CallError, EngineAddress, error_message};
+use http::Method;
 use manager_client::error::{CliError, Result};
 use serde_json::Value;
-use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 /// Longer than dockerd waits for a leader (20 s), so that its own error message is shown.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-
-/// One response contains all configs, with their data.
-const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// Marks the service that is run in the swarm to read secrets.
 const HELPER_LABEL: &str = "swarmctl.import";
@@ -42,7 +35,7 @@ pub(crate) struct Swarm {
     pub(crate) helpers: Vec<Value>,
 }
 
-pub(crate) struct Source(PathBuf);
+pub(crate) struct Source(EngineAddress);
 
 /// Parses the value of `--from`.
 pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
@@ -69,7 +62,7 @@ pub(crate) fn helper_labels() -> Value {
 
 impl Source {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self(socket)
+        Self(EngineAddress::Unix(socket))
     }
 
     pub(crate) async fn read(&self) -> Result<Swarm> {
@@ -143,39 +136,19 @@ impl Source {
     /// all fields that it knows.
     pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
         let late = format!("no answer within {} seconds", ANSWER_MAX.as_secs());
-        let answer = timeout(ANSWER_MAX, self.exchange(method, path, body)).await;
-        let answer = answer.map_err(|_| self.failed(path, late))?;
-        let (status, bytes) = answer.map_err(|error| self.failed(path, error))?;
-        if status.is_success() {
-            return Ok(bytes);
+        let response = match timeout(ANSWER_MAX, self.0.call(method, path, body)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(CallError::Connect(error))) => return Err(self.failed(path, unreachable(error))),
+            Ok(Err(error)) => return Err(self.failed(path, error)),
+            Err(_) => return Err(self.failed(path, late)),
+        };
+        if response.status().is_success() {
+            return Ok(response.into_body());
         }
-        let refusal: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        Err(match refusal["message"].as_str() {
+        Err(match error_message(response.body()) {
             Some(why) => self.failed(path, why),
-            None => self.failed(path, status),
+            None => self.failed(path, response.status()),
         })
-    }
-
-    /// Paths have no version, so the engine shows all the fields that it has.
-    async fn exchange(
-        &self,
-        method: Method,
-        path: &str,
-        body: &Value,
-    ) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
-        let body = body.is_object().then(|| body.to_string());
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, "docker")
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.unwrap_or_default())))?;
-        let stream = TokioIo::new(UnixStream::connect(&self.0).await.map_err(unreachable)?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
-        Ok((head.status, body.to_bytes()))
     }
 
     fn failed(&self, path: &str, why: impl fmt::Display) -> CliError {
@@ -198,6 +171,6 @@ fn unreachable(error: std::io::Error) -> String {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unix://{}", self.0.display())
+        self.0.fmt(f)
     }
 }

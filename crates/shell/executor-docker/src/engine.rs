@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bollard::errors::Error;
 use bollard::{BollardRequest, Docker};
+use engine_client::EngineAddress;
 use executor::ExecError;
 
-use crate::address::EngineAddress;
 use crate::release::Release;
 
 /// The timeout of all calls except streams and stops.

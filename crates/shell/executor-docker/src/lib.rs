@@ -9,7 +9,6 @@
 //!
 //! The task lifecycle never changes or removes a container that lacks the labels of a task.
 
-mod address;
 mod attach;
 mod command;
 mod describe;
@@ -23,7 +22,6 @@ mod inspect;
 mod lifecycle;
 mod logins;
 mod logs;
-mod long_query;
 mod networks;
 mod patient;
 mod places;
@@ -57,10 +55,9 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
-pub use address::{AddressError, EngineAddress};
 pub use engine::{ConnectError, unpause};
+pub use engine_client::{EngineAddress, LongQuery, query_of};
 pub use image::PullPolicy;
-pub use long_query::{LongQuery, query_of};
 pub use networks::LABEL_NETWORK_ID;
 pub use patient::PatientDocker;
 pub use request::header_pairs;

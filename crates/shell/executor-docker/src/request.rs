@@ -9,50 +9,20 @@ use executor::{
     RunningCommand,
 };
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::header::HOST;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Body, Frame, Incoming};
+use hyper::body::Frame;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncWriteExt, WriteHalf};
-use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::either::Either;
 use tokio_util::io::ReaderStream;
 
-use crate::EngineAddress;
 use crate::attach::Proxy;
 use crate::engine::{ApiVersion, Engine};
 
 type Said = mpsc::Sender<Result<CommandOutput, ExecError>>;
 type Writer = WriteHalf<TokioIo<Upgraded>>;
-
-impl EngineAddress {
-    /// Sends a request over a connection of its own, which ends with the answer.
-    ///
-    /// # Errors
-    /// If the engine gives no answer.
-    pub async fn send<B>(&self, mut request: Request<B>) -> io::Result<Response<Incoming>>
-    where
-        B: Body<Data = Bytes, Error = io::Error> + Send + 'static,
-    {
-        let host = request.headers_mut().entry(HOST);
-        host.or_insert(HeaderValue::from_static("docker"));
-        let stream = match self {
-            Self::Unix(path) => Either::Left(UnixStream::connect(path).await?),
-            Self::Tcp(addr) => Either::Right(TcpStream::connect(addr).await?),
-        };
-        let stream = match request.extensions_mut().remove() {
-            Some(query) => Either::Left(crate::long_query::with_query(stream, query)),
-            None => Either::Right(stream),
-        };
-        let opened = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = opened.map_err(io::Error::other)?;
-        tokio::spawn(connection.with_upgrades());
-        sender.send_request(request).await.map_err(io::Error::other)
-    }
-}
 
 /// Returns the names and values of the headers that are valid text.
 pub fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine_client::{CallError, LongQuery, error_message, query_of};
 use executor::{BoxFuture, EngineProxy, ExecError, HttpBody};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::request::Parts;
@@ -36,6 +37,13 @@ pub(super) enum Failure {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
+        Self::Silent(error)
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        let (CallError::Connect(error) | CallError::Http(error)) = error;
         Self::Silent(error)
     }
 }
@@ -145,23 +153,13 @@ impl Proxy {
         path: &str,
         body: &Value,
     ) -> Result<Value, Failure> {
-        let (mut head, ()) = http::Request::new(()).into_parts();
-        (head.method, head.uri) = (method, path.parse().map_err(invalid)?);
-        head.headers.insert(CONTENT_TYPE, JSON);
-        let body = if body.is_null() {
-            Bytes::new()
-        } else {
-            body.to_string().into()
-        };
-        let (head, body) = self.resend(head, body).await?.into_parts();
-        let said = parse(&body.collect().await?.to_bytes());
-        match head.status.is_success() {
-            true => Ok(said),
-            false => Err(Failure::Refused(
-                head.status,
-                text(&said["message"]).to_owned(),
-            )),
+        path.parse::<http::Uri>().map_err(invalid)?;
+        let response = self.engine.address.call(method, path, body).await?;
+        if response.status().is_success() {
+            return Ok(parse(response.body()));
         }
+        let message = error_message(response.body()).unwrap_or_default();
+        Err(Failure::Refused(response.status(), message))
     }
 
     pub(super) async fn inspect(&self, container: &str) -> Result<Value, Failure> {
@@ -371,11 +369,11 @@ impl Proxy {
 
     async fn show(&self, mut request: Request) -> Result<Response, Failure> {
         let by_network = |query: &&str| rewrite::filter(query, &TaskNetworks::default()).is_some();
-        let given = crate::query_of(&request).to_owned();
+        let given = query_of(&request).to_owned();
         if let Some(query) = Some(given.as_str()).filter(by_network) {
             let query = rewrite::filter(query, &self.task_networks().await?).unwrap_or_default();
             match request.extensions_mut().get_mut() {
-                Some(crate::LongQuery(long)) => *long = query.into(),
+                Some(LongQuery(long)) => *long = query.into(),
                 None => {
                     let uri = format!("{}?{query}", request.uri().path());
                     *request.uri_mut() = uri.parse().map_err(invalid)?;
