@@ -1,11 +1,9 @@
 //! Reports the node's named volumes, so that tasks are placed where their data is, and whether the
 //! disk that holds them is full.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use executor::{CommandInput, CommandOutput, EngineRequest, ExecError, Executor};
-use serde::Deserialize;
+use executor::{Executor, Volume, VolumeStorage};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -23,39 +21,20 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 /// The engine asks every volume plugin for its list, and a plugin may hang.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The oldest version of the Engine API that is supported is 1.41.
-const API_MINOR: u32 = 41;
-
-/// Length of the generated name of an anonymous volume.
-const ANONYMOUS_NAME_LEN: usize = 64;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listing {
-    volumes: Option<Vec<Volume>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Volume {
-    name: String,
-    driver: String,
-    options: Option<BTreeMap<String, String>>,
-}
-
 /// Reports over the connection of a session. Never returns, so that a failure does not end the
 /// session.
 pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
+    let Some(volumes) = executor.volumes() else {
+        return std::future::pending().await;
+    };
     let mut client = VolumesClient::new(session);
     let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
     loop {
-        let inventory = match timeout(LIST_TIMEOUT, list(executor)).await {
-            Ok(Ok(inventory)) => Some(ReportVolumesRequest {
+        let inventory = match timeout(LIST_TIMEOUT, volumes.list()).await {
+            Ok(Ok(list)) => Some(ReportVolumesRequest {
                 disk_full: executor.is_disk_full(),
-                ..inventory
+                ..inventory(list)
             }),
-            // This executor has no engine.
-            Ok(Err(ExecError::Rejected(_))) => return std::future::pending().await,
             Ok(Err(_)) | Err(_) => None,
         };
         let is_known = |new: &ReportVolumesRequest| {
@@ -75,73 +54,44 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
     }
 }
 
-async fn list(executor: &dyn Executor) -> Result<ReportVolumesRequest, ExecError> {
-    let request = EngineRequest {
-        method: "GET".to_owned(),
-        operation: "volumes".to_owned(),
-        api_minor: API_MINOR,
-        ..EngineRequest::default()
-    };
-    let failed = |why: &dyn std::fmt::Display| ExecError::Retry(format!("list volumes: {why}"));
-    let mut call = executor.request(None, request).await?;
-    let ended = call.input.send(CommandInput::End).await;
-    ended.map_err(|error| failed(&error))?;
-    let mut body = Vec::new();
-    while let Some(output) = call.output.recv().await {
-        match output.map_err(|error| failed(&error))? {
-            CommandOutput::Answer(200, _) | CommandOutput::Taken => {}
-            CommandOutput::Answer(status, _) => return Err(failed(&status)),
-            CommandOutput::Data(_, data) => body.extend_from_slice(&data),
-            CommandOutput::Exit(_) => break,
-        }
-    }
-    inventory(&body).map_err(|error| failed(&error))
-}
-
-/// Reads the engine's list of volumes.
-fn inventory(body: &[u8]) -> serde_json::Result<ReportVolumesRequest> {
-    let listing: Listing = serde_json::from_slice(body)?;
-    let mut volumes = listing.volumes.unwrap_or_default();
-    volumes.retain(|v| v.name.len() <= VOLUME_NAME_BYTES_MAX && !is_anonymous(&v.name));
+/// Builds a sorted report that stays within the managers' limits.
+fn inventory(mut volumes: Vec<Volume>) -> ReportVolumesRequest {
+    volumes.retain(|volume| volume.name.len() <= VOLUME_NAME_BYTES_MAX);
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let mut report = ReportVolumesRequest::default();
     for volume in volumes.into_iter().take(INVENTORY_NAMES_MAX) {
-        match volume.driver == "local" && volume.options.is_none_or(|all| all.is_empty()) {
-            true => report.local.push(volume.name),
-            false => report.shared.push(volume.name),
+        match volume.storage {
+            VolumeStorage::Local(_) => report.local.push(volume.name),
+            VolumeStorage::External => report.shared.push(volume.name),
         }
     }
-    Ok(report)
-}
-
-fn is_anonymous(name: &str) -> bool {
-    name.len() == ANONYMOUS_NAME_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    report
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn named_volumes_are_sorted_into_local_and_shared_ones() {
-        let body = json!({"Volumes": [
-            {"Name": "pg", "Driver": "local", "Options": null},
-            {"Name": "cache", "Driver": "local", "Options": {}},
-            {"Name": "media", "Driver": "local", "Options": {"type": "nfs"}},
-            {"Name": "block", "Driver": "rexray:latest"},
-            {"Name": "0f".repeat(32), "Driver": "local"},
-        ]});
-        let report = inventory(body.to_string().as_bytes()).unwrap();
+        let local = |name: &str| Volume {
+            name: name.into(),
+            storage: VolumeStorage::Local(name.into()),
+        };
+        let external = |name: &str| Volume {
+            name: name.into(),
+            storage: VolumeStorage::External,
+        };
+        let too_long = local(&"x".repeat(VOLUME_NAME_BYTES_MAX + 1));
+        let report = inventory(vec![
+            local("pg"),
+            local("cache"),
+            external("media"),
+            external("block"),
+            too_long,
+        ]);
         assert_eq!(report.local, ["cache", "pg"]);
         assert_eq!(report.shared, ["block", "media"]);
-    }
-
-    #[test]
-    fn an_engine_without_volumes_reports_none_and_a_truncated_answer_is_an_error() {
-        let none = inventory(br#"{"Volumes": null, "Warnings": null}"#);
-        assert_eq!(none.unwrap(), ReportVolumesRequest::default());
-        assert!(inventory(br#"{"Volumes": [{"Name": "pg""#).is_err());
+        assert_eq!(inventory(Vec::new()), ReportVolumesRequest::default());
     }
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use executor::{Command, CommandOutput, LABEL_SERVICE_NAME, LABEL_TASK_ID, Output};
+use executor::{Command, CommandOutput, Output};
 use tokio::io::AsyncWriteExt;
 use types::Timestamp;
 use types::backup::{Method, Retention, Snapshot};
@@ -147,7 +147,7 @@ async fn snapshot(
     };
     let copied = copy_paused(job, &writers, hurried, limit).await;
     let paused = began.elapsed();
-    journal.resume(&job.node.engine).await?;
+    journal.resume(job.node.volumes()).await?;
     drop(guard);
     copied?;
     let copy = copy.to_owned();
@@ -164,8 +164,9 @@ async fn snapshot(
 
 async fn writers(job: &Job) -> Result<Vec<String>> {
     let volume = &job.operation.volume;
-    let users = job.node.engine.users(volume).await?.into_iter();
-    Ok(users.filter(|c| c.writes(volume)).map(|c| c.id).collect())
+    let users = job.node.volumes().users(volume).await?.into_iter();
+    let writers = users.filter(|user| user.is_running && user.can_write);
+    Ok(writers.map(|user| user.id).collect())
 }
 
 async fn copy_paused(
@@ -175,7 +176,7 @@ async fn copy_paused(
     limit: Duration,
 ) -> Result<()> {
     for container in containers {
-        let paused = job.node.engine.pause(container).await;
+        let paused = job.node.volumes().pause(container).await;
         paused.cannot("pause a container")?;
     }
     match blocking(move || copier.capture()).await {
@@ -196,17 +197,17 @@ async fn copy_paused(
 
 /// Writes the output of a command in a task to a file in `dir`.
 async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
-    let users = job.node.engine.users(&job.operation.volume).await?;
+    let users = job.node.volumes().users(&job.operation.volume).await?;
     let mut own = users
         .iter()
-        .filter(|c| c.label(LABEL_SERVICE_NAME) == Some(service));
-    let task = own.find_map(|container| container.label(LABEL_TASK_ID)?.parse().ok());
+        .filter(|user| user.service_name.as_deref() == Some(service));
+    let task = own.find_map(|user| user.task);
     let task = task.ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
     let command = Command {
         words: ["sh", "-c", line].map(str::to_owned).into(),
         ..Command::default()
     };
-    let running = job.node.engine.0.command(task, command).await;
+    let running = job.node.executor.command(task, command).await;
     let mut running = running.cannot("run the dump command")?;
     disk::create_private(dir)?;
     let path = dir.join(DUMP_FILE);

@@ -114,7 +114,7 @@ impl Job {
 
     /// Removes temporary files. A failed cleanup is retried when the operation has ended.
     pub(crate) async fn tidy(&self, journal: &mut Journal) {
-        if let Err(error) = journal.tidy(&self.node.engine).await {
+        if let Err(error) = journal.tidy(self.node.volumes()).await {
             tracing::warn!(id = %self.operation.id, ?error, "cannot clean up after an operation");
         }
     }
@@ -135,7 +135,7 @@ impl Job {
             return Ok(None);
         }
         let missing = || format!("volume {volume:?} does not exist\nhint: restore it");
-        let found = self.node.engine.volume(volume).await?;
+        let found = self.node.volumes().directory(volume).await?;
         found.ok_or_else(missing).map(Some)
     }
 

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use types::OperationId;
 
 use crate::disk;
-use crate::engine::Engine;
 use crate::error::{CANCELED, Context, Result};
+use crate::volumes::LocalVolumes;
 
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -54,17 +54,17 @@ impl Incoming {
     }
 
     /// Removes a partial copy. One that was exchanged stays: the move may have been committed.
-    async fn tidy(&self, engine: &Engine) -> Result<()> {
-        let Some(spare) = engine.volume(&self.spare).await? else {
+    async fn tidy(&self, volumes: LocalVolumes<'_>) -> Result<()> {
+        let Some(spare) = volumes.directory(&self.spare).await? else {
             return Ok(());
         };
         let is_partial = self.is_received(&spare);
-        let created = engine.volume(&self.volume).await.ok().flatten();
+        let created = volumes.directory(&self.volume).await.ok().flatten();
         if is_partial && self.is_new && created.is_some_and(|dir| disk::is_empty(&dir)) {
-            let _unless_it_is_in_use = engine.remove_volume(&self.volume).await;
+            let _unless_it_is_in_use = volumes.remove(&self.volume).await;
         }
         if is_partial || disk::is_empty(&spare) {
-            engine.remove_volume(&self.spare).await?;
+            volumes.remove(&self.spare).await?;
         }
         Ok(())
     }
@@ -144,13 +144,13 @@ impl Journal {
     }
 
     /// Resumes the containers that the operation has paused.
-    pub(crate) async fn resume(&mut self, engine: &Engine) -> Result<()> {
+    pub(crate) async fn resume(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
         if self.notes.paused.is_empty() {
             return Ok(());
         }
         let mut resumed = Ok(());
         for container in &self.notes.paused {
-            resumed = resumed.and(engine.resume(container).await);
+            resumed = resumed.and(volumes.resume(container).await);
         }
         resumed.cannot("resume a container")?;
         self.note(|notes| notes.paused.clear()).await
@@ -158,22 +158,22 @@ impl Journal {
 
     /// Cleans up after the operation. The only volumes that it removes are empty ones, and copies
     /// that were never put to use.
-    pub(crate) async fn tidy(&mut self, engine: &Engine) -> Result<()> {
-        self.resume(engine).await?;
+    pub(crate) async fn tidy(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
+        self.resume(volumes).await?;
         if let Some(staging) = &self.notes.staging {
             disk::remove(staging).await?;
         }
         for incoming in &self.notes.incoming {
-            incoming.tidy(engine).await?;
+            incoming.tidy(volumes).await?;
         }
         let created = self.notes.created.iter().filter(|_| !self.is_swapped());
         for name in created.chain(&self.notes.spare) {
-            let Some(dir) = engine.volume(name).await? else {
+            let Some(dir) = volumes.directory(name).await? else {
                 continue;
             };
             let is_unused = self.notes.spare.as_ref() == Some(name) && self.is_restored(&dir);
             if is_unused || disk::is_empty(&dir) {
-                engine.remove_volume(name).await?;
+                volumes.remove(name).await?;
             }
         }
         Ok(())
@@ -206,3 +206,6 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::rename(&new, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
+
+#[cfg(test)]
+mod tests;

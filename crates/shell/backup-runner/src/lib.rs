@@ -9,7 +9,6 @@
 mod backup;
 mod copy;
 mod disk;
-mod engine;
 mod error;
 mod guard;
 mod job;
@@ -18,6 +17,7 @@ mod moves;
 mod restic;
 mod restore;
 mod runner;
+mod volumes;
 
 pub use guard::GUARD_COMMAND;
 pub use runner::{Config, Dial, run};

@@ -28,9 +28,9 @@ fn spare_name(operation: &Operation) -> String {
 
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
 pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
-    let (engine, restic) = (&job.node.engine, job.restic(journal)?);
+    let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
     // Refuses a volume that is not local.
-    engine.volume(&job.operation.volume).await?;
+    volumes.directory(&job.operation.volume).await?;
     let snapshot = choose(restic.snapshots(&restore.source).await?, &restore.snapshot)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
@@ -40,11 +40,11 @@ pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) ->
         ));
     }
     // An attempt before a restart has swapped nothing, because the leader had not allowed it.
-    journal.tidy(engine).await?;
+    journal.tidy(volumes).await?;
     let spare = spare_name(&job.operation);
     let begun = journal.note(|notes| (notes.spare, notes.restored) = (Some(spare.clone()), None));
     begun.await?;
-    let data = engine.create_volume(&spare).await?;
+    let data = volumes.create(&spare).await?;
     let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
     disk::ensure_room(&staging, snapshot.bytes).cannot("restore")?;
     restic.restore(&snapshot.id, &staging).await?;
@@ -88,24 +88,24 @@ pub(crate) async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
         exchange(job, journal, &spare).await?;
     }
     // From here on the restore has happened, so nothing may fail it.
-    let previous = job.node.engine.volume(&spare).await;
+    let previous = job.node.volumes().directory(&spare).await;
     let is_none = previous.is_ok_and(|dir| dir.is_none_or(|dir| disk::is_empty(&dir)));
     Ok(if is_none { String::new() } else { spare })
 }
 
 async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
-    let (engine, volume) = (&job.node.engine, &job.operation.volume);
-    let restored = engine.volume(spare).await?;
+    let (volumes, volume) = (job.node.volumes(), &job.operation.volume);
+    let restored = volumes.directory(spare).await?;
     let restored = restored.filter(|dir| journal.is_restored(dir));
     let lost = || format!("the restored data is no longer in volume {spare:?}");
     let restored = restored.ok_or_else(lost)?;
     await_release(job).await?;
-    if engine.volume(volume).await?.is_none() {
+    if volumes.directory(volume).await?.is_none() {
         journal
             .note(|notes| notes.created = Some(volume.clone()))
             .await?;
     }
-    let destination = engine.create_volume(volume).await?;
+    let destination = volumes.create(volume).await?;
     let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
     noted.await?;
     exchange_directories(&restored, &destination)?;
@@ -130,7 +130,7 @@ pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> std::io::Resul
 /// would keep using the previous directory.
 async fn await_release(job: &Job) -> Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    while let Some(user) = job.node.engine.users(&job.operation.volume).await?.pop() {
+    while let Some(user) = job.node.volumes().users(&job.operation.volume).await?.pop() {
         if Instant::now() >= deadline {
             return Err(format!(
                 "container {:.12} uses the volume\nhint: stop it, and restore again",

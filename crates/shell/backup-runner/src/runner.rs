@@ -19,10 +19,10 @@ use types::{Operation, OperationId};
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
 
-use crate::engine::Engine;
 use crate::error::Result;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::volumes::LocalVolumes;
 
 /// The delay before a call to the managers or the executor is retried.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub struct Config {
 
 /// The state that all jobs of a node share.
 pub(crate) struct Node {
-    pub(crate) engine: Engine,
+    pub(crate) executor: Arc<dyn Executor>,
     pub(crate) docker_host: Option<String>,
     pub(crate) dir: PathBuf,
     /// Held for the duration of a backup.
@@ -69,6 +69,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    pub(crate) fn volumes(&self) -> LocalVolumes<'_> {
+        LocalVolumes::of(&*self.executor)
+    }
+
     /// Waits for a session, and returns its connection.
     pub(crate) async fn channel(&self) -> Channel {
         let mut session = self.session.clone();
@@ -102,7 +106,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
     let mut runner = Runner {
         inherited: Journal::all(&config.dir).into_iter().collect(),
         node: Arc::new(Node {
-            engine: Engine(config.executor),
+            executor: config.executor,
             docker_host: config.docker_host,
             dir: config.dir,
             backups: Mutex::new(()),
@@ -140,7 +144,7 @@ impl Runner {
             let Ok(mut journal) = Journal::open(&self.node.dir, *id) else {
                 continue;
             };
-            while journal.resume(&self.node.engine).await.is_err() {
+            while journal.resume(self.node.volumes()).await.is_err() {
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -226,7 +230,7 @@ async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: Ca
 async fn forget(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
     let mut journal = Journal::open(&node.dir, id)?;
     journal.lock(stop).await?;
-    journal.tidy(&node.engine).await?;
+    journal.tidy(node.volumes()).await?;
     journal.remove();
     Ok(())
 }

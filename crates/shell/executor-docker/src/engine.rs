@@ -198,6 +198,14 @@ impl Engine {
         }
     }
 
+    /// Converts the error of a request that got no complete response.
+    pub(crate) fn no_response(&self, error: &dyn std::error::Error) -> ExecError {
+        let address = &self.address;
+        ExecError::retry(format!(
+            "the Docker Engine at {address} does not answer: {error}"
+        ))
+    }
+
     /// Converts the error of a query. It is always temporary, because a failed query must not fail
     /// a task.
     pub(crate) fn unclear(&self, doing: &str, error: &Error) -> ExecError {

@@ -30,7 +30,6 @@ mod pulled;
 mod release;
 mod request;
 mod search;
-mod seed;
 mod spec;
 mod standalone;
 mod stored;
@@ -45,7 +44,7 @@ use std::sync::Arc;
 use dataplane::{LazyPlane, PLUGIN_DIR};
 use executor::{
     Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
-    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
+    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun, Volumes,
 };
 use futures_util::FutureExt;
 use futures_util::future::{join, try_join};
@@ -306,6 +305,10 @@ impl Executor for DockerExecutor {
             self.lifecycle.images.fetch(&self.engine, spec).await?;
             stored::export(&self.engine, &spec.image, sink).await
         })
+    }
+
+    fn volumes(&self) -> Option<&dyn Volumes> {
+        Some(&self.engine)
     }
 
     fn engine(&self) -> Option<&dyn EngineAccess> {

@@ -43,7 +43,8 @@ use crate::networks::Networks;
 use crate::places::Places;
 use crate::pulled::PulledImages;
 use crate::tasks::{Entry, Seen, TaskTable};
-use crate::{command, describe, logs, seed, spec, volumes};
+use crate::volumes::{check::check_mounts, seed};
+use crate::{command, describe, logs, spec};
 
 /// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
@@ -239,7 +240,7 @@ impl Lifecycle {
         body: ContainerCreateBody,
     ) -> Result<Created, ExecError> {
         // Check before each attempt, because a volume can be removed during a pull.
-        volumes::check(&self.engine, mounts).await?;
+        check_mounts(&self.engine, mounts).await?;
         seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());

@@ -6,7 +6,8 @@ use std::time::Duration;
 use dataplane::LazyPlane;
 use executor::{
     Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
-    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
+    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun, Volume,
+    VolumeUser, Volumes,
 };
 use tokio::sync::OnceCell;
 use types::container::PullOptions;
@@ -14,6 +15,7 @@ use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
 use crate::stored::Loader;
+use crate::volumes::operations::with_timeout;
 use crate::{DockerConfig, DockerExecutor, networks};
 
 /// Pause between connection attempts of a call that cannot fail.
@@ -52,6 +54,10 @@ impl PatientDocker {
             docker.fetch_images_from(source);
         }
         Ok(docker)
+    }
+
+    async fn get_volumes(&self) -> Result<&dyn Volumes, ExecError> {
+        Ok(&with_timeout(Box::pin(self.get())).await?.engine)
     }
 }
 
@@ -187,8 +193,42 @@ impl Executor for PatientDocker {
         Box::pin(async { self.get().await?.export_image(spec, sink).await })
     }
 
+    fn volumes(&self) -> Option<&dyn Volumes> {
+        Some(self)
+    }
+
     fn engine(&self) -> Option<&dyn EngineAccess> {
         Some(self)
+    }
+}
+
+impl Volumes for PatientDocker {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>> {
+        Box::pin(async { self.get_volumes().await?.list().await })
+    }
+
+    fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>> {
+        Box::pin(async { self.get_volumes().await?.inspect(name).await })
+    }
+
+    fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Volume, ExecError>> {
+        Box::pin(async { self.get_volumes().await?.create(name).await })
+    }
+
+    fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { self.get_volumes().await?.remove(name).await })
+    }
+
+    fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>> {
+        Box::pin(async { self.get_volumes().await?.users(name).await })
+    }
+
+    fn pause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { self.get_volumes().await?.pause(container).await })
+    }
+
+    fn resume<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async { self.get_volumes().await?.resume(container).await })
     }
 }
 

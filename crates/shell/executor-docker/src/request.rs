@@ -82,18 +82,14 @@ async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
     let (body, pieces) = mpsc::channel(1);
     let (upgraded, writer) = oneshot::channel();
     let request = head.map(|()| StreamBody::new(frames(pieces)).boxed_unsync());
-    let address = &proxy.engine.address;
     let answered = async { read(proxy.pass(request).await?, upgraded, &output).await };
     let ended = tokio::select! {
         ended = answered => ended,
         () = write(input, body, writer, &output) => return,
         () = output.closed() => return,
     };
-    let last = ended.map(|()| CommandOutput::Exit(0)).map_err(|error| {
-        ExecError::retry(format!(
-            "the Docker Engine at {address} does not answer: {error}"
-        ))
-    });
+    let last = ended.map(|()| CommandOutput::Exit(0));
+    let last = last.map_err(|error| proxy.engine.no_response(&error));
     let _nobody_reads = output.send(last).await;
 }
 

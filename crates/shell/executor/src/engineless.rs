@@ -27,6 +27,13 @@ macro_rules! without_engine {
 
         fn fetch_images_from(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
 
+        fn fetch_image<'a>(
+            &'a self,
+            _: &'a $crate::engineless::ContainerSpec,
+        ) -> $crate::BoxFuture<'a, Result<(), $crate::ExecError>> {
+            Box::pin(std::future::ready(Ok(())))
+        }
+
         fn export_image<'a>(
             &'a self,
             _: &'a $crate::engineless::ContainerSpec,
@@ -34,6 +41,14 @@ macro_rules! without_engine {
         ) -> $crate::BoxFuture<'a, Result<(), $crate::ExecError>> {
             let why = format!("the {} executor has no Docker Engine", self.name());
             Box::pin(std::future::ready(Err($crate::ExecError::Rejected(why))))
+        }
+
+        fn is_disk_full(&self) -> bool {
+            false
+        }
+
+        fn volumes(&self) -> Option<&dyn $crate::Volumes> {
+            None
         }
 
         fn engine(&self) -> Option<&dyn $crate::EngineAccess> {

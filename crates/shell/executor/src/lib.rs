@@ -32,6 +32,7 @@ mod run;
 mod signal;
 pub mod template;
 pub mod testing;
+mod volumes;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -57,6 +58,7 @@ pub use outcome::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started, Ta
 pub use request::{EngineRequest, offered, offered_by_node};
 pub use run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use signal::{SignalError, parse_signal};
+pub use volumes::{Volume, VolumeStorage, VolumeUser, Volumes};
 
 /// A future that an object-safe trait can return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -66,9 +68,8 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The usual order for a task is `prepare`, `start`, `wait`, then `remove`; `stop` and `kill` may
 /// come at any time, also before `prepare`.
 ///
-/// A wrapper must forward every method. Only two have defaults, `is_disk_full` and `fetch_image`,
-/// so the compiler checks the others. An executor that has no Docker Engine uses
-/// [`without_engine!`].
+/// No method has a default, so a wrapper that forgets one does not compile. An executor that has
+/// no Docker Engine uses [`without_engine!`].
 pub trait Executor: Send + Sync + 'static {
     /// Short name for logs, for example `docker`.
     fn name(&self) -> &'static str;
@@ -208,9 +209,7 @@ pub trait Executor: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Option<ResolvedImage>, ExecError>>;
 
     /// Whether the disk that holds images and volumes was almost full at the last check.
-    fn is_disk_full(&self) -> bool {
-        false
-    }
+    fn is_disk_full(&self) -> bool;
 
     /// Removes the cluster-wide setup from this machine when the node leaves, even if an earlier
     /// process created it. This is the last call, after all tasks have been removed.
@@ -228,9 +227,7 @@ pub trait Executor: Send + Sync + 'static {
     /// # Errors
     ///
     /// As [`Self::prepare`].
-    fn fetch_image<'a>(&'a self, _spec: &'a ContainerSpec) -> BoxFuture<'a, Result<(), ExecError>> {
-        Box::pin(async { Ok(()) })
-    }
+    fn fetch_image<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<(), ExecError>>;
 
     /// Pulls the image of a spec if necessary, and sends it as `docker save` writes it.
     ///
@@ -243,8 +240,12 @@ pub trait Executor: Send + Sync + 'static {
         sink: ByteSink,
     ) -> BoxFuture<'a, Result<(), ExecError>>;
 
+    /// Returns the volume operations, or `None` if the executor does not support volumes. The
+    /// result must not depend on whether the engine is reachable.
+    fn volumes(&self) -> Option<&dyn Volumes>;
+
     /// Returns direct access to the Docker Engine, if the executor has one. It is for forwarding
-    /// the requests of clients; the node's own features use typed operations.
+    /// the requests of clients; volume features use typed operations.
     fn engine(&self) -> Option<&dyn EngineAccess>;
 }
 

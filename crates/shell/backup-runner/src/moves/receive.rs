@@ -58,7 +58,7 @@ async fn pull_images(job: &Job) -> Result<()> {
             pull_options: login.map(|registry_auth| PullOptions { registry_auth }),
             ..ContainerSpec::default()
         };
-        let fetched = job.node.engine.0.fetch_image(&spec).await;
+        let fetched = job.node.executor.fetch_image(&spec).await;
         fetched.cannot("get the image of a task")?;
     }
     Ok(())
@@ -66,26 +66,26 @@ async fn pull_images(job: &Job) -> Result<()> {
 
 /// Creates the spare volume, and returns its directory.
 async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathBuf> {
-    let (engine, index) = (&job.node.engine, journal.notes.incoming.len());
+    let (volumes, index) = (job.node.volumes(), journal.notes.incoming.len());
     let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
     if journal.notes.incoming.iter().any(|one| one.spare == spare) {
         return Err("two volume names begin with the same 200 characters".to_owned());
     }
     let incoming = Incoming {
-        is_new: engine.volume(volume).await?.is_none(),
+        is_new: volumes.directory(volume).await?.is_none(),
         volume: volume.to_owned(),
         spare: spare.clone(),
         inode: None,
     };
     check_unused(job, volume).await?;
     journal.note(|notes| notes.incoming.push(incoming)).await?;
-    let dir = engine.create_volume(&spare).await?;
+    let dir = volumes.create(&spare).await?;
     let noted = journal.note(|notes| notes.incoming[index].inode = disk::inode(&dir));
     noted.await.map(|()| dir)
 }
 
 async fn check_unused(job: &Job, volume: &str) -> Result<()> {
-    match job.node.engine.users(volume).await?.pop() {
+    match job.node.volumes().users(volume).await?.pop() {
         Some(user) => Err(format!(
             "container {:.12} uses this node's own volume {volume:?}\nhint: stop it first",
             user.id
@@ -153,15 +153,15 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
 
 /// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
 async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
-    let (engine, incoming) = (&job.node.engine, &journal.notes.incoming[index]);
+    let (volumes, incoming) = (job.node.volumes(), &journal.notes.incoming[index]);
     let (volume, spare) = (&incoming.volume, &incoming.spare);
     // A volume that was pruned and created again must not be mistaken for the complete copy.
-    let received = engine.volume(spare).await?;
+    let received = volumes.directory(spare).await?;
     let received = received.filter(|dir| incoming.is_received(dir));
     let lost = || format!("the received data is no longer in volume {spare:?}");
     let received = received.ok_or_else(lost)?;
     check_unused(job, volume).await?;
-    let destination = engine.create_volume(volume).await?;
+    let destination = volumes.create(volume).await?;
     if job.cancel.is_cancelled() {
         return Err(CANCELED.to_owned());
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use executor::LABEL_TASK_ID;
 use tokio::time::{Instant, sleep};
 use types::operation::{Move, Outcome, Phase};
 use wire::swarm::v1::TransferFrame;
@@ -136,17 +135,17 @@ impl Sender<'_> {
     /// Returns the directory of a volume, after checking that its only writers are tasks that will
     /// be stopped.
     async fn check(&self, name: &str) -> Result<PathBuf> {
-        let engine = &self.job.node.engine;
-        let users = engine.users(name).await?;
-        let mut writers = users.iter().filter(|user| user.may_write(name));
-        if let Some(user) = writers.find(|c| self.is_final || c.label(LABEL_TASK_ID).is_none()) {
+        let volumes = self.job.node.volumes();
+        let users = volumes.users(name).await?;
+        let mut writers = users.iter().filter(|user| user.can_write);
+        if let Some(user) = writers.find(|user| self.is_final || user.task.is_none()) {
             return Err(format!(
                 "container {:.12} writes to volume {name:?}\nhint: stop it, and move again",
                 user.id
             ));
         }
         let missing = || format!("volume {name:?} does not exist\nhint: restore it");
-        engine.volume(name).await?.ok_or_else(missing)
+        volumes.directory(name).await?.ok_or_else(missing)
     }
 
     /// Checks that the volume did not change during the final pass. It may even have been pruned.

@@ -5,6 +5,7 @@ use executor::{ExecError, LABEL_NODE_ID, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, T
 use types::TaskId;
 
 use super::Lifecycle;
+use crate::volumes::is_anonymous;
 
 impl Lifecycle {
     pub(crate) async fn task_containers(&self) -> Result<Vec<TaskContainer>, ExecError> {
@@ -51,11 +52,9 @@ fn described(container: &ContainerSummary) -> Option<TaskContainer> {
     })
 }
 
-/// The engine names an anonymous volume with 64 hexadecimal digits. A container that never ran has
-/// written nothing to it.
+/// Whether a container may have written to an anonymous volume. One that never ran has not.
 fn has_anonymous_data(container: &ContainerSummary) -> bool {
-    let is_generated = |name: &str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
     let mounts = container.mounts.iter().flatten();
     let mut names = mounts.filter_map(|mount| mount.name.as_deref());
-    container.state != Some(State::CREATED) && names.any(is_generated)
+    container.state != Some(State::CREATED) && names.any(is_anonymous)
 }

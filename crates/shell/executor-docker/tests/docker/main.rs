@@ -8,6 +8,7 @@ mod registry;
 mod rootless;
 mod slow;
 mod support;
+mod volume_operations;
 mod volumes;
 
 use std::sync::Arc;

@@ -159,6 +159,15 @@ impl Drop for TestNode {
     }
 }
 
+/// The name of a test volume. Dropping it removes the volume.
+pub(crate) struct TestVolume(pub String);
+
+impl Drop for TestVolume {
+    fn drop(&mut self) {
+        let _ = docker(&["volume", "rm", "--force", &self.0]);
+    }
+}
+
 /// A command for the image's shell.
 pub(crate) fn shell(script: &str) -> Vec<String> {
     ["/bin/sh", "-c", script].map(str::to_owned).to_vec()

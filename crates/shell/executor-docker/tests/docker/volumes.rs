@@ -4,19 +4,10 @@ use executor::{Executor, TaskRun};
 use types::Driver;
 use types::container::{Mount, MountKind, VolumeOptions};
 
-use crate::support::{TestNode, docker, engine_is_there, shell};
+use crate::support::{TestNode, TestVolume, docker, engine_is_there, shell};
 use crate::{run_to_end, within};
 
 const MUST_EXIST: &str = "swarm.volume.must-exist";
-
-/// The name of a test volume. Dropping it removes the volume.
-struct Volume(String);
-
-impl Drop for Volume {
-    fn drop(&mut self) {
-        let _ = docker(&["volume", "rm", "--force", &self.0]);
-    }
-}
 
 fn mounting(node: &TestNode, source: &str, volume: VolumeOptions) -> TaskRun {
     node.run(|spec| {
@@ -50,7 +41,10 @@ async fn a_volume_that_must_exist_is_awaited_and_never_created() {
         return;
     }
     let node = TestNode::new();
-    let (executor, volume) = (node.open().await, Volume(format!("swarmd-{}-1", node.id)));
+    let (executor, volume) = (
+        node.open().await,
+        TestVolume(format!("swarmd-{}-1", node.id)),
+    );
     let (name, template) = (&volume.0, "swarmd-{{.Node.ID}}-{{.Task.Slot}}");
     let claimed = mounting(&node, template, labeled(&[MUST_EXIST, "kept"]));
     let why = why_it_waits(&*executor, &claimed).await;
@@ -89,7 +83,7 @@ async fn a_volume_with_other_driver_options_is_reported_and_not_used() {
         return;
     }
     let node = TestNode::new();
-    let (executor, volume) = (node.open().await, Volume(format!("swarmd-{}", node.id)));
+    let (executor, volume) = (node.open().await, TestVolume(format!("swarmd-{}", node.id)));
     let with = |size: &str| {
         let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", size)];
         let driver = Some(Driver {

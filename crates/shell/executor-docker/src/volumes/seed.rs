@@ -18,6 +18,7 @@ use types::claim::MUST_EXIST_LABEL;
 use types::container::Mount;
 use types::seed::{self, PARTS_LABEL, ROOT};
 
+use super::LOCAL_DRIVER;
 use crate::engine::Engine;
 use crate::files::IdOffset;
 
@@ -76,7 +77,7 @@ async fn fill_one(
     // The engine answers with the volume that exists, and leaves its labels as they are.
     let created = engine.docker().create_volume(request).await;
     let volume = created.map_err(|error| engine.failed("cannot create the volume", &error))?;
-    let is_plain = volume.driver == "local" && volume.options.is_empty();
+    let is_plain = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
     if !is_plain || !volume.labels.contains_key(PARTS_LABEL) {
         return Ok(());
     }

@@ -1,0 +1,266 @@
+//! Implements [`Volumes`] with the Engine API.
+//!
+//! Responses are parsed into small types of our own, so that an unexpected value in an unused
+//! field cannot fail a backup.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use executor::{
+    BoxFuture, ExecError, LABEL_SERVICE_NAME, LABEL_TASK_ID, Volume, VolumeStorage, VolumeUser,
+    Volumes,
+};
+use http::{Method, Response, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use types::Labels;
+
+use super::{LOCAL_DRIVER, is_anonymous};
+use crate::engine::{API_MIN, ApiVersion, Engine};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeList {
+    volumes: Option<Vec<EngineVolume>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct EngineVolume {
+    name: String,
+    driver: String,
+    options: Option<Labels>,
+    #[serde(default)]
+    mountpoint: PathBuf,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    id: String,
+    state: String,
+    labels: Option<Labels>,
+    mounts: Option<Vec<Mount>>,
+}
+
+#[derive(Deserialize)]
+struct Mount {
+    #[serde(rename = "Name", default)]
+    name: String,
+    #[serde(rename = "RW", default)]
+    is_writable: bool,
+}
+
+impl EngineVolume {
+    fn into_volume(self) -> Volume {
+        let has_options = self.options.is_some_and(|options| !options.is_empty());
+        let storage = match self.driver == LOCAL_DRIVER && !has_options {
+            true => VolumeStorage::Local(self.mountpoint),
+            false => VolumeStorage::External,
+        };
+        Volume {
+            name: self.name,
+            storage,
+        }
+    }
+}
+
+impl Container {
+    fn into_user(self, volume: &str) -> VolumeUser {
+        let mut labels = self.labels.unwrap_or_default();
+        let mut mounts = self.mounts.iter().flatten();
+        VolumeUser {
+            id: self.id,
+            task: labels.get(LABEL_TASK_ID).and_then(|id| id.parse().ok()),
+            service_name: labels.remove(LABEL_SERVICE_NAME),
+            is_running: self.state == "running",
+            can_write: mounts.any(|mount| mount.name == volume && mount.is_writable),
+        }
+    }
+}
+
+impl Volumes for Engine {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>> {
+        Box::pin(async move {
+            let body = Call::new(Method::GET, "volumes").send(self).await?;
+            parse_list(&body.unwrap_or_default())
+        })
+    }
+
+    fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>> {
+        Box::pin(async move {
+            let call = Call::new(Method::GET, format!("volumes/{name}"));
+            let body = call.send(self).await?;
+            body.map(|body| parse_volume(&body)).transpose()
+        })
+    }
+
+    fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Volume, ExecError>> {
+        Box::pin(async move {
+            let call = Call {
+                body: json!({"Name": name, "Driver": LOCAL_DRIVER}),
+                ..Call::new(Method::POST, "volumes/create")
+            };
+            parse_volume(&call.send(self).await?.unwrap_or_default())
+        })
+    }
+
+    fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        let call = Call::new(Method::DELETE, format!("volumes/{name}"));
+        Box::pin(async move { call.send(self).await.map(drop) })
+    }
+
+    fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>> {
+        Box::pin(async move {
+            let filters = json!({"volume": [name]}).to_string();
+            let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
+            let call = Call {
+                query: format!("filters={filters}"),
+                ..Call::new(Method::GET, "containers/json")
+            };
+            let body = call.send(self).await?.unwrap_or_default();
+            let containers: Vec<Container> = parse("the list of containers", &body)?;
+            Ok(containers.into_iter().map(|c| c.into_user(name)).collect())
+        })
+    }
+
+    fn pause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        let call = Call::new(Method::POST, format!("containers/{container}/pause"));
+        Box::pin(async move { call.send(self).await.map(drop) })
+    }
+
+    fn resume<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>> {
+        Box::pin(async move {
+            let call = Call::new(Method::POST, format!("containers/{container}/unpause"));
+            let Err(error) = call.send(self).await else {
+                return Ok(());
+            };
+            // The call also fails for a container that is not paused.
+            match is_paused(self, container).await? {
+                true => Err(error),
+                false => Ok(()),
+            }
+        })
+    }
+}
+
+async fn is_paused(engine: &Engine, container: &str) -> Result<bool, ExecError> {
+    let call = Call::new(Method::GET, format!("containers/{container}/json"));
+    let body = call.send(engine).await?.unwrap_or_default();
+    let inspection: Value = serde_json::from_slice(&body).unwrap_or_default();
+    Ok(inspection["State"]["Paused"] == true)
+}
+
+/// One request to the engine.
+struct Call {
+    method: Method,
+    path: String,
+    query: String,
+    body: Value,
+}
+
+impl Call {
+    fn new(method: Method, path: impl Into<String>) -> Self {
+        Self {
+            method,
+            path: path.into(),
+            query: String::new(),
+            body: Value::Null,
+        }
+    }
+
+    /// Returns the body of a successful response, or `None` if the object does not exist.
+    async fn send(self, engine: &Engine) -> Result<Option<Bytes>, ExecError> {
+        let response = with_timeout(self.exchange(engine)).await?;
+        match response.status() {
+            status if status.is_success() => Ok(Some(response.into_body())),
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => {
+                let message = engine_client::error_message(response.body());
+                let why = message.as_deref().unwrap_or("no reason given");
+                Err(ExecError::rejected(format!(
+                    "the Docker Engine refused: {why}"
+                )))
+            }
+        }
+    }
+
+    async fn exchange(self, engine: &Engine) -> Result<Response<Bytes>, ExecError> {
+        // A name must not be able to turn the path into that of a different object.
+        executor::offered_by_node(self.method.as_str(), &self.path)?;
+        let ApiVersion(major, minor) = API_MIN.max(engine.release().api_min);
+        let uri = format!("/v{major}.{minor}/{}?{}", self.path, self.query);
+        let response = engine.address.call(self.method, &uri, &self.body).await;
+        response.map_err(|error| engine.no_response(&error))
+    }
+}
+
+/// Applies the timeout and the error prefix of volume operations to a request or a connection
+/// attempt.
+pub(crate) async fn with_timeout<T>(
+    attempt: impl Future<Output = Result<T, ExecError>>,
+) -> Result<T, ExecError> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, attempt).await;
+    let result = result.unwrap_or_else(|_| Err(ExecError::retry("it does not answer")));
+    result.map_err(|error| {
+        let message = format!("cannot use the Docker Engine: {error}");
+        match error.is_temporary() {
+            true => ExecError::Retry(message),
+            false => ExecError::Rejected(message),
+        }
+    })
+}
+
+fn parse<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, ExecError> {
+    serde_json::from_slice(body)
+        .map_err(|error| ExecError::retry(format!("cannot read {what}: {error}")))
+}
+
+fn parse_volume(body: &[u8]) -> Result<Volume, ExecError> {
+    parse("the engine's volume", body).map(EngineVolume::into_volume)
+}
+
+fn parse_list(body: &[u8]) -> Result<Vec<Volume>, ExecError> {
+    let list: VolumeList = parse("the list of volumes", body)?;
+    let volumes = list.volumes.into_iter().flatten();
+    let named = volumes.filter(|volume| !is_anonymous(&volume.name));
+    Ok(named.map(EngineVolume::into_volume).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classifies_named_volumes_and_omits_anonymous_ones() {
+        let body = json!({"Volumes": [
+            {"Name": "pg", "Driver": "local", "Options": null, "Mountpoint": "/pg/_data"},
+            {"Name": "cache", "Driver": "local", "Options": {}, "Mountpoint": "/cache/_data"},
+            {"Name": "media", "Driver": "local", "Options": {"type": "nfs"}},
+            {"Name": "block", "Driver": "rexray:latest"},
+            {"Name": "0f".repeat(32), "Driver": "local"},
+        ]});
+        let expected = [
+            ("pg", VolumeStorage::Local("/pg/_data".into())),
+            ("cache", VolumeStorage::Local("/cache/_data".into())),
+            ("media", VolumeStorage::External),
+            ("block", VolumeStorage::External),
+        ];
+        let expected = expected.map(|(name, storage)| Volume {
+            name: name.into(),
+            storage,
+        });
+        assert_eq!(parse_list(body.to_string().as_bytes()).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_null_list_is_empty_and_a_truncated_list_is_an_error() {
+        let none = parse_list(br#"{"Volumes": null, "Warnings": null}"#);
+        assert_eq!(none.unwrap(), []);
+        assert!(parse_list(br#"{"Volumes": [{"Name": "pg""#).is_err());
+    }
+}

@@ -1,0 +1,78 @@
+//! The volumes of a node and the containers that use them, independent of the container runtime.
+
+use std::path::PathBuf;
+
+use types::TaskId;
+
+use crate::BoxFuture;
+use crate::error::ExecError;
+
+/// The operations that volume pinning, backups, restores and moves need.
+///
+/// They cover all volumes and containers of the node, not only those of tasks. Callers overwrite
+/// and delete data based on the results, so a failure must be an error, never `None` or an empty
+/// list. Every call has a timeout, and may still have taken effect after an error.
+pub trait Volumes: Send + Sync {
+    /// Lists the named volumes, in any order. Anonymous volumes are omitted.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>>;
+
+    /// Returns a volume, or `None` if it does not exist.
+    fn inspect<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, ExecError>>;
+
+    /// Creates an empty local volume. An existing volume is returned unchanged, and may be
+    /// [external](VolumeStorage::External).
+    fn create<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Volume, ExecError>>;
+
+    /// Deletes a volume with its data. Succeeds if it does not exist, and fails if a container
+    /// refers to it.
+    fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
+
+    /// Lists the containers that have a volume mounted: those that are running, paused or
+    /// restarting.
+    fn users<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<VolumeUser>, ExecError>>;
+
+    /// Freezes all processes of the container with this [`VolumeUser::id`]. Succeeds if the
+    /// container does not exist, and fails if it is stopped or already paused.
+    fn pause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
+
+    /// Resumes a paused container. Succeeds if it is not paused or does not exist.
+    fn resume<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), ExecError>>;
+}
+
+/// A volume on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Volume {
+    /// The name that mounts refer to.
+    pub name: String,
+    /// The location of the data.
+    pub storage: VolumeStorage,
+}
+
+/// The location of a volume's data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum VolumeStorage {
+    /// A directory on the node's disk. Backups, restores and moves rely on this layout:
+    ///
+    /// - The directory is named `_data`, and its parent belongs to this volume alone, so temporary
+    ///   files can be put next to it.
+    /// - All local volumes are on one file system, and a directory is mounted by its path at each
+    ///   start of a container, so the directories of two unused volumes can be exchanged.
+    Local(PathBuf),
+    /// Storage that a plugin or driver options provide, such as an NFS share.
+    External,
+}
+
+/// A container that has a volume mounted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeUser {
+    /// The container's ID. Journals store it, so it must stay valid when the daemon restarts.
+    pub id: String,
+    /// The container's task; `None` for a standalone container.
+    pub task: Option<TaskId>,
+    /// The name of the task's service.
+    pub service_name: Option<String>,
+    /// Whether the container is running, as opposed to paused or waiting to restart.
+    pub is_running: bool,
+    /// Whether at least one of its mounts of the volume is writable.
+    pub can_write: bool,
+}
