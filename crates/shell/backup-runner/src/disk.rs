@@ -3,7 +3,9 @@
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags};
 
 use crate::error::{Context, Result};
 
@@ -58,4 +60,16 @@ pub(crate) fn inode(dir: &Path) -> Option<u64> {
 /// Whether a directory is known to be empty.
 pub(crate) fn is_empty(dir: &Path) -> bool {
     dir.read_dir().is_ok_and(|mut all| all.next().is_none())
+}
+
+/// Exchanges two directories atomically.
+pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()> {
+    let exchanged = rustix::fs::renameat_with(CWD, new, CWD, destination, RenameFlags::EXCHANGE);
+    exchanged.cannot_at("replace", destination)
+}
+
+/// Makes an exchange durable.
+pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> io::Result<()> {
+    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
+    tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
 }

@@ -1,4 +1,4 @@
-//! One operation on this node, from its assignment to its end.
+//! The context of a running operation: its order, its cancellation and its reports.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,16 +8,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::Operation;
-use types::backup::SNAPSHOTS_MAX;
-use types::operation::{Outcome, Phase, Restore, Work};
+use types::operation::{Outcome, Phase};
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
 use crate::error::{CANCELED, Result};
 use crate::journal::Journal;
+use crate::node::{Node, RETRY_PAUSE};
 use crate::restic::Restic;
-use crate::runner::{Node, RETRY_PAUSE};
-use crate::{backup, moves, restore};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -35,83 +33,6 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Does the work, and reports its result.
-    pub(crate) async fn run(self) {
-        let (id, kind) = (self.operation.id, self.operation.work.name());
-        let volume = self.operation.volume.as_str();
-        if self.operation.phase == Phase::Assigned && !self.order.is_source {
-            self.report(Phase::Running, &Outcome::default()).await;
-        }
-        let result = self.work_in_journal().await;
-        if self.cancel.is_cancelled() {
-            return;
-        }
-        match result {
-            Ok(outcome) => {
-                tracing::info!(%id, kind, volume, "operation succeeded");
-                self.report(Phase::Done, &outcome).await;
-            }
-            Err(message) => {
-                tracing::warn!(%id, kind, volume, error = ?message, "operation failed");
-                let outcome = Outcome {
-                    message: format!("node {}: {message}", self.order.hostname),
-                    ..Outcome::default()
-                };
-                self.report(Phase::Failed, &outcome).await;
-            }
-        }
-    }
-
-    async fn work_in_journal(&self) -> Result<Outcome> {
-        let mut journal = Journal::open(&self.node.dir, self.operation.id)?;
-        journal.lock(&self.cancel).await?;
-        let result = Box::pin(self.work(&mut journal)).await;
-        // Clean up before the report, which lets tasks start. A canceled job keeps its files,
-        // because a restore continues after a restart.
-        if !self.cancel.is_cancelled() {
-            self.tidy(&mut journal).await;
-        }
-        result
-    }
-
-    async fn work(&self, journal: &mut Journal) -> Result<Outcome> {
-        let mut outcome = Outcome::default();
-        match &self.operation.work {
-            Work::Check => self.restic(journal)?.create(true).await?,
-            Work::List => {
-                let restic = self.restic(journal)?;
-                let mut all = restic.snapshots(&self.operation.volume).await?;
-                outcome.snapshots = all.split_off(all.len().saturating_sub(SNAPSHOTS_MAX));
-            }
-            Work::Backup { method, retention } => {
-                outcome = Box::pin(backup::run(self, journal, method, *retention)).await?;
-            }
-            Work::Restore(restore) => outcome = Box::pin(self.restore(journal, restore)).await?,
-            Work::Move(moved) if self.order.is_source => {
-                match Box::pin(moves::send::run(self, journal, moved)).await? {}
-            }
-            Work::Move(moved) => {
-                outcome = Box::pin(moves::receive::run(self, journal, moved)).await?;
-            }
-        }
-        Ok(outcome)
-    }
-
-    async fn restore(&self, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
-        let mut outcome = self.operation.outcome.clone();
-        if self.operation.phase <= Phase::Running {
-            outcome = restore::fill(self, journal, restore).await?;
-            self.report(Phase::Stopping, &outcome).await;
-        }
-        let mut phase = self.phase.clone();
-        let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
-        if !self.unless_canceled(allowed).await? {
-            return Err(CANCELED.to_owned());
-        }
-        outcome.previous = restore::swap(self, journal).await?;
-        Ok(outcome)
-    }
-
     /// Removes temporary files. A failed cleanup is retried when the operation has ended.
     pub(crate) async fn tidy(&self, journal: &mut Journal) {
         if let Err(error) = journal.tidy(self.node.volumes()).await {

@@ -10,14 +10,17 @@ mod backup;
 mod copy;
 mod disk;
 mod error;
+mod execute;
 mod guard;
 mod job;
 mod journal;
 mod moves;
+mod node;
 mod restic;
 mod restore;
 mod runner;
 mod volumes;
 
 pub use guard::GUARD_COMMAND;
-pub use runner::{Config, Dial, run};
+pub use node::Dial;
+pub use runner::{Config, run};

@@ -3,18 +3,15 @@
 //! The exchange is one system call, so the volume has either its previous data or all of the
 //! restored data, and the spare volume has the other.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{CWD, RenameFlags};
 use tokio::time::{Instant, sleep};
 use types::Operation;
 use types::backup::Snapshot;
-use types::operation::{Outcome, Restore};
+use types::operation::{Outcome, Phase, Restore};
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 
@@ -26,8 +23,24 @@ fn spare_name(operation: &Operation) -> String {
     format!("{:.200}.before-{:.8}", operation.volume, operation.id)
 }
 
+/// Fills the spare volume, waits until the leader has stopped the tasks, and swaps the data in.
+pub(crate) async fn run(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+    let mut outcome = job.operation.outcome.clone();
+    if job.operation.phase <= Phase::Running {
+        outcome = fill(job, journal, restore).await?;
+        job.report(Phase::Stopping, &outcome).await;
+    }
+    let mut phase = job.phase.clone();
+    let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
+    if !job.unless_canceled(allowed).await? {
+        return Err(CANCELED.to_owned());
+    }
+    outcome.previous = swap(job, journal).await?;
+    Ok(outcome)
+}
+
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
-pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
     let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
     // Refuses a volume that is not local.
     volumes.directory(&job.operation.volume).await?;
@@ -82,7 +95,7 @@ fn choose(mut all: Vec<Snapshot>, prefix: &str) -> Result<Snapshot> {
 
 /// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns
 /// the volume that holds the previous data, or an empty name if there was none.
-pub(crate) async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
+async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     let spare = spare_name(&job.operation);
     if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
@@ -108,22 +121,11 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     let destination = volumes.create(volume).await?;
     let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
     noted.await?;
-    exchange_directories(&restored, &destination)?;
-    if let Err(error) = sync_parents(restored, destination).await {
+    disk::exchange_directories(&restored, &destination)?;
+    if let Err(error) = disk::sync_parents(restored, destination).await {
         tracing::warn!(%error, volume, "cannot sync a restored volume");
     }
     Ok(())
-}
-
-pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()> {
-    let exchanged = rustix::fs::renameat_with(CWD, new, CWD, destination, RenameFlags::EXCHANGE);
-    exchanged.cannot_at("replace", destination)
-}
-
-/// Makes an exchange durable.
-pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> std::io::Result<()> {
-    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
-    tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
 }
 
 /// Waits until no container uses the volume. A standalone container or a task of a global service

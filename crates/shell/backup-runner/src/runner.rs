@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use executor::{BoxFuture, Executor};
+use executor::Executor;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -20,27 +20,16 @@ use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
 
 use crate::error::Result;
+use crate::execute::execute;
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::volumes::LocalVolumes;
-
-/// The delay before a call to the managers or the executor is retried.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+use crate::node::{Dial, Node, RETRY_PAUSE};
 
 /// The delay before a failed cleanup is retried.
 const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long a stopping daemon waits for jobs to resume containers and to end restic.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Opens a new connection to the manager of the session, if there is one.
-pub struct Dial(pub Box<dyn Fn() -> BoxFuture<'static, Option<Channel>> + Send + Sync>);
-
-impl std::fmt::Debug for Dial {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("dial")
-    }
-}
 
 /// The configuration of the runner.
 #[derive(Debug)]
@@ -55,34 +44,6 @@ pub struct Config {
     pub session: watch::Receiver<Option<Channel>>,
     /// Opens the connections that carry the data of moves.
     pub dial: Dial,
-}
-
-/// The state that all jobs of a node share.
-pub(crate) struct Node {
-    pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) docker_host: Option<String>,
-    pub(crate) dir: PathBuf,
-    /// Held for the duration of a backup.
-    pub(crate) backups: Mutex<()>,
-    pub(crate) dial: Dial,
-    session: watch::Receiver<Option<Channel>>,
-}
-
-impl Node {
-    pub(crate) fn volumes(&self) -> LocalVolumes<'_> {
-        LocalVolumes::of(&*self.executor)
-    }
-
-    /// Waits for a session, and returns its connection.
-    pub(crate) async fn channel(&self) -> Channel {
-        let mut session = self.session.clone();
-        let found = session.wait_for(Option::is_some).await;
-        let found = found.ok().and_then(|channel| channel.clone());
-        match found {
-            Some(channel) => channel,
-            None => std::future::pending().await,
-        }
-    }
 }
 
 /// The runner's side of a job.
@@ -202,7 +163,7 @@ impl Runner {
             phase: seen,
             cancel: cancel.clone(),
         };
-        let task = self.tasks.spawn(Box::pin(job.run()));
+        let task = self.tasks.spawn(Box::pin(execute(job)));
         let running = Running {
             phase,
             cancel,

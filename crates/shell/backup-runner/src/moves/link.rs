@@ -15,7 +15,7 @@ use wire::swarm::v1::TransferFrame;
 use wire::swarm::v1::backups_client::BackupsClient;
 
 use crate::job::Job;
-use crate::runner::RETRY_PAUSE;
+use crate::node::RETRY_PAUSE;
 
 /// How long a node waits for the other before it tries again, perhaps with another leader.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(15);

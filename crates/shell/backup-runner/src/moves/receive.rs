@@ -13,10 +13,10 @@ use wire::swarm::v1::transfer_frame::Step;
 
 use super::link::{Link, Links};
 use super::rsync;
+use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::{Incoming, Journal};
-use crate::{disk, restore};
 
 /// The interval between checks of the free disk space.
 const ROOM_PERIOD: Duration = Duration::from_millis(100);
@@ -165,8 +165,8 @@ async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<S
     if job.cancel.is_cancelled() {
         return Err(CANCELED.to_owned());
     }
-    restore::exchange_directories(&received, &destination)?;
-    let synced = restore::sync_parents(received.clone(), destination).await;
+    disk::exchange_directories(&received, &destination)?;
+    let synced = disk::sync_parents(received.clone(), destination).await;
     synced.cannot("sync the volume")?;
     Ok((!disk::is_empty(&received)).then(|| spare.clone()))
 }

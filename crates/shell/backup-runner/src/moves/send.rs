@@ -18,7 +18,7 @@ use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::runner::RETRY_PAUSE;
+use crate::node::RETRY_PAUSE;
 
 /// The maximum number of passes while tasks run. They end early after a short pass, because the
 /// final pass will then be short too.

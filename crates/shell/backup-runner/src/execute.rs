@@ -1,0 +1,71 @@
+//! Runs one operation from its assignment to its final report, and dispatches on its kind.
+
+use types::backup::SNAPSHOTS_MAX;
+use types::operation::{Outcome, Phase, Work};
+
+use crate::error::Result;
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::{backup, moves, restore};
+
+/// Runs a job, and reports its result unless it was canceled.
+pub(crate) async fn execute(job: Job) {
+    let (id, kind) = (job.operation.id, job.operation.work.name());
+    let volume = job.operation.volume.as_str();
+    if job.operation.phase == Phase::Assigned && !job.order.is_source {
+        job.report(Phase::Running, &Outcome::default()).await;
+    }
+    let result = run_journaled(&job).await;
+    if job.cancel.is_cancelled() {
+        return;
+    }
+    match result {
+        Ok(outcome) => {
+            tracing::info!(%id, kind, volume, "operation succeeded");
+            job.report(Phase::Done, &outcome).await;
+        }
+        Err(message) => {
+            tracing::warn!(%id, kind, volume, error = ?message, "operation failed");
+            let outcome = Outcome {
+                message: format!("node {}: {message}", job.order.hostname),
+                ..Outcome::default()
+            };
+            job.report(Phase::Failed, &outcome).await;
+        }
+    }
+}
+
+async fn run_journaled(job: &Job) -> Result<Outcome> {
+    let mut journal = Journal::open(&job.node.dir, job.operation.id)?;
+    journal.lock(&job.cancel).await?;
+    let result = Box::pin(run(job, &mut journal)).await;
+    // Clean up before the report, which lets tasks start. A canceled job keeps its files,
+    // because a restore continues after a restart.
+    if !job.cancel.is_cancelled() {
+        job.tidy(&mut journal).await;
+    }
+    result
+}
+
+async fn run(job: &Job, journal: &mut Journal) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    match &job.operation.work {
+        Work::Check => job.restic(journal)?.create(true).await?,
+        Work::List => {
+            let restic = job.restic(journal)?;
+            let mut all = restic.snapshots(&job.operation.volume).await?;
+            outcome.snapshots = all.split_off(all.len().saturating_sub(SNAPSHOTS_MAX));
+        }
+        Work::Backup { method, retention } => {
+            outcome = Box::pin(backup::run(job, journal, method, *retention)).await?;
+        }
+        Work::Restore(restore) => outcome = Box::pin(restore::run(job, journal, restore)).await?,
+        Work::Move(moved) if job.order.is_source => {
+            match Box::pin(moves::send::run(job, journal, moved)).await? {}
+        }
+        Work::Move(moved) => {
+            outcome = Box::pin(moves::receive::run(job, journal, moved)).await?;
+        }
+    }
+    Ok(outcome)
+}
