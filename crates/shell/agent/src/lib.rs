@@ -10,7 +10,6 @@
 //! agents (see [`Fleet`]).
 
 mod agent;
-mod backoff;
 mod clock;
 mod commands;
 mod connect;

@@ -1,6 +1,7 @@
 //! The session loop: opens a session with any reachable manager, and reconnects when it ends.
 
 mod dial;
+mod reconnect_delay;
 mod starting;
 
 use std::sync::Arc;
@@ -15,7 +16,6 @@ use types::NodeId;
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 
-use crate::backoff::Backoff;
 use crate::connect::{Connect, SessionFacts};
 use crate::known::Known;
 use crate::limits::{
@@ -92,7 +92,7 @@ impl Sessions {
 
     async fn keep(&mut self) {
         let mut known = Some(Box::pin(self.start()).await);
-        let mut backoff = Backoff::default();
+        let mut backoff = reconnect_delay::BACKOFF;
         let mut link = 0;
         let mut avoid_local = false;
         loop {
@@ -138,7 +138,7 @@ impl Sessions {
             );
             let last = Some(Arc::new(error));
             self.state.send_replace(AgentState::Connecting { last });
-            sleep(backoff.next(&mut self.entropy)).await;
+            sleep(reconnect_delay::next(&mut backoff, &mut self.entropy)).await;
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use backoff::Backoff;
 use bollard::models::EventMessage;
 use bollard::query_parameters::EventsOptionsBuilder;
 use executor::{LABEL_TASK, LABEL_TASK_ID};
@@ -17,11 +18,8 @@ use types::{TaskId, Timestamp};
 use crate::engine::{Engine, words};
 use crate::tasks::TaskTable;
 
-/// The initial delay before the stream is reopened. It doubles up to [`REOPEN_DELAY_MAX`].
-const REOPEN_DELAY_MIN: Duration = Duration::from_millis(100);
-
-/// The maximum delay: an engine restart should be noticed within about two seconds.
-const REOPEN_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The delays before the stream is reopened. An engine restart is noticed within two seconds.
+const REOPEN_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// How far back a new stream starts, to include the events between an inspection and its opening.
 /// The engine keeps the last 256 events.
@@ -29,14 +27,13 @@ const OVERLAP: Duration = Duration::from_secs(2);
 
 /// Watches the engine's events until it is dropped.
 pub(crate) async fn follow(engine: Engine, tasks: Arc<TaskTable>) {
-    let mut delay = REOPEN_DELAY_MIN;
+    let mut empty_streams = 0u32;
     loop {
-        let seen = follow_once(&engine, &tasks).await;
-        delay = match seen {
-            0 => (delay * 2).min(REOPEN_DELAY_MAX),
-            _ => REOPEN_DELAY_MIN,
+        empty_streams = match follow_once(&engine, &tasks).await {
+            0 => empty_streams.saturating_add(1),
+            _ => 0,
         };
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(REOPEN_BACKOFF.delay(empty_streams)).await;
     }
 }
 
