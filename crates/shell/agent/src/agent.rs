@@ -19,13 +19,13 @@ use crate::commands::CommandRunner;
 use crate::connect::{Connect, SessionFacts};
 use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
+use crate::event_loop::{Message, Owner};
 use crate::exec::Examiner;
+use crate::ingress::Traffic;
 use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
 use crate::networks::NetworkSink;
-use crate::owner::{Message, Owner};
 use crate::peers::{Peer, Peers};
-use crate::sessions::{AgentState, Sessions};
-use crate::traffic::Traffic;
+use crate::session_loop::{AgentState, Sessions};
 
 /// The configuration of an agent.
 #[derive(Clone)]

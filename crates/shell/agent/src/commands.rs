@@ -13,8 +13,8 @@ use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
 use crate::drain;
+use crate::ingress::{self, Traffic};
 use crate::networks::NetworkSink;
-use crate::traffic::{self, Traffic};
 
 /// How long a task may finish its requests if it got its routes after it had started. The worker
 /// allows for a drain only by the task's own spec, so this must be less than `STOP_SLACK`.
@@ -124,7 +124,7 @@ impl CommandRunner {
         let run = self.resolve(run).await?;
         let started = self.executor.start(&run).await?;
         if let Some(traffic) = &self.traffic {
-            traffic::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
+            ingress::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
         }
         Ok(CommandOutcome::Started(Started {
             container: started.container,

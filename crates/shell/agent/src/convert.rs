@@ -51,7 +51,7 @@ const SPECS_MAX: usize = 256;
 
 impl SpecCache {
     fn share(&mut self, task: Task) -> Task {
-        let mut task = crate::traffic::with_routes(task);
+        let mut task = crate::ingress::with_routes(task);
         let (Some(service), Some(version)) = (task.service_id, task.spec_version) else {
             return task;
         };

@@ -314,7 +314,7 @@ fn strip_credentials(message: &mut api::Task) {
 fn decode(record: &[u8], status: Option<&[u8]>) -> Option<StoredTask> {
     let (flags, message) = record.split_first()?;
     let task = Task::try_from(api::Task::decode(message).ok()?).ok()?;
-    let task = crate::traffic::with_routes(task);
+    let task = crate::ingress::with_routes(task);
     Some(StoredTask {
         task: Arc::new(task),
         status: status.and_then(wire::reason::decode_status),

@@ -11,8 +11,9 @@ use tokio_util::sync::CancellationToken;
 use types::node::NodeDescription;
 
 use crate::connect::{Connect, SessionFacts, reach};
+use crate::description::amended;
 use crate::peers::Peer;
-use crate::session::{SessionError, amended, knock};
+use crate::session::{SessionError, knock};
 
 /// The delay before a retry, by which time the manager may know a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

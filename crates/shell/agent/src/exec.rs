@@ -22,8 +22,8 @@ use wire::swarm::v1::exec_output::Output as Said;
 use wire::swarm::v1::{self as pb, ExecInput, ExecOffer, ExecOutput, ListenExecRequest};
 
 use crate::limits::{COMMAND_QUEUE_MAX, COMMANDS_MAX};
-use crate::logs::OwnConnection;
 use crate::reopen::anew;
+use crate::stream_pool::OwnConnection;
 
 /// Measures this node for `swarmctl doctor`.
 pub trait Examiner: Send + Sync {

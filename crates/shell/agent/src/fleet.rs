@@ -3,7 +3,7 @@
 use tokio::sync::watch;
 
 use crate::agent::{Agent, Config, StartError};
-use crate::sessions::AgentState;
+use crate::session_loop::AgentState;
 
 /// Agents that start and stop together. They share nothing but the runtime.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{ExecError, Executor, LogChunk, LogOptions, Output};
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
@@ -13,16 +13,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::transport::Channel;
-use transport::STALLING_CALLS_MAX;
 use types::{NodeId, Task, TaskId, TaskState, Timestamp};
 use wire::api::{self, log_broker_client::LogBrokerClient};
 use wire::convert::timestamp;
 
-use crate::connect::{Connect, ConnectError, reach};
+use crate::event_loop::Message;
 use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, SUBSCRIPTIONS_MAX};
-use crate::owner::Message;
-use crate::peers::Peer;
 use crate::reopen::anew;
+use crate::stream_pool::OwnConnection;
 
 /// Serves the log subscriptions of one session.
 #[derive(Clone)]
@@ -35,47 +33,6 @@ pub(crate) struct Publisher {
     pub(crate) session: Channel,
     /// The connections for the log records.
     pub(crate) lane: Arc<OwnConnection>,
-}
-
-/// Connections for logs and `exec` streams, opened on demand. Stalled readers fill a connection's
-/// window, and must not block heartbeats or other readers.
-pub(crate) struct OwnConnection {
-    connect: Arc<dyn Connect>,
-    /// `None` for this node's own manager.
-    peer: Option<Peer>,
-    /// The newest connection and its number of calls. Older ones close after their last call.
-    channel: Mutex<Option<(Channel, u32)>>,
-}
-
-impl OwnConnection {
-    /// Creates a pool for the manager of the session.
-    pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
-        let channel = Mutex::default();
-        Self {
-            connect,
-            peer,
-            channel,
-        }
-    }
-
-    async fn open(&self) -> Result<Channel, ConnectError> {
-        match &self.peer {
-            Some(peer) => reach(self.connect.as_ref(), peer).await,
-            None => (self.connect.local()).ok_or_else(|| "this node has no manager".into()),
-        }
-    }
-
-    /// Returns the connection to use for one call.
-    pub(crate) async fn channel(&self) -> Result<Channel, tonic::Status> {
-        let mut newest = self.channel.lock().await;
-        let unavailable = |error: ConnectError| tonic::Status::unavailable(error.to_string());
-        let (channel, calls) = match newest.take() {
-            Some((channel, calls)) if calls < STALLING_CALLS_MAX => (channel, calls),
-            _ => (self.open().await.map_err(unavailable)?, 0),
-        };
-        *newest = Some((channel.clone(), calls + 1));
-        Ok(channel)
-    }
 }
 
 impl Publisher {

@@ -4,22 +4,19 @@
 
 use std::time::Duration;
 
-use executor::{ExecError, Executor};
+use executor::Executor;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
-use types::NodeId;
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
+use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription};
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
-use crate::known::Known;
-use crate::limits::{
-    ADOPT_TIMEOUT, CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_PAUSE, MESSAGE_BYTES_MAX,
-};
-use crate::owner::{Message, Outgoing};
+use crate::description::Known;
+use crate::event_loop::{Message, Outgoing};
+use crate::limits::{CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_PAUSE, MESSAGE_BYTES_MAX};
 use crate::peers::Peer;
 
 /// The reason why a session ended or could not be opened.
@@ -107,36 +104,6 @@ impl SessionError {
     }
 }
 
-/// Calls [`Executor::describe`] with a timeout.
-pub(crate) async fn described(
-    executor: &dyn Executor,
-    limit: Duration,
-) -> Result<NodeDescription, String> {
-    in_time(executor.name(), limit, executor.describe()).await
-}
-
-/// Calls [`Executor::adopt`] with a timeout.
-pub(crate) async fn remains(
-    executor: &dyn Executor,
-    node: NodeId,
-) -> Result<Vec<executor::Found>, String> {
-    in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
-}
-
-async fn in_time<T>(
-    name: &str,
-    limit: Duration,
-    answer: impl Future<Output = Result<T, ExecError>>,
-) -> Result<T, String> {
-    match timeout(limit, answer).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!(
-            "the {name} executor does not answer within {} s",
-            limit.as_secs()
-        )),
-    }
-}
-
 /// Reports why this node cannot open a session. The manager records the reason and refuses the
 /// call.
 pub(crate) async fn knock(
@@ -195,18 +162,6 @@ async fn answer<T>(
 async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, SessionError> {
     let message = stream.message().await.map_err(refused(call))?;
     message.ok_or(SessionError::Ended(call))
-}
-
-/// Adds the agent's version label and the node's amendments to the executor's description.
-pub(crate) fn amended(
-    mut description: NodeDescription,
-    amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
-) -> NodeDescription {
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    let labels = &mut description.engine.labels;
-    labels.insert(OWN_AGENT_LABEL.to_owned(), version);
-    amend(&mut description);
-    description
 }
 
 // === impl Opened ===
@@ -436,16 +391,4 @@ fn facts(message: api::SessionMessage) -> Result<SessionFacts, MessageError> {
         keys: keys.map(Into::into).collect(),
         root_ca: message.root_ca,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn an_executor_that_hangs_is_given_up_with_a_reason() {
-        let never = std::future::pending::<Result<(), ExecError>>();
-        let reason = in_time("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
-        assert_eq!(reason, "the docker executor does not answer within 60 s");
-    }
 }

@@ -15,13 +15,13 @@ use types::operation::Outcome;
 use wire::swarm::v1::BackupRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
-use crate::copy::Copier;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
-use crate::guard::Guard;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::pause_guard::Guard;
 use crate::restic::Tags;
+use crate::snapshot::Copier;
 
 /// The file that holds the output of a command.
 const DUMP_FILE: &str = "dump";

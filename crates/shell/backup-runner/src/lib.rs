@@ -7,20 +7,20 @@
 //! may have to be undone is recorded in a journal first.
 
 mod backup;
-mod copy;
 mod disk;
 mod error;
 mod execute;
-mod guard;
 mod job;
 mod journal;
 mod moves;
 mod node;
+mod pause_guard;
 mod restic;
 mod restore;
 mod runner;
+mod snapshot;
 mod volumes;
 
-pub use guard::GUARD_COMMAND;
 pub use node::Dial;
+pub use pause_guard::GUARD_COMMAND;
 pub use runner::{Config, run};

@@ -14,9 +14,9 @@
 //! | `resolv` | updates the DNS servers of containers that changed networks |
 //! | `stranded` | retries restarts that failed without the cluster, and disconnects on leaving |
 
-mod follow;
 mod hosts;
 mod proxy;
+mod reconcile;
 mod resolv;
 mod rewrite;
 mod stranded;
@@ -39,9 +39,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use types::{Attachment, Network, TaskId};
 
-pub(crate) use self::follow::follow;
 use self::hosts::HostsFiles;
 pub(crate) use self::proxy::Proxy;
+pub(crate) use self::reconcile::follow;
 pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
 

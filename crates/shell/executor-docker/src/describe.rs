@@ -6,7 +6,7 @@ use types::node::{EngineDescription, IMAGES_LABEL, NodeDescription, Platform, Pl
 use types::{GenericResource, Labels, Resources};
 
 use crate::engine::ApiVersion;
-use crate::files::IdOffset;
+use crate::secret_files::IdOffset;
 
 /// The first API that lists CDI devices, that of Docker 28.2.
 const API_LISTS_DEVICES: ApiVersion = ApiVersion(1, 50);

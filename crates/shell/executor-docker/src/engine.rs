@@ -9,7 +9,7 @@ use bollard::{BollardRequest, Docker};
 use engine_client::EngineAddress;
 use executor::ExecError;
 
-use crate::release::Release;
+use crate::quirks::Release;
 
 /// The timeout of all calls except streams and stops.
 const CALL_TIMEOUT_SECS: u64 = 120;

@@ -10,33 +10,33 @@
 //! The task lifecycle never changes or removes a container that lacks the labels of a task.
 
 mod attach;
-mod command;
 mod describe;
 mod disk;
+mod dns_search;
 mod engine;
-mod files;
-mod held;
+mod events;
+mod exec;
+mod forward;
 mod image;
+mod image_list;
 mod info;
 mod inspect;
+mod lazy;
 mod lifecycle;
+mod limiter;
 mod logins;
 mod logs;
 mod networks;
-mod patient;
-mod places;
 mod plugins;
 mod pulled;
-mod release;
-mod request;
-mod search;
+mod quirks;
+mod secret_files;
 mod spec;
 mod standalone;
 mod stored;
 mod tasks;
 mod time;
 mod volumes;
-mod watch;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -56,15 +56,15 @@ use types::{NodeId, TaskId};
 
 pub use engine::{ConnectError, unpause};
 pub use engine_client::{EngineAddress, LongQuery, query_of};
+pub use forward::header_pairs;
 pub use image::PullPolicy;
+pub use lazy::PatientDocker;
 pub use networks::LABEL_NETWORK_ID;
-pub use patient::PatientDocker;
-pub use request::header_pairs;
 
 use crate::attach::Proxy;
 use crate::disk::Disk;
 use crate::engine::Engine;
-use crate::held::Held;
+use crate::image_list::Held;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
@@ -141,7 +141,7 @@ impl DockerExecutor {
         if let Some(file) = config.registry_config {
             lifecycle.images.registry_config.get_or_init(|| file);
         }
-        let watch = tokio::spawn(watch::follow(engine.clone(), lifecycle.tasks()));
+        let watch = tokio::spawn(events::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
         let attached = tokio::spawn(attach::follow(networks.clone(), engine.clone()));

@@ -1,6 +1,6 @@
 //! Creates, starts, watches, stops and removes the containers of tasks.
 
-mod ends;
+mod exit_cause;
 mod leftovers;
 mod vanish;
 
@@ -35,16 +35,16 @@ use types::{NodeId, TaskId, defaults};
 
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, words};
-use crate::files::FileStore;
 use crate::image::{self, Images, PullPolicy};
 use crate::info::Info;
 use crate::inspect::{Phase, task_of};
+use crate::limiter::Places;
 use crate::networks::Networks;
-use crate::places::Places;
 use crate::pulled::PulledImages;
+use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Seen, TaskTable};
 use crate::volumes::{check::check_mounts, seed};
-use crate::{command, describe, logs, spec};
+use crate::{describe, exec, logs, spec};
 
 /// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
@@ -194,7 +194,7 @@ impl Lifecycle {
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
         spec::run::add(&mut body, run, &options)?;
-        spec::search_networks(&mut body, run, &crate::search::of_node());
+        spec::search_networks(&mut body, run, &crate::dns_search::of_node());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
         self.check_files(run)?;
@@ -715,7 +715,7 @@ impl Lifecycle {
             Phase::Ended { exit, .. } => return Err(ExecError::Exited(exit)),
             _ => {}
         }
-        shielded(command::run(self.engine.clone(), id, command)).await
+        shielded(exec::run(self.engine.clone(), id, command)).await
     }
 
     pub(crate) async fn request(
@@ -725,13 +725,13 @@ impl Lifecycle {
     ) -> Result<RunningCommand, ExecError> {
         let proxy = Proxy::new(&self.engine, &self.networks);
         let Some(task) = task else {
-            return crate::request::run(proxy, None, request).await;
+            return crate::forward::run(proxy, None, request).await;
         };
         let Some(container) = self.container(task).await? else {
             self.tasks.forget_unused(task);
             return Err(ExecError::NotFound(task));
         };
-        crate::request::run(proxy, Some(container), request).await
+        crate::forward::run(proxy, Some(container), request).await
     }
 
     /// Waits until a created container is started; false if it is removed instead.

@@ -22,7 +22,7 @@ use types::{Network, TaskId};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
-use crate::release::API_INTERFACE_SYSCTLS;
+use crate::quirks::API_INTERFACE_SYSCTLS;
 use crate::spec::{Endpoint, endpoints};
 
 /// The label of an engine network that holds the ID of the cluster network.

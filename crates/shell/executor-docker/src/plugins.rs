@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use types::node::PluginDescription;
 
 use crate::engine::Engine;
-use crate::held::LOOK_TIME_MAX;
+use crate::image_list::LOOK_TIME_MAX;
 
 /// The cached drivers of managed plugins.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use types::container::Healthcheck;
 use types::{ContainerSpec, Labels, defaults};
 
 use crate::engine::ApiVersion;
-use crate::files::PlacedFile;
+use crate::secret_files::PlacedFile;
 
 pub(crate) use host::keep_log_driver;
 pub(crate) use network::{Endpoint, endpoints, host_ports, port_key, search_networks};

@@ -14,12 +14,12 @@ mod describe;
 pub mod inherited;
 mod lifecycle;
 mod logfile;
-mod record;
 pub mod shim;
 mod spec;
+mod task_dir;
 mod user;
 
-pub use record::ProcessRef;
+pub use task_dir::ProcessRef;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -26,9 +26,9 @@ use tokio::time::Instant;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId, Timestamp};
 
-use crate::record::{ChildRecord, ExitRecord, Stage, TaskDir};
 use crate::shim::{FAILED_LINE, NOT_RUN_CODE, STARTED_LINE};
 use crate::spec::Launch;
+use crate::task_dir::{ChildRecord, ExitRecord, Stage, TaskDir};
 
 /// The polling interval when there is no shim to wait for: before it has started, or after it was
 /// killed.

@@ -26,8 +26,8 @@ use nix::unistd::{Pid, setsid};
 use crate::clock;
 use crate::inherited;
 use crate::logfile::LogWriter;
-use crate::record::{ChildRecord, ExitRecord, ProcessRef, TaskDir, processes};
 use crate::spec::Launch;
+use crate::task_dir::{ChildRecord, ExitRecord, ProcessRef, TaskDir, processes};
 
 /// The environment variable that selects the second stage.
 const STAGE_ENV: &str = "SWARM_TASK_SHIM_STAGE";

@@ -2,7 +2,7 @@
 
 use types::TaskId;
 
-use crate::outcome::Exit;
+use crate::status::Exit;
 
 /// The error of an executor call. Each message is one sentence for the author of the service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,7 @@ use types::container::Mount;
 use types::resources::GenericResource;
 
 use crate::error::ExecError;
-use crate::run::TaskRun;
+use crate::task_run::TaskRun;
 use crate::template::{expand_text, facts_of};
 
 /// Returns the container spec with the templates in its host name, environment and mounts expanded.
@@ -80,7 +80,7 @@ fn resource_env(held: &[GenericResource]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::NodeFacts;
+    use crate::task_run::NodeFacts;
     use crate::testing;
     use types::container::{MountKind, VolumeOptions};
 

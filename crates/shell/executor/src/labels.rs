@@ -6,7 +6,7 @@ pub use types::naming::{
     LABEL_NODE_ID, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK, LABEL_TASK_ID, LABEL_TASK_NAME,
 };
 
-use crate::run::TaskRun;
+use crate::task_run::TaskRun;
 
 /// Labels of a task's container on this node.
 pub fn task_labels(run: &TaskRun) -> Labels {
@@ -16,7 +16,7 @@ pub fn task_labels(run: &TaskRun) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::NodeFacts;
+    use crate::task_run::NodeFacts;
     use crate::testing;
 
     #[test]

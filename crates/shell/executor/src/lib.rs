@@ -16,9 +16,10 @@
 //!
 //! This crate never runs anything itself.
 
-mod attach;
 mod command;
 pub mod conformance;
+mod engine_access;
+mod engine_request;
 #[doc(hidden)]
 pub mod engineless;
 mod error;
@@ -26,10 +27,9 @@ mod expand;
 mod images;
 mod labels;
 mod log;
-mod outcome;
-mod request;
-mod run;
 mod signal;
+mod status;
+mod task_run;
 pub mod template;
 pub mod testing;
 mod volumes;
@@ -41,11 +41,12 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{ContainerSpec, NodeId, TaskId};
 
-pub use attach::{Attacher, EngineAccess, EngineProxy, HttpBody};
 pub use command::{
     Command, CommandInput, CommandLink, CommandOutput, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
     RunningCommand, TerminalSize,
 };
+pub use engine_access::{Attacher, EngineAccess, EngineProxy, HttpBody};
+pub use engine_request::{EngineRequest, offered, offered_by_node};
 pub use error::ExecError;
 pub use expand::expand;
 pub use images::{ByteSink, ImageSource};
@@ -54,10 +55,9 @@ pub use labels::{
     LABEL_TASK_NAME, task_labels,
 };
 pub use log::{LOG_QUEUE_CHUNKS_MAX, LogChunk, LogOptions, LogSender, LogStream, Output};
-pub use outcome::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started, TaskContainer};
-pub use request::{EngineRequest, offered, offered_by_node};
-pub use run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use signal::{SignalError, parse_signal};
+pub use status::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started, TaskContainer};
+pub use task_run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use volumes::{Volume, VolumeStorage, VolumeUser, Volumes};
 
 /// A future that an object-safe trait can return.

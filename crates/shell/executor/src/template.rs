@@ -3,7 +3,7 @@
 use ::template::spec::Lookup;
 pub use ::template::spec::{TemplateContext, TemplateError, expand_payload, expand_text};
 
-use crate::run::{FileKind, TaskFile, TaskRun};
+use crate::task_run::{FileKind, TaskFile, TaskRun};
 
 /// Returns the `.Service`, `.Node` and `.Task` values of a task.
 pub fn facts_of(run: &TaskRun) -> TemplateContext {

@@ -21,7 +21,7 @@ use super::rewrite::{self, text};
 use super::task_networks::TaskNetworks;
 use crate::engine::{ApiVersion, Engine};
 use crate::networks::Networks;
-use crate::release::{self, API_SEVERAL_ENDPOINTS};
+use crate::quirks::{self, API_SEVERAL_ENDPOINTS};
 
 type Request = http::Request<HttpBody>;
 type Response = http::Response<HttpBody>;
@@ -121,7 +121,7 @@ impl Proxy {
 
     /// The cluster serves these routes from API 1.24 on, which Traefik uses. Docker 29 does not.
     fn in_served_version(&self, mut request: Request, given: &str) -> Request {
-        let (major, minor) = release::numbers(given.strip_prefix('v'));
+        let (major, minor) = quirks::numbers(given.strip_prefix('v'));
         let oldest = self.engine.release().api_min;
         let served = format!("v{}.{}", oldest.0, oldest.1);
         if ApiVersion(major, minor) < oldest
@@ -247,7 +247,7 @@ impl Proxy {
         rewrite::search_networks(
             &mut body,
             &names.collect::<Vec<_>>(),
-            &crate::search::of_node(),
+            &crate::dns_search::of_node(),
         );
         self.holding(|this| async move { this.create_on(head, body, &ours).await })
             .await

@@ -92,12 +92,12 @@ pub(super) fn ask_for_names(body: &mut Value, network: &Network, of_node: &[IpAd
     object(body, "HostConfig")["Dns"] = servers.into();
 }
 
-/// Adds the [search domains](crate::search) that a new container on these networks needs.
+/// Adds the [search domains](crate::dns_search) that a new container on these networks needs.
 pub(super) fn search_networks(body: &mut Value, networks: &[&str], of_node: &str) {
     let host = object(body, "HostConfig");
     let given = |key| host.get(key).map(texts).unwrap_or_default();
     let (own, options) = (given("DnsSearch"), given("DnsOptions"));
-    if let Some(domains) = crate::search::domains(networks, &own, &options, of_node) {
+    if let Some(domains) = crate::dns_search::domains(networks, &own, &options, of_node) {
         host["DnsSearch"] = domains.into();
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use types::{Attachment, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
 use super::Wish;
-use super::follow::follow_told;
+use super::reconcile::follow_told;
 use crate::engine::Engine;
 use crate::networks::Networks;
 

@@ -11,7 +11,7 @@ use types::container::{BindOptions, Mount, MountKind, Propagation, TmpfsOptions,
 
 use super::{map, some, text};
 use crate::engine::ApiVersion;
-use crate::files::PlacedFile;
+use crate::secret_files::PlacedFile;
 
 /// The first API version with volume subpaths.
 const API_SUBPATH: ApiVersion = ApiVersion(1, 45);

@@ -121,7 +121,7 @@ fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
     wanted.driver_attachment_opts.get(SYSCTLS_OPTION)
 }
 
-/// Adds the [search domains](crate::search) that a task needs on a node with this `resolv.conf`.
+/// Adds the [search domains](crate::dns_search) that a task needs on a node with this `resolv.conf`.
 pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_node: &str) {
     let Some(host) = &mut body.host_config else {
         return;
@@ -131,7 +131,7 @@ pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_
     let names: Vec<_> = networks.map(|n| n.spec.annotations.name.as_str()).collect();
     let own = host.dns_search.as_deref().unwrap_or_default();
     let options = host.dns_options.as_deref().unwrap_or_default();
-    if let Some(domains) = crate::search::domains(&names, own, options, of_node) {
+    if let Some(domains) = crate::dns_search::domains(&names, own, options, of_node) {
         host.dns_search = Some(domains);
     }
 }

@@ -20,7 +20,7 @@ use types::seed::{self, PARTS_LABEL, ROOT};
 
 use super::LOCAL_DRIVER;
 use crate::engine::Engine;
-use crate::files::IdOffset;
+use crate::secret_files::IdOffset;
 
 /// A file next to the volume's directory that marks it as seeded, even if it is emptied later.
 const MARKER: &str = "swarmd-seeded";

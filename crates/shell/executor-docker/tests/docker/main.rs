@@ -3,10 +3,10 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod fake;
 mod registry;
 mod rootless;
 mod slow;
+mod stub;
 mod support;
 mod volume_operations;
 mod volumes;
@@ -25,9 +25,9 @@ use executor::{
     TaskRun, testing,
 };
 use executor_docker::{ConnectError, DockerConfig, DockerExecutor, EngineAddress, PullPolicy};
-use fake::{FakeEngine, HANGS_UP, refusal};
 use futures_util::future::{FutureExt, join_all};
 use registry::Registry;
+use stub::{FakeEngine, HANGS_UP, refusal};
 use support::{Relay, TestNode, docker, engine_is_there, output, shell};
 use types::container::{
     FileTarget, Healthcheck, Mount, MountKind, PullOptions, TmpfsOptions, Ulimit, VolumeOptions,

@@ -5,7 +5,7 @@ use types::SecretBytes;
 use types::container::FileTarget;
 use types::network_status::TROUBLE_LABEL;
 
-use crate::fake::FakeEngine;
+use crate::stub::FakeEngine;
 use crate::support::TestNode;
 
 #[tokio::test]

@@ -8,8 +8,8 @@ use dataplane::LazyPlane;
 use executor::{Executor, ExitCause};
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
 
-use crate::fake::{FakeEngine, HANGS_UP};
 use crate::registry::Registry;
+use crate::stub::{FakeEngine, HANGS_UP};
 use crate::support::{Relay, TestNode, docker, engine_is_there, root_file_system, shell};
 use crate::{skip, within};
 

@@ -7,7 +7,7 @@ use executor::{Executor, VolumeStorage, VolumeUser, Volumes};
 use executor_docker::PatientDocker;
 use types::container::{Mount, MountKind};
 
-use crate::fake::{FakeEngine, HANGS_UP};
+use crate::stub::{FakeEngine, HANGS_UP};
 use crate::support::{TestNode, TestVolume, docker, engine_is_there, shell};
 use crate::{skip, within};
 

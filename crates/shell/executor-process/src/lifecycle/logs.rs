@@ -6,7 +6,7 @@ use std::time::Duration;
 use executor::{ExecError, LogChunk, LogOptions, LogStream};
 
 use crate::logfile::LogReader;
-use crate::record::{Stage, TaskDir};
+use crate::task_dir::{Stage, TaskDir};
 
 /// The number of chunks that are read in one batch.
 const BATCH_CHUNKS: usize = 64;

@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use nix::unistd::dup2_stdin;
 
 use super::read_launch;
-use crate::record::TaskDir;
+use crate::task_dir::TaskDir;
 
 /// Runs the stage. Standard input is a socket for reporting a failure. It closes without data when
 /// `exec` succeeds.

@@ -1,8 +1,8 @@
 //! The session loop: opens a session with any reachable manager, and reconnects when it ends.
 
 mod dial;
+mod keep_alive;
 mod reconnect_delay;
-mod starting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,14 @@ use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 
 use crate::connect::{Connect, SessionFacts};
-use crate::known::Known;
+use crate::description::{Known, amended, described, remains};
+use crate::event_loop::Message;
 use crate::limits::{
     DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX, EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX,
 };
-use crate::owner::Message;
 use crate::peers::{OBSERVATION, Peer, Peers};
-use crate::session::{Opened, Session, SessionError, amended, described, knock, remains};
+use crate::session::{Opened, Session, SessionError, knock};
+use crate::stream_pool::OwnConnection;
 use crate::{exec, logs, networks};
 
 /// The connection state of an agent.
@@ -147,7 +148,7 @@ impl Sessions {
         // With the same random numbers, these calls go to the manager that the first session will
         // try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
-        let keep_alive = starting::keep_alive(self.connect.clone(), peers);
+        let keep_alive = keep_alive::keep_alive(self.connect.clone(), peers);
         let answers = async {
             self.look_for_remains().await;
             Known::new(self.describe(EXECUTOR_ABSENCE_MAX).await)
@@ -302,7 +303,7 @@ impl Sessions {
             owner: self.owner.clone(),
             tasks_changed: self.tasks_changed.clone(),
             session: channel,
-            lane: Arc::new(logs::OwnConnection::new(self.connect.clone(), dialled.peer)),
+            lane: Arc::new(OwnConnection::new(self.connect.clone(), dialled.peer)),
         };
         let commands = exec::Runner {
             executor: self.executor.clone(),
@@ -312,7 +313,7 @@ impl Sessions {
         };
         let (executor, sink) = (self.executor.as_ref(), self.networks.as_deref());
         let networks = networks::follow(logs.session.clone(), self.node, executor, sink);
-        let volumes = crate::inventory::report(logs.session.clone(), self.executor.as_ref());
+        let volumes = crate::volume_inventory::report(logs.session.clone(), self.executor.as_ref());
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);
         let error = tokio::select! {

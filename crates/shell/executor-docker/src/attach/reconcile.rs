@@ -21,8 +21,8 @@ use super::proxy::Failure;
 use super::rewrite::{self, LABEL_SERVERS, text};
 use super::{Attachments, Proxy, Word, endpoints_of, id_of, name_of, resolv, stranded};
 use crate::engine::Engine;
+use crate::events::reach_back;
 use crate::networks::Networks;
-use crate::watch::reach_back;
 
 /// The delay after the engine or the managers failed to respond.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);

@@ -1,0 +1,128 @@
+//! Queries the executor about the node. Caches the description across sessions, and tracks how
+//! long the executor has been failing.
+
+use std::time::Duration;
+
+use executor::{ExecError, Executor};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use types::NodeId;
+use types::node::{NodeDescription, OWN_AGENT_LABEL};
+
+use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX};
+
+/// The latest node description.
+pub(crate) struct Known {
+    pub(crate) description: watch::Sender<NodeDescription>,
+    /// The time of the last successful refresh.
+    at: Instant,
+    /// The time of the first failure since then.
+    silent_since: Option<Instant>,
+}
+
+impl Known {
+    pub(crate) fn new(description: NodeDescription) -> Self {
+        Self {
+            description: watch::Sender::new(description),
+            at: Instant::now(),
+            silent_since: None,
+        }
+    }
+
+    /// Whether a refresh is due.
+    pub(crate) fn is_due(&self) -> bool {
+        self.at.elapsed() > DESCRIBE_PERIOD
+    }
+
+    /// Whether the executor has been failing for too long. A node that cannot run tasks must not be
+    /// assigned any.
+    pub(crate) fn is_stale(&self) -> bool {
+        let silent = self.silent_since.map(|since| since.elapsed());
+        silent.is_some_and(|time| time > EXECUTOR_ABSENCE_MAX)
+    }
+
+    /// Gets a new description from the executor.
+    ///
+    /// # Errors
+    ///
+    /// If the executor fails or times out.
+    pub(crate) async fn look(
+        &mut self,
+        executor: &dyn Executor,
+        amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
+    ) -> Result<(), String> {
+        match described(executor, DESCRIBE_TIMEOUT).await {
+            Ok(description) => {
+                (self.at, self.silent_since) = (Instant::now(), None);
+                let description = amended(description, amend);
+                self.description.send_if_modified(|last| {
+                    let differs = *last != description;
+                    *last = description;
+                    differs
+                });
+                Ok(())
+            }
+            Err(reason) => {
+                self.silent_since.get_or_insert_with(|| {
+                    tracing::warn!(reason, "the executor cannot describe the node");
+                    Instant::now()
+                });
+                Err(reason)
+            }
+        }
+    }
+}
+
+/// Calls [`Executor::describe`] with a timeout.
+pub(crate) async fn described(
+    executor: &dyn Executor,
+    limit: Duration,
+) -> Result<NodeDescription, String> {
+    in_time(executor.name(), limit, executor.describe()).await
+}
+
+/// Calls [`Executor::adopt`] with a timeout.
+pub(crate) async fn remains(
+    executor: &dyn Executor,
+    node: NodeId,
+) -> Result<Vec<executor::Found>, String> {
+    in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
+}
+
+async fn in_time<T>(
+    name: &str,
+    limit: Duration,
+    answer: impl Future<Output = Result<T, ExecError>>,
+) -> Result<T, String> {
+    match timeout(limit, answer).await {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err(format!(
+            "the {name} executor does not answer within {} s",
+            limit.as_secs()
+        )),
+    }
+}
+
+/// Adds the agent's version label and the node's amendments to the executor's description.
+pub(crate) fn amended(
+    mut description: NodeDescription,
+    amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
+) -> NodeDescription {
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let labels = &mut description.engine.labels;
+    labels.insert(OWN_AGENT_LABEL.to_owned(), version);
+    amend(&mut description);
+    description
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_executor_that_hangs_is_given_up_with_a_reason() {
+        let never = std::future::pending::<Result<(), ExecError>>();
+        let reason = in_time("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
+        assert_eq!(reason, "the docker executor does not answer within 60 s");
+    }
+}
