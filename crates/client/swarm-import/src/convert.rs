@@ -10,7 +10,7 @@ use wire::api::{self, mount};
 use wire::swarm::v1::proposed_change::Change;
 
 use crate::plan::{Item, Kind, Verdict};
-use crate::source::{Swarm, each, text};
+use crate::source::{Swarm, elements, text};
 
 /// The VXLAN ID that the swarm allocated. This cluster allocates its own.
 const VXLAN_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
@@ -152,7 +152,7 @@ fn unknown_settings(path: &str, given: &Value, kept: &Value) -> Vec<String> {
             let inner = |(at, value): (usize, _)| {
                 unknown_settings(&format!("{path}[{at}]"), value, &kept[at])
             };
-            return each(given).iter().enumerate().flat_map(inner).collect();
+            return elements(given).iter().enumerate().flat_map(inner).collect();
         }
         Value::String(word) => ["", "default", "container"].contains(&word.as_str()),
         other => other.is_null() || *other == false || *other == 0,

@@ -85,7 +85,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     if args.with_registry_auth {
         attach_credentials(&mut plan)?;
     }
-    rehearse(client, &mut plan).await?;
+    check_plan(client, &mut plan).await?;
     if !args.dry_run {
         secrets.read(&mut plan).await;
     }
@@ -93,7 +93,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     let mut refused = nodes::import(client, &swarm.nodes, args.dry_run).await?;
     for at in 0..plan.items.len() {
         if !args.dry_run {
-            target.make(&mut plan, at).await?;
+            target.create_item(&mut plan, at).await?;
         }
         let item = &plan.items[at];
         refused += usize::from(matches!(item.verdict, Verdict::Refused(_)));
@@ -123,16 +123,16 @@ fn attach_credentials(plan: &mut Plan) -> Result<()> {
 /// Checks all changes in a dry run on the leader. The leader returns a limited number of refusals,
 /// and none for services while it refuses a network, so the check is repeated until it finds no
 /// more.
-async fn rehearse(client: &Client, plan: &mut Plan) -> Result<()> {
+async fn check_plan(client: &Client, plan: &mut Plan) -> Result<()> {
     loop {
-        let answer = match check(client, plan.changes()).await {
+        let response = match check(client, plan.changes()).await {
             Err(error) if error.is_unimplemented() => {
                 let why = "the leader runs a version of swarmd without import; upgrade it";
                 return Err(CliError::Failed(why.into()));
             }
-            answer => answer?,
+            response => response?,
         };
-        if !plan.take_refusals(&answer.refusals) {
+        if !plan.apply_refusals(&response.refusals) {
             return Ok(());
         }
     }

@@ -22,7 +22,7 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     let status = call("read the status", client.cluster().status(StatusRequest {})).await?;
     let wanted = by_hostname(nodes);
     let mut refused = 0;
-    let mut tell = |hostname: &str, when: &str, added: Result<bool, String>| {
+    let mut print_result = |hostname: &str, when: &str, added: Result<bool, String>| {
         let it = format!("labels of node {hostname}");
         refused += usize::from(added.is_err());
         out::print(&out::escape::line(&match added {
@@ -39,20 +39,20 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     let absent: Vec<_> = absent.collect();
     let waiting = match status.feature_level {
         level::WAITING_LABELS.. => {
-            refusal(afresh(async || keep_for_later(client, &absent, is_dry_run).await).await)?
+            refusal(afresh(async || store_pending_labels(client, &absent, is_dry_run).await).await)?
         }
         _ => Err(LEVEL_TOO_LOW.to_owned()),
     };
     for (at, (hostname, _)) in absent.iter().enumerate() {
         let added = waiting.as_ref().map(|added| added[at]);
-        tell(hostname, ", for when it joins", added.map_err(Clone::clone))?;
+        print_result(hostname, ", for when it joins", added.map_err(Clone::clone))?;
     }
     // List again: a node that joined meanwhile did not get the labels that were just stored.
     let joined = list::nodes(client, Vec::new()).await?;
     for (hostname, labels) in &wanted {
         if let Some(node) = find(&joined, hostname) {
             let added = afresh(async || label(client, &node.id, labels, is_dry_run).await);
-            tell(hostname, "", refusal(added.await)?)?;
+            print_result(hostname, "", refusal(added.await)?)?;
         }
     }
     Ok(refused)
@@ -90,10 +90,10 @@ fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
 }
 
 /// Separates a refusal, which affects one object, from a transient error, which ends the import.
-fn refusal<T>(answer: Result<T>) -> Result<Result<T, String>> {
-    match answer {
+fn refusal<T>(response: Result<T>) -> Result<Result<T, String>> {
+    match response {
         Err(error) if error.is_passing() => Err(error),
-        answer => Ok(answer.map_err(|error| error.to_string())),
+        response => Ok(response.map_err(|error| error.to_string())),
     }
 }
 
@@ -123,7 +123,7 @@ async fn label(client: &Client, id: &str, wanted: &Labels, is_dry_run: bool) -> 
 }
 
 /// Stores the labels of nodes that have not joined. Returns for each whether a label was added.
-async fn keep_for_later(
+async fn store_pending_labels(
     client: &Client,
     nodes: &[(&String, &Labels)],
     is_dry_run: bool,

@@ -78,7 +78,7 @@ impl Plan {
     }
 
     /// Refuses the items that depend on a refused item.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn propagate_refusals(&mut self) {
         let mut refused = BTreeSet::new();
         for item in &mut self.items {
             let lacking = item.needs.iter().find(|need| refused.contains(*need));
@@ -99,7 +99,7 @@ impl Plan {
 
     /// Applies the leader's refusals, of the form `KIND NAME: REASON`. Returns whether the plan
     /// changed.
-    pub(crate) fn take_refusals(&mut self, refusals: &[String]) -> bool {
+    pub(crate) fn apply_refusals(&mut self, refusals: &[String]) -> bool {
         let refusals: BTreeMap<_, _> = refusals.iter().filter_map(|r| r.split_once(": ")).collect();
         let mut is_changed = false;
         for item in self.items.iter_mut().filter(|item| item.is_wanted()) {
@@ -108,7 +108,7 @@ impl Plan {
                 is_changed = true;
             }
         }
-        self.settle();
+        self.propagate_refusals();
         is_changed
     }
 }

@@ -14,7 +14,7 @@ use wire::swarm::v1::proposed_change::Change;
 
 use crate::ImportArgs;
 use crate::plan::{Item, Plan, Verdict};
-use crate::source::{Source, Swarm, each, helper_labels, text};
+use crate::source::{Source, Swarm, elements, helper_labels, text};
 
 /// The temporary service that mounts the secrets which no task on the machine has.
 const HELPER: &str = "swarmctl-import";
@@ -23,15 +23,15 @@ const HELPER: &str = "swarmctl-import";
 const HELPER_SECS: &str = "600";
 
 /// How long the helper may take to start, including the pull of its image.
-const START_MAX: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long the engine may take to report the exit code after a command's output has ended.
-const EXIT_MAX: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum number of containers to try for one secret.
-const PLACES_MAX: usize = 3;
+const LOCATIONS_MAX: usize = 3;
 
 const NOT_ASKED: &str =
     "the swarm does not give out its value; use --secrets, or create it here under this name";
@@ -39,7 +39,7 @@ const TEMPLATE: &str = "it is a template, and tasks have only what it expands to
 const ELSEWHERE: &str = "no task on the machine of --from has it; use --secrets-image";
 
 /// A file in a container.
-struct Place {
+struct Location {
     container: String,
     path: String,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Secrets<'a> {
     swarm: &'a Swarm,
     image: Option<&'a str>,
     /// The locations of each secret, by its ID.
-    places: BTreeMap<String, Vec<Place>>,
+    locations: BTreeMap<String, Vec<Location>>,
 }
 
 impl<'a> Secrets<'a> {
@@ -62,14 +62,14 @@ impl<'a> Secrets<'a> {
     ) -> Result<Self> {
         let image = args.secrets_image.as_deref();
         let is_asked = args.secrets || image.is_some();
-        let places = match is_asked {
-            true => places(&source.tasks("node", &swarm.node_id).await?),
+        let locations = match is_asked {
+            true => locations(&source.tasks("node", &swarm.node_id).await?),
             false => BTreeMap::new(),
         };
         for item in unread(plan) {
             let is_template =
                 matches!(&item.change, Some(Change::Secret(spec)) if spec.templating.is_some());
-            let value = match image.is_some() || places.contains_key(&item.id) {
+            let value = match image.is_some() || locations.contains_key(&item.id) {
                 _ if is_template => Err(TEMPLATE.to_owned()),
                 true => Ok(vec![0]),
                 false if is_asked => Err(ELSEWHERE.to_owned()),
@@ -77,12 +77,12 @@ impl<'a> Secrets<'a> {
             };
             fill(item, value);
         }
-        plan.settle();
+        plan.propagate_refusals();
         Ok(Self {
             source,
             swarm,
             image,
-            places,
+            locations,
         })
     }
 
@@ -90,7 +90,7 @@ impl<'a> Secrets<'a> {
     pub(crate) async fn read(&self, plan: &mut Plan) {
         let mut rest = Vec::new();
         for item in unread(plan) {
-            match self.value(self.places.get(&item.id)).await {
+            match self.value(self.locations.get(&item.id)).await {
                 Err(_) if self.image.is_some() => rest.push(item),
                 value => fill(item, value),
             }
@@ -103,39 +103,39 @@ impl<'a> Secrets<'a> {
                 self.read_through_helper(image, rest).await;
             }
         }
-        plan.settle();
+        plan.propagate_refusals();
     }
 
     async fn read_through_helper(&self, image: &str, items: Vec<&mut Item>) {
         let spec = helper(image, &self.swarm.node_id, &items);
-        let made = self.source.json(Method::POST, "/services/create", &spec);
-        let made = made.await.map(|made| text(&made["ID"]).to_owned());
-        let found = match &made {
+        let created = self.source.json(Method::POST, "/services/create", &spec);
+        let created = created.await.map(|created| text(&created["ID"]).to_owned());
+        let found = match &created {
             Ok(id) => self.started(id).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
         for item in items {
             let value = match &found {
-                Ok(places) => self.value(places.get(&item.id)).await,
+                Ok(locations) => self.value(locations.get(&item.id)).await,
                 Err(why) => Err(why.clone()),
             };
             fill(item, value);
         }
-        if let Ok(id) = made {
+        if let Ok(id) = created {
             self.remove_helper(&id).await;
         }
     }
 
-    async fn started(&self, service: &str) -> Result<BTreeMap<String, Vec<Place>>> {
-        let deadline = Instant::now() + START_MAX;
+    async fn started(&self, service: &str) -> Result<BTreeMap<String, Vec<Location>>> {
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let tasks = self.source.tasks("service", service).await?;
             let status = tasks.first().map_or(&Value::Null, |task| &task["Status"]);
             let why = match (text(&status["State"]), text(&status["Err"])) {
-                ("running", _) => return Ok(places(&tasks)),
+                ("running", _) => return Ok(locations(&tasks)),
                 ("complete", _) => "it ended at once",
                 (_, "") if Instant::now() < deadline => {
-                    sleep(POLL_PAUSE).await;
+                    sleep(POLL_INTERVAL).await;
                     continue;
                 }
                 (_, "") => "it did not start in time",
@@ -156,10 +156,10 @@ impl<'a> Secrets<'a> {
         }
     }
 
-    async fn value(&self, places: Option<&Vec<Place>>) -> Result<Vec<u8>, String> {
+    async fn value(&self, locations: Option<&Vec<Location>>) -> Result<Vec<u8>, String> {
         let mut why = ELSEWHERE.to_owned();
-        for place in places.into_iter().flatten().take(PLACES_MAX) {
-            match self.cat(place).await {
+        for location in locations.into_iter().flatten().take(LOCATIONS_MAX) {
+            match self.cat(location).await {
                 Ok(value) => return Ok(value),
                 Err(error) => why = error.to_string(),
             }
@@ -167,14 +167,14 @@ impl<'a> Secrets<'a> {
         Err(why)
     }
 
-    async fn cat(&self, Place { container, path }: &Place) -> Result<Vec<u8>> {
+    async fn cat(&self, Location { container, path }: &Location) -> Result<Vec<u8>> {
         let command = json!({"Cmd": ["cat", path], "User": "0", "AttachStdout": true});
         let create = format!("/containers/{container}/exec");
-        let made = self.source.json(Method::POST, &create, &command).await?;
-        let exec = format!("/exec/{}", text(&made["Id"]));
+        let created = self.source.json(Method::POST, &create, &command).await?;
+        let exec = format!("/exec/{}", text(&created["Id"]));
         let (start, attached) = (format!("{exec}/start"), json!({"Detach": false}));
         let frames = self.source.bytes(Method::POST, &start, &attached).await?;
-        let deadline = Instant::now() + EXIT_MAX;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         let code = loop {
             let state = self.source.get(&format!("{exec}/json")).await?;
             if state["Running"] != true || Instant::now() > deadline {
@@ -182,7 +182,7 @@ impl<'a> Secrets<'a> {
                     .as_i64()
                     .filter(|_| state["Running"] != true);
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         };
         // The error must not include the output, which may be part of the value.
         stdout(&frames).filter(|_| code == Some(0)).ok_or_else(|| {
@@ -210,25 +210,25 @@ fn fill(item: &mut Item, value: Result<Vec<u8>, String>) {
 }
 
 /// Returns the locations of each secret in the running tasks.
-fn places(tasks: &[Value]) -> BTreeMap<String, Vec<Place>> {
-    let mut places = BTreeMap::<_, Vec<_>>::new();
+fn locations(tasks: &[Value]) -> BTreeMap<String, Vec<Location>> {
+    let mut locations = BTreeMap::<_, Vec<_>>::new();
     for task in tasks.iter().filter(|t| t["Status"]["State"] == "running") {
-        for secret in each(&task["Spec"]["ContainerSpec"]["Secrets"]) {
+        for secret in elements(&task["Spec"]["ContainerSpec"]["Secrets"]) {
             let name = text(&secret["File"]["Name"]);
             let dir = if name.starts_with('/') {
                 ""
             } else {
                 "/run/secrets/"
             };
-            let place = Place {
+            let location = Location {
                 container: text(&task["Status"]["ContainerStatus"]["ContainerID"]).to_owned(),
                 path: format!("{dir}{name}"),
             };
             let id = text(&secret["SecretID"]).to_owned();
-            places.entry(id).or_default().push(place);
+            locations.entry(id).or_default().push(location);
         }
     }
-    places
+    locations
 }
 
 fn helper(image: &str, node: &str, items: &[&mut Item]) -> Value {

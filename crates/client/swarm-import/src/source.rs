@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 /// Longer than dockerd waits for a leader (20 s), so that its own error message is shown.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Marks the service that is run in the swarm to read secrets.
 const HELPER_LABEL: &str = "swarmctl.import";
@@ -51,7 +51,7 @@ pub(crate) fn text(value: &Value) -> &str {
 }
 
 /// Returns the items of a JSON array, which may be `null`.
-pub(crate) fn each(value: &Value) -> &[Value] {
+pub(crate) fn elements(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -97,7 +97,10 @@ impl Source {
         networks.retain(|network| network["Scope"] == "swarm");
         let specs = services.iter().map(|service| &service["Spec"]);
         let lists = specs.flat_map(|spec| [&spec["TaskTemplate"]["Networks"], &spec["Networks"]]);
-        let targets: BTreeSet<_> = lists.flat_map(each).map(|a| text(&a["Target"])).collect();
+        let targets: BTreeSet<_> = lists
+            .flat_map(elements)
+            .map(|a| text(&a["Target"]))
+            .collect();
         for target in targets {
             if !networks.iter().any(|network| network["Id"] == target) {
                 // If the network is missing, only the services that use it are refused.
@@ -128,15 +131,15 @@ impl Source {
     }
 
     pub(crate) async fn json(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
-        let answer = self.bytes(method, path, body).await?;
-        serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the response is not JSON"))
+        let response = self.bytes(method, path, body).await?;
+        serde_json::from_slice(&response).map_err(|_| self.failed(path, "the response is not JSON"))
     }
 
     /// Returns the body of a successful response. Paths have no API version, so the engine returns
     /// all fields that it knows.
     pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
-        let late = format!("no answer within {} seconds", ANSWER_MAX.as_secs());
-        let response = match timeout(ANSWER_MAX, self.0.call(method, path, body)).await {
+        let late = format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs());
+        let response = match timeout(RESPONSE_TIMEOUT, self.0.call(method, path, body)).await {
             Ok(Ok(response)) => response,
             Ok(Err(CallError::Connect(error))) => return Err(self.failed(path, unreachable(error))),
             Ok(Err(error)) => return Err(self.failed(path, error)),

@@ -53,26 +53,27 @@ impl<'a> Target<'a> {
                 item.verdict = Verdict::Present { differs };
             }
         }
-        plan.settle();
+        plan.propagate_refusals();
         Ok(())
     }
 
     async fn differs(&self, item: &Item, id: &str) -> Result<bool> {
         Ok(match &item.change {
             Some(Change::Service(spec)) => {
-                let here = self.services.iter().find(|service| service.id == id);
-                here.and_then(|here| meaning(here.spec.clone()?)) != meaning(self.with_ids(spec))
+                let existing = self.services.iter().find(|service| service.id == id);
+                existing.and_then(|existing| normalized(existing.spec.clone()?))
+                    != normalized(self.with_ids(spec))
             }
             Some(Change::Network(spec)) => {
-                let here = self.networks.iter().find(|network| network.id == id);
-                here.and_then(|here| here.spec.as_ref()) != Some(spec)
+                let existing = self.networks.iter().find(|network| network.id == id);
+                existing.and_then(|existing| existing.spec.as_ref()) != Some(spec)
             }
             Some(Change::Config(spec)) => {
                 let config_id = id.to_owned();
                 let mut control = self.client.control();
-                let answer = control.get_config(api::GetConfigRequest { config_id });
-                let here = call(&format!("read config {}", item.name), answer).await?;
-                here.config.and_then(|here| here.spec).as_ref() != Some(spec)
+                let response = control.get_config(api::GetConfigRequest { config_id });
+                let existing = call(&format!("read config {}", item.name), response).await?;
+                existing.config.and_then(|existing| existing.spec).as_ref() != Some(spec)
             }
             // The value of a secret is not read just for a comparison.
             Some(Change::Secret(_)) => false,
@@ -82,7 +83,7 @@ impl<'a> Target<'a> {
 
     /// Creates an item if it is wanted. A refusal affects only this item and its dependents; a
     /// transient error ends the import.
-    pub(crate) async fn make(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
+    pub(crate) async fn create_item(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
         let item = &mut plan.items[at];
         let Some(change) = item.change.as_ref().filter(|_| item.is_wanted()) else {
             return Ok(());
@@ -93,7 +94,7 @@ impl<'a> Target<'a> {
             Err(error) if error.is_passing() => return Err(error),
             Err(error) => {
                 item.verdict = Verdict::Refused(error.to_string());
-                plan.settle();
+                plan.propagate_refusals();
             }
         }
         Ok(())
@@ -103,21 +104,34 @@ impl<'a> Target<'a> {
         let mut control = self.client.control();
         Ok(match change.clone() {
             Change::Network(spec) => {
-                let made = control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
-                call(attempt, made).await?.network.map(|made| made.id)
+                let created =
+                    control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .network
+                    .map(|created| created.id)
             }
             Change::Secret(spec) => {
-                let made = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
-                call(attempt, made).await?.secret.map(|made| made.id)
+                let created = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .secret
+                    .map(|created| created.id)
             }
             Change::Config(spec) => {
-                let made = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
-                call(attempt, made).await?.config.map(|made| made.id)
+                let created = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .config
+                    .map(|created| created.id)
             }
             Change::Service(spec) => {
                 let spec = Some(self.with_ids(&spec));
-                let made = control.create_service(api::CreateServiceRequest { spec });
-                call(attempt, made).await?.service.map(|made| made.id)
+                let created = control.create_service(api::CreateServiceRequest { spec });
+                call(attempt, created)
+                    .await?
+                    .service
+                    .map(|created| created.id)
             }
             Change::RemoveServiceId(_) => None,
         })
@@ -146,7 +160,7 @@ impl<'a> Target<'a> {
 }
 
 /// Returns a spec as managers store it, without the credentials, which the swarm does not return.
-fn meaning(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
+fn normalized(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
     container_mut(spec.task.as_mut()?).ok()?.pull_options = None;
     control::service::spec(Some(spec)).ok()
 }

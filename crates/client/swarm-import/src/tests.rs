@@ -28,30 +28,30 @@ fn report(plan: &Plan) -> String {
 }
 
 #[test]
-fn every_setting_is_kept_or_named() {
+fn every_setting_is_imported_or_reported() {
     let every = include_str!("../../../codec/docker-json/src/read/every-key.json");
     let mut spec: Value = serde_json::from_str(every).unwrap();
     spec["Networks"] = Value::Null;
     spec["TaskTemplate"]["Networks"] = json!([{"Target": "n1"}]);
     spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["New"] = json!({"On": 1, "Off": false});
-    let said = convert::all(&swarm(vec![json!({"Spec": spec})]))[2].report(true);
-    let unknown: Vec<_> = said.lines().filter(|l| l.contains("unknown")).collect();
+    let output = convert::all(&swarm(vec![json!({"Spec": spec})]))[2].report(true);
+    let unknown: Vec<_> = output.lines().filter(|l| l.contains("unknown")).collect();
     assert!(
-        said.starts_with("would create") && unknown.len() == 1,
-        "{said}"
+        output.starts_with("would create") && unknown.len() == 1,
+        "{output}"
     );
     assert!(unknown[0].contains("TaskTemplate.ContainerSpec.Mounts[0].New.On "));
 }
 
 #[test]
-fn a_refusal_reaches_what_needs_the_object_and_nothing_else() {
+fn a_refusal_propagates_only_to_dependents() {
     let services = [("a", "n1"), ("b", "n2"), ("c", "gone")];
     let swarm = swarm(services.map(|(name, id)| on_network(name, id)).into());
     let mut plan = Plan::new(convert::all(&swarm), &[], &[]).unwrap();
-    assert!(!plan.take_refusals(&["service front: no".into()]));
+    assert!(!plan.apply_refusals(&["service front: no".into()]));
     assert_eq!(plan.changes().len(), 2, "{}", report(&plan));
     assert!(report(&plan).contains("service b: it needs network shared"));
-    assert!(plan.take_refusals(&["network front: a: b".into()]));
+    assert!(plan.apply_refusals(&["network front: a: b".into()]));
     assert_eq!(plan.items[0].verdict, Verdict::Refused("a: b".into()));
     assert_eq!(plan.changes(), []);
 
@@ -62,7 +62,7 @@ fn a_refusal_reaches_what_needs_the_object_and_nothing_else() {
 }
 
 #[test]
-fn each_chosen_port_goes_to_one_that_had_none() {
+fn keeps_allocated_ports() {
     let port = |published: u32| json!({"TargetPort": 80, "PublishedPort": published});
     let service = json!({
         "Spec": {"EndpointSpec": {"Ports": [port(0), port(8080), port(0)]}},
@@ -78,7 +78,7 @@ fn each_chosen_port_goes_to_one_that_had_none() {
 }
 
 #[test]
-fn the_record_of_a_machine_that_is_up_counts() {
+fn prefers_the_node_record_that_is_not_down() {
     let node = |state: &str, labels: Value| {
         let (status, spec) = (json!({"State": state}), json!({"Labels": labels}));
         json!({"Description": {"Hostname": "w"}, "Status": status, "Spec": spec})
@@ -89,7 +89,7 @@ fn the_record_of_a_machine_that_is_up_counts() {
 }
 
 #[test]
-fn a_value_that_is_cut_short_is_none() {
+fn rejects_a_truncated_secret_value() {
     let frames = b"\x01\0\0\0\0\0\0\x02a\0\x02\0\0\0\0\0\0\x01!\x01\0\0\0\0\0\0\x01b";
     assert_eq!(secrets::stdout(frames).unwrap(), b"a\0b");
     for length in [3, 9, frames.len() - 1] {

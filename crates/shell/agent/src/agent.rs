@@ -19,13 +19,13 @@ use crate::commands::CommandRunner;
 use crate::connect::{Connect, SessionFacts};
 use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
-use crate::event_loop::{Message, Owner};
+use crate::event_loop::{EventLoop, Message};
 use crate::exec::Examiner;
 use crate::ingress::Traffic;
-use crate::limits::{OWNER_QUEUE_MAX, TAKE_DOWN_TIMEOUT};
+use crate::limits::{EVENT_QUEUE_MAX, TEAR_DOWN_TIMEOUT};
 use crate::networks::NetworkSink;
 use crate::peers::{Peer, Peers};
-use crate::session_loop::{AgentState, Sessions};
+use crate::session_loop::{AgentState, SessionLoop};
 
 /// The configuration of an agent.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ pub struct Agent {
     channel: watch::Receiver<Option<Channel>>,
     reconnect: Arc<Notify>,
     departure: Departure,
-    owner: mpsc::Sender<Message>,
+    event_loop: mpsc::Sender<Message>,
     stop: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -83,8 +83,8 @@ impl Processes {
     /// is empty once the agent has stopped.
     pub async fn list(&self) -> Vec<(Arc<Task>, i32)> {
         let (answer, answered) = oneshot::channel();
-        if let Some(owner) = self.0.upgrade() {
-            let _ended = owner.send(Message::Processes(answer)).await;
+        if let Some(event_loop) = self.0.upgrade() {
+            let _ended = event_loop.send(Message::Processes(answer)).await;
             return answered.await.unwrap_or_default();
         }
         Vec::new()
@@ -112,7 +112,7 @@ impl Agent {
         let (worker, writer) = restore(config.database)?;
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(StartError::Entropy)?;
-        let (owner, inbox) = mpsc::channel(OWNER_QUEUE_MAX);
+        let (sender, inbox) = mpsc::channel(EVENT_QUEUE_MAX);
         let (node_facts, known_facts) = watch::channel(None);
         let (facts_out, facts) = watch::channel(None);
         let waiting = AgentState::WaitsForExecutor { reason: None };
@@ -121,7 +121,7 @@ impl Agent {
         let (changed, tasks_changed) = watch::channel(());
         let stop = CancellationToken::new();
         let reconnect = Arc::new(Notify::new());
-        let owned = Owner {
+        let event_loop = EventLoop {
             worker,
             clock: Clock::start(),
             runner: CommandRunner {
@@ -142,7 +142,7 @@ impl Agent {
             facts: facts.clone(),
             begun: CancellationToken::new(),
         };
-        let sessions = Sessions {
+        let sessions = SessionLoop {
             node: config.node,
             executor: config.executor.clone(),
             amend: config.amend,
@@ -151,7 +151,7 @@ impl Agent {
             connect: config.connect,
             peers: Peers::new(config.managers),
             entropy: SeededEntropy::new(u64::from_ne_bytes(seed)),
-            owner: owner.clone(),
+            event_loop: sender.clone(),
             tasks_changed,
             node_facts,
             facts: facts_out,
@@ -161,7 +161,7 @@ impl Agent {
             stop: stop.clone(),
         };
         let sessions = until_departure(sessions, departure.begun.clone());
-        let tasks = vec![tokio::spawn(owned.run()), tokio::spawn(sessions)];
+        let tasks = vec![tokio::spawn(event_loop.run()), tokio::spawn(sessions)];
         Ok(Self {
             executor: config.executor,
             facts,
@@ -169,7 +169,7 @@ impl Agent {
             channel,
             reconnect,
             departure,
-            owner,
+            event_loop: sender,
             stop,
             tasks,
         })
@@ -192,7 +192,7 @@ impl Agent {
 
     /// Returns a handle for listing the processes of the tasks.
     pub fn processes(&self) -> Processes {
-        Processes(self.owner.downgrade())
+        Processes(self.event_loop.downgrade())
     }
 
     /// Returns a handle for announcing that the machine is shutting down.
@@ -207,16 +207,22 @@ impl Agent {
 
     /// Gracefully stops and removes all tasks, and then removes the networks, because the node has
     /// left its cluster. Returns the number of tasks that remain after `limit`.
+    // RENAME: remove_all_tasks
     pub async fn vacate(&self, limit: Duration) -> usize {
         let (left, mut seen) = watch::channel(usize::MAX);
-        if self.owner.send(Message::Vacate(left)).await.is_err() {
+        if self
+            .event_loop
+            .send(Message::RemoveAllTasks(left))
+            .await
+            .is_err()
+        {
             return 0; // the agent has ended
         }
         let empty = seen.wait_for(|left| *left == 0);
         // A timeout shows in the returned count.
         drop(tokio::time::timeout(limit, empty).await);
-        let taken_down = tokio::time::timeout(TAKE_DOWN_TIMEOUT, self.executor.take_down()).await;
-        if let Err(error) = taken_down.unwrap_or_else(|_| Err(ExecError::retry("timed out"))) {
+        let torn_down = tokio::time::timeout(TEAR_DOWN_TIMEOUT, self.executor.tear_down()).await;
+        if let Err(error) = torn_down.unwrap_or_else(|_| Err(ExecError::retry("timed out"))) {
             tracing::warn!(%error, "something of the cluster is left; `swarmd leave` removes it");
         }
         *seen.borrow()
@@ -257,7 +263,7 @@ fn restore(db: Option<LocalDb>) -> Result<(Worker, Option<Writer>), DatabaseErro
 
 /// Runs the session loop until a departure begins. The loop is then suspended and not dropped,
 /// because the node would treat its closed channels as a failure of the agent.
-async fn until_departure(sessions: Sessions, begun: CancellationToken) {
+async fn until_departure(sessions: SessionLoop, begun: CancellationToken) {
     let stop = sessions.stop.clone();
     let mut run = Box::pin(sessions.run());
     if begun.run_until_cancelled(&mut run).await.is_none() {

@@ -27,16 +27,16 @@ impl Clock {
 
     /// Converts a timestamp of this clock to the current wall clock. Timestamps from before the
     /// start, or from managers, are unchanged.
-    pub(crate) fn corrected(&self, moment: Timestamp) -> Timestamp {
-        self.seen_at(wall_clock(), moment)
+    pub(crate) fn corrected(&self, time: Timestamp) -> Timestamp {
+        self.seen_at(wall_clock(), time)
     }
 
-    fn seen_at(&self, wall: Timestamp, moment: Timestamp) -> Timestamp {
+    fn seen_at(&self, wall: Timestamp, time: Timestamp) -> Timestamp {
         let now = self.now();
-        if moment < self.at_start || moment > now {
-            return moment;
+        if time < self.at_start || time > now {
+            return time;
         }
-        wall.minus(now.since(moment))
+        wall.minus(now.since(time))
     }
 
     /// Returns the instant at which the clock reaches `at`, at most one day ahead.
@@ -58,16 +58,16 @@ mod tests {
     use tokio::time::advance;
 
     #[tokio::test(start_paused = true)]
-    async fn moments_are_told_by_the_corrected_wall_clock() {
+    async fn converts_timestamps_to_the_adjusted_wall_clock() {
         let clock = Clock {
             at_start: Timestamp::from_secs(100),
             start: Instant::now(),
         };
         advance(Duration::from_secs(5)).await;
-        let moment = clock.now();
+        let time = clock.now();
         advance(Duration::from_secs(2)).await;
         let wall = Timestamp::from_secs(9_000);
-        assert_eq!(clock.seen_at(wall, moment), Timestamp::from_secs(8_998));
+        assert_eq!(clock.seen_at(wall, time), Timestamp::from_secs(8_998));
         for foreign in [Timestamp::ZERO, Timestamp::from_secs(8_000)] {
             assert_eq!(clock.seen_at(wall, foreign), foreign);
         }

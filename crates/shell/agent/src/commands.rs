@@ -22,7 +22,7 @@ const LATE_ROUTE_DRAIN: Duration = Duration::from_secs(20);
 
 /// The parts of a task's spec that commands depend on.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Terms {
+pub(crate) struct CommandSettings {
     /// The stop grace period.
     grace: Option<Duration>,
     /// How long the task may finish its requests before the stop signal.
@@ -33,7 +33,7 @@ pub(crate) struct Terms {
     ends_early: bool,
 }
 
-impl Terms {
+impl CommandSettings {
     pub(crate) fn of(task: &Task) -> Self {
         let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
         let drain = task.service_spec.options.drain();
@@ -72,26 +72,31 @@ impl CommandRunner {
         &mut self,
         task: TaskId,
         command: Command,
-        terms: Terms,
+        settings: CommandSettings,
     ) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call(task, command, terms)).catch_unwind();
+        let work = AssertUnwindSafe(self.call(task, command, settings)).catch_unwind();
         work.await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
     }
 
-    async fn call(&mut self, task: TaskId, command: Command, terms: Terms) -> CommandOutcome {
+    async fn call(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        settings: CommandSettings,
+    ) -> CommandOutcome {
         let result = match command {
             Command::Prepare(run) => self.prepare(run).await,
             Command::Start(run) => self.start(run).await,
-            Command::Wait if terms.ends_early => tokio::select! {
+            Command::Wait if settings.ends_early => tokio::select! {
                 biased;
                 exit = self.executor.wait(task) => exit.map(ended),
                 exit = self.executor.vanished(task) => Ok(ended(exit)),
             },
             Command::Wait => self.executor.wait(task).await.map(ended),
-            Command::Stop => self.stop(task, terms).await,
+            Command::Stop => self.stop(task, settings).await,
             Command::Kill => self
                 .executor
                 .kill(task)
@@ -132,25 +137,29 @@ impl CommandRunner {
         }))
     }
 
-    async fn stop(&self, task: TaskId, terms: Terms) -> Result<CommandOutcome, ExecError> {
+    async fn stop(
+        &self,
+        task: TaskId,
+        settings: CommandSettings,
+    ) -> Result<CommandOutcome, ExecError> {
         tokio::join!(
-            self.drain_routes(task, terms),
-            self.drain_networks(task, terms)
+            self.drain_routes(task, settings),
+            self.drain_networks(task, settings)
         );
-        self.executor.stop_within(task, terms.grace).await?;
+        self.executor.stop_within(task, settings.grace).await?;
         Ok(CommandOutcome::Stopped)
     }
 
-    async fn drain_networks(&self, task: TaskId, terms: Terms) {
-        let has_plane = self.networks.as_ref().is_some_and(|n| n.told().is_some());
-        if has_plane && terms.is_balanced {
+    async fn drain_networks(&self, task: TaskId, settings: CommandSettings) {
+        let has_plane = self.networks.as_ref().is_some_and(|n| n.state().is_some());
+        if has_plane && settings.is_balanced {
             drain::wait(&self.session, task).await;
         }
     }
 
-    async fn drain_routes(&self, task: TaskId, terms: Terms) {
+    async fn drain_routes(&self, task: TaskId, settings: CommandSettings) {
         if let Some(traffic) = &self.traffic {
-            let limit = terms.drain.unwrap_or(LATE_ROUTE_DRAIN);
+            let limit = settings.drain.unwrap_or(LATE_ROUTE_DRAIN);
             if tokio::time::timeout(limit, traffic.drain(task))
                 .await
                 .is_err()
@@ -233,12 +242,12 @@ mod tests {
             }));
             task
         };
-        assert!(Terms::of(&task(RestartCondition::Any)).ends_early);
-        assert!(Terms::of(&task(RestartCondition::OnFailure)).ends_early);
-        assert!(!Terms::of(&task(RestartCondition::None)).ends_early);
+        assert!(CommandSettings::of(&task(RestartCondition::Any)).ends_early);
+        assert!(CommandSettings::of(&task(RestartCondition::OnFailure)).ends_early);
+        assert!(!CommandSettings::of(&task(RestartCondition::None)).ends_early);
         let mut job = task(RestartCondition::OnFailure);
         job.job_iteration = Some(1);
-        assert!(!Terms::of(&job).ends_early);
-        assert!(!Terms::of(&executor::testing::task("cron", |_| {})).ends_early);
+        assert!(!CommandSettings::of(&job).ends_early);
+        assert!(!CommandSettings::of(&executor::testing::task("cron", |_| {})).ends_early);
     }
 }

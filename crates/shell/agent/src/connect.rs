@@ -30,7 +30,10 @@ pub trait Connect: Send + Sync + 'static {
 pub type ConnectError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Connects to a manager, with a timeout of [`DIAL_TIMEOUT`].
-pub(crate) async fn reach(connect: &dyn Connect, peer: &Peer) -> Result<Channel, ConnectError> {
+pub(crate) async fn connect_with_timeout(
+    connect: &dyn Connect,
+    peer: &Peer,
+) -> Result<Channel, ConnectError> {
     timeout(DIAL_TIMEOUT, connect.connect(peer))
         .await
         .unwrap_or_else(|_| Err("no connection within 5 s".into()))

@@ -32,7 +32,7 @@ const COMPACT_DELAY: Duration = Duration::from_secs(10);
 
 /// The next compaction waits this many times as long as the last one took, up to the maximum.
 /// Otherwise a node with many tasks would compact constantly while they are replaced.
-const COPIES_APART: u32 = 30;
+const COMPACT_DELAY_FACTOR: u32 = 30;
 const COMPACT_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// The delay after a write for each of its records, up to the maximum. When thousands of tasks
@@ -147,8 +147,8 @@ impl Database {
 
     /// Discards the database after a failed write, because stale records could restart tasks that
     /// were removed long ago. Tasks keep running, and are found by their labels after a restart.
-    fn give_up(&self, error: &LocalDbError) {
-        say_lost(error);
+    fn discard(&self, error: &LocalDbError) {
+        log_database_lost(error);
         if let Err(error) = self.db.discard() {
             let error = &error as &dyn std::error::Error;
             tracing::error!(error, "what the database holds is out of date and stays");
@@ -165,14 +165,14 @@ impl Database {
         let switched = self.db.switch_to_copy().map_err(DatabaseError);
         switched
             .and_then(Self::open)
-            .inspect_err(|error| say_lost(&error.0))
+            .inspect_err(|error| log_database_lost(&error.0))
             .ok()
     }
 
     /// Applies the writes. Returns `None` if the database had to be discarded.
     fn written(self, writes: Pending) -> Option<Self> {
         self.write(writes)
-            .inspect_err(|error| self.give_up(error))
+            .inspect_err(|error| self.discard(error))
             .ok()?;
         Some(self)
     }
@@ -246,10 +246,10 @@ fn batch<T>(records: BTreeMap<TaskId, Option<T>>, encode: impl Fn(&T) -> Vec<u8>
 
 /// Returns the delay of the next compaction, given the duration of the last one.
 fn compact_delay(last_copy: Duration) -> Duration {
-    (last_copy * COPIES_APART).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
+    (last_copy * COMPACT_DELAY_FACTOR).clamp(COMPACT_DELAY, COMPACT_DELAY_MAX)
 }
 
-fn say_lost(error: &LocalDbError) {
+fn log_database_lost(error: &LocalDbError) {
     tracing::error!(
         error = error as &dyn std::error::Error,
         "the node's tasks are no longer kept in its database, until it is started again"
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_come_back_as_written_but_for_their_credentials() {
+    fn stores_tasks_without_their_credentials() {
         let dir = tempfile::tempdir().unwrap();
         let (db, _) = LocalDb::open(&dir.path().join("db")).unwrap();
         let database = Database::open(db).unwrap();
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_writes_that_gathered_for_a_task_the_last_counts() {
+    fn the_last_write_of_a_batch_wins() {
         let dir = tempfile::tempdir().unwrap();
         let database = Database::open(LocalDb::open(&dir.path().join("db")).unwrap().0).unwrap();
         let task = Arc::new(executor::testing::task("again", |_| {}));
@@ -395,13 +395,13 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_further_apart_where_they_take_long_but_not_without_end() {
+    fn the_compaction_delay_grows_up_to_a_limit() {
         let after = |ms| compact_delay(Duration::from_millis(ms)).as_secs();
         assert_eq!([0, 300, 2_000, 60_000].map(after), [10, 10, 60, 300]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_end_does_not_wait_for_the_pause_after_a_large_write() {
+    async fn finish_skips_the_delay_after_a_large_write() {
         let dir = tempfile::tempdir().unwrap();
         let database = Database::open(LocalDb::open(&dir.path().join("db")).unwrap().0).unwrap();
         let writer = database.writer();
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_queued_without_waiting_is_there_after_the_end() {
+    async fn finish_flushes_queued_writes() {
         let dir = tempfile::tempdir().unwrap();
         let (db, _) = LocalDb::open(&dir.path().join("db")).unwrap();
         let database = Database::open(db).unwrap();
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_database_that_refuses_a_write_is_not_believed_after_a_restart() {
+    async fn discards_the_database_after_a_failed_write() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
         let (db, _) = LocalDb::open(&path).unwrap();

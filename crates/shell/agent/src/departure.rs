@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use types::node::NodeDescription;
 
-use crate::connect::{Connect, SessionFacts, reach};
+use crate::connect::{Connect, SessionFacts, connect_with_timeout};
 use crate::description::amended;
 use crate::peers::Peer;
-use crate::session::{SessionError, knock};
+use crate::session::{SessionError, report_unavailable};
 
 /// The delay before a retry, by which time the manager may know a leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The prefix of the leader's error message after it has marked the node as down. The status code
 /// is not enough, because a manager without a leader returns the same one.
@@ -44,23 +44,24 @@ impl Departure {
         self.begun.cancel();
         let facts = self.facts.borrow().clone();
         let managers = facts.iter().flat_map(|facts| &facts.managers);
-        let calls = managers.map(|(peer, _)| self.tell(peer, reason));
+        let calls = managers.map(|(peer, _)| self.notify(peer, reason));
         let mut calls: FuturesUnordered<_> = calls.collect();
         calls.next().await.is_some()
     }
 
-    async fn tell(&self, peer: &Peer, reason: &str) {
+    async fn notify(&self, peer: &Peer, reason: &str) {
         loop {
-            if let Ok(channel) = reach(self.connect.as_ref(), peer).await {
+            if let Ok(channel) = connect_with_timeout(self.connect.as_ref(), peer).await {
                 let description = amended(NodeDescription::default(), &|_| {});
-                let answer = knock(channel, description, self.connect.machine(), reason).await;
+                let answer =
+                    report_unavailable(channel, description, self.connect.machine(), reason).await;
                 if let SessionError::Refused { status, .. } = answer
                     && status.message().starts_with(NOTED)
                 {
                     return;
                 }
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -9,23 +9,23 @@ use tokio::time::{Instant, timeout};
 use types::NodeId;
 use types::node::{NodeDescription, OWN_AGENT_LABEL};
 
-use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX};
+use crate::limits::{ADOPT_TIMEOUT, DESCRIBE_PERIOD, DESCRIBE_TIMEOUT, EXECUTOR_OUTAGE_MAX};
 
 /// The latest node description.
-pub(crate) struct Known {
+pub(crate) struct DescriptionCache {
     pub(crate) description: watch::Sender<NodeDescription>,
     /// The time of the last successful refresh.
     at: Instant,
     /// The time of the first failure since then.
-    silent_since: Option<Instant>,
+    failing_since: Option<Instant>,
 }
 
-impl Known {
+impl DescriptionCache {
     pub(crate) fn new(description: NodeDescription) -> Self {
         Self {
             description: watch::Sender::new(description),
             at: Instant::now(),
-            silent_since: None,
+            failing_since: None,
         }
     }
 
@@ -37,8 +37,8 @@ impl Known {
     /// Whether the executor has been failing for too long. A node that cannot run tasks must not be
     /// assigned any.
     pub(crate) fn is_stale(&self) -> bool {
-        let silent = self.silent_since.map(|since| since.elapsed());
-        silent.is_some_and(|time| time > EXECUTOR_ABSENCE_MAX)
+        let failing = self.failing_since.map(|since| since.elapsed());
+        failing.is_some_and(|time| time > EXECUTOR_OUTAGE_MAX)
     }
 
     /// Gets a new description from the executor.
@@ -46,14 +46,14 @@ impl Known {
     /// # Errors
     ///
     /// If the executor fails or times out.
-    pub(crate) async fn look(
+    pub(crate) async fn refresh(
         &mut self,
         executor: &dyn Executor,
         amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
     ) -> Result<(), String> {
-        match described(executor, DESCRIBE_TIMEOUT).await {
+        match describe_node(executor, DESCRIBE_TIMEOUT).await {
             Ok(description) => {
-                (self.at, self.silent_since) = (Instant::now(), None);
+                (self.at, self.failing_since) = (Instant::now(), None);
                 let description = amended(description, amend);
                 self.description.send_if_modified(|last| {
                     let differs = *last != description;
@@ -63,7 +63,7 @@ impl Known {
                 Ok(())
             }
             Err(reason) => {
-                self.silent_since.get_or_insert_with(|| {
+                self.failing_since.get_or_insert_with(|| {
                     tracing::warn!(reason, "the executor cannot describe the node");
                     Instant::now()
                 });
@@ -74,22 +74,22 @@ impl Known {
 }
 
 /// Calls [`Executor::describe`] with a timeout.
-pub(crate) async fn described(
+pub(crate) async fn describe_node(
     executor: &dyn Executor,
     limit: Duration,
 ) -> Result<NodeDescription, String> {
-    in_time(executor.name(), limit, executor.describe()).await
+    with_timeout(executor.name(), limit, executor.describe()).await
 }
 
 /// Calls [`Executor::adopt`] with a timeout.
-pub(crate) async fn remains(
+pub(crate) async fn existing_tasks(
     executor: &dyn Executor,
     node: NodeId,
-) -> Result<Vec<executor::Found>, String> {
-    in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
+) -> Result<Vec<executor::FoundTask>, String> {
+    with_timeout(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     name: &str,
     limit: Duration,
     answer: impl Future<Output = Result<T, ExecError>>,
@@ -120,9 +120,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_executor_that_hangs_is_given_up_with_a_reason() {
+    async fn times_out_a_hanging_executor() {
         let never = std::future::pending::<Result<(), ExecError>>();
-        let reason = in_time("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
+        let reason = with_timeout("docker", ADOPT_TIMEOUT, never)
+            .await
+            .unwrap_err();
         assert_eq!(reason, "the docker executor does not answer within 60 s");
     }
 }

@@ -14,25 +14,25 @@ use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
 
 /// How long a task waits for a node that does not confirm. With all other waits before the stop
 /// signal, it must be less than `STOP_SLACK`.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause between two confirmations, and before a failed call is repeated.
-const PACE: Duration = Duration::from_millis(100);
+const CALL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until no node sends new connections to a task, for [`DRAIN_TIME_MAX`] at most.
+/// Waits until no node sends new connections to a task, for [`DRAIN_TIMEOUT`] at most.
 pub(crate) async fn wait(session: &watch::Receiver<Option<Channel>>, task: TaskId) {
     let drained = async {
-        while !ask(session, task).await {
-            sleep(PACE).await;
+        while !await_drain(session, task).await {
+            sleep(CALL_INTERVAL).await;
         }
     };
-    if timeout(DRAIN_TIME_MAX, drained).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
         tracing::warn!(%task, "stopping a task that a node may still send connections to");
     }
 }
 
 /// Whether the wait is over. A leader of an earlier release does not track the nodes.
-async fn ask(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
+async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
     let Some(channel) = session.borrow().clone() else {
         return false;
     };
@@ -57,7 +57,7 @@ pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>)
     loop {
         let version = *applied.borrow_and_update();
         let answer = client.confirm(ConfirmNetworksRequest { version }).await;
-        sleep(PACE).await;
+        sleep(CALL_INTERVAL).await;
         if answer.is_ok() && applied.changed().await.is_err() {
             return std::future::pending().await;
         }

@@ -12,7 +12,7 @@ use types::{Task, TaskId, TaskState, TaskStatus};
 use worker::{Assignments, Attempt, Command, CommandOutcome, Effect, Input, Worker};
 
 use crate::clock::Clock;
-use crate::commands::{CommandRunner, Terms};
+use crate::commands::{CommandRunner, CommandSettings};
 use crate::database::Writer;
 use crate::limits::OUTCOME_QUEUE_MAX;
 use crate::removals::Removals;
@@ -22,24 +22,27 @@ use crate::removals::Removals;
 pub(crate) enum Message {
     /// A session is up.
     Connected {
-        link: u64,
+        generation: u64,
         outbox: mpsc::Sender<Outgoing>,
     },
     /// The session has ended.
-    Disconnected { link: u64 },
+    Disconnected { generation: u64 },
     /// Assignments have arrived.
-    Assignments { link: u64, message: Assignments },
+    Assignments {
+        generation: u64,
+        message: Assignments,
+    },
     /// A report was answered.
     Reported {
-        link: u64,
+        generation: u64,
         report: u64,
         accepted: bool,
     },
     /// The tasks that the executor found at startup.
-    Found(Vec<executor::Found>),
+    Found(Vec<executor::FoundTask>),
     /// The node has left its cluster, so all tasks must be stopped and removed, including unknown
     /// ones. The sender receives the number of remaining tasks.
-    Vacate(watch::Sender<usize>),
+    RemoveAllTasks(watch::Sender<usize>),
     /// Requests the node's tasks with their states.
     Tasks(oneshot::Sender<Vec<(Arc<Task>, TaskState)>>),
     /// Requests the tasks that are running and should keep running, with their process IDs.
@@ -58,7 +61,7 @@ pub(crate) enum Outgoing {
 }
 
 /// Owns the worker.
-pub(crate) struct Owner {
+pub(crate) struct EventLoop {
     pub(crate) worker: Worker,
     pub(crate) clock: Clock,
     pub(crate) runner: CommandRunner,
@@ -71,31 +74,31 @@ pub(crate) struct Owner {
 
 /// The state of the running event loop.
 struct Running {
-    owner: Owner,
-    link: Option<(u64, mpsc::Sender<Outgoing>)>,
+    event_loop: EventLoop,
+    generation: Option<(u64, mpsc::Sender<Outgoing>)>,
     commands: BTreeMap<TaskId, (Attempt, JoinHandle<()>)>,
     outcomes: mpsc::Sender<(TaskId, Attempt, CommandOutcome)>,
     /// Receives the number of remaining tasks once the node has left its cluster.
-    vacating: Option<watch::Sender<usize>>,
+    leaving: Option<watch::Sender<usize>>,
     removals: Removals,
 }
 
-impl Owner {
+impl EventLoop {
     /// Runs until the agent stops. Tasks keep running afterwards.
     pub(crate) async fn run(self) {
         let (outcomes, mut done) = mpsc::channel(OUTCOME_QUEUE_MAX);
         let mut running = Running {
-            owner: self,
-            link: None,
+            event_loop: self,
+            generation: None,
             commands: BTreeMap::new(),
             outcomes,
-            vacating: None,
+            leaving: None,
             removals: Removals::default(),
         };
         running.input(Input::Tick);
         loop {
-            let wake = running.owner.worker.wake_at();
-            let wake = wake.map(|at| running.owner.clock.instant(at));
+            let wake = running.event_loop.worker.wake_at();
+            let wake = wake.map(|at| running.event_loop.clock.instant(at));
             let alarm = async {
                 match wake {
                     Some(at) => sleep_until(at).await,
@@ -103,8 +106,8 @@ impl Owner {
                 }
             };
             tokio::select! {
-                () = running.owner.stop.cancelled() => break,
-                message = running.owner.inbox.recv() => match message {
+                () = running.event_loop.stop.cancelled() => break,
+                message = running.event_loop.inbox.recv() => match message {
                     Some(message) => running.message(message),
                     None => break,
                 },
@@ -120,11 +123,15 @@ impl Owner {
 
 impl Running {
     fn message(&mut self, message: Message) {
-        let is_current = |link: u64| self.link.as_ref().is_some_and(|(id, _)| *id == link);
+        let is_current = |generation: u64| {
+            self.generation
+                .as_ref()
+                .is_some_and(|(id, _)| *id == generation)
+        };
         match message {
-            Message::Vacate(left) => {
-                self.link = None;
-                self.vacating = Some(left);
+            Message::RemoveAllTasks(left) => {
+                self.generation = None;
+                self.leaving = Some(left);
                 // Act as if a manager had sent an empty set of assignments.
                 let nothing = Assignments {
                     complete: true,
@@ -132,48 +139,52 @@ impl Running {
                 };
                 self.input(Input::Assignments(nothing));
             }
-            Message::Connected { .. } if self.vacating.is_some() => {}
-            Message::Connected { link, outbox } => {
-                self.link = Some((link, outbox));
+            Message::Connected { .. } if self.leaving.is_some() => {}
+            Message::Connected { generation, outbox } => {
+                self.generation = Some((generation, outbox));
                 self.input(Input::Connected);
             }
-            Message::Disconnected { link } if is_current(link) => {
-                self.link = None;
+            Message::Disconnected { generation } if is_current(generation) => {
+                self.generation = None;
                 self.input(Input::Disconnected);
             }
-            Message::Assignments { link, message } if is_current(link) => {
-                self.removals.hear(&message);
+            Message::Assignments {
+                generation,
+                message,
+            } if is_current(generation) => {
+                self.removals.record(&message);
                 self.input(Input::Assignments(message));
-                self.owner.tasks_changed.send_replace(());
+                self.event_loop.tasks_changed.send_replace(());
             }
             Message::Reported {
-                link,
+                generation,
                 report,
                 accepted,
-            } if is_current(link) => self.input(Input::Reported { report, accepted }),
+            } if is_current(generation) => self.input(Input::Reported { report, accepted }),
             Message::Found(found) => {
                 let runs =
-                    |f: &&executor::Found| matches!(f.state, executor::FoundState::Running(_));
+                    |f: &&executor::FoundTask| matches!(f.state, executor::FoundState::Running(_));
                 let running = found.iter().filter(runs).map(|f| f.task_id).collect();
                 self.input(Input::Adopted(running));
                 let all = found.iter().map(|f| f.task_id).collect();
                 self.input(Input::Found(all));
             }
             Message::Tasks(answer) => {
-                let tasks = self.owner.worker.tasks();
+                let tasks = self.event_loop.worker.tasks();
                 let tasks = tasks.map(|(task, status)| (task.clone(), status.state));
                 // The requester may have been dropped.
                 let _gone = answer.send(tasks.collect());
             }
             Message::Processes(answer) => {
                 let process = |(task, status): (&Arc<Task>, &TaskStatus)| {
-                    let goes_on = status.state == TaskState::Running && task.is_runnable();
+                    let keeps_running = status.state == TaskState::Running && task.is_runnable();
                     // A standalone container can be stopped while its task is running.
-                    let has_process = goes_on && !task.is_unmanaged();
+                    let has_process = keeps_running && !task.is_unmanaged();
                     let container = status.container.as_ref().filter(|_| has_process)?;
                     Some((task.clone(), container.pid))
                 };
-                let _gone = answer.send(self.owner.worker.tasks().filter_map(process).collect());
+                let _gone =
+                    answer.send(self.event_loop.worker.tasks().filter_map(process).collect());
             }
             Message::Disconnected { .. }
             | Message::Assignments { .. }
@@ -193,7 +204,7 @@ impl Running {
     }
 
     fn input(&mut self, input: Input) {
-        let facts = &mut self.owner.runner.facts;
+        let facts = &mut self.event_loop.runner.facts;
         let has_changed = facts.has_changed().unwrap_or_default();
         let facts = has_changed.then(|| facts.borrow_and_update().clone());
         if let Some(NodeFacts {
@@ -206,9 +217,9 @@ impl Running {
     }
 
     fn feed(&mut self, input: Input) {
-        let now = self.owner.clock.now();
+        let now = self.event_loop.clock.now();
         let mut writes = Vec::new();
-        for effect in self.owner.worker.handle(input, now) {
+        for effect in self.event_loop.worker.handle(input, now) {
             self.removals.follow(&effect);
             match effect {
                 Effect::Execute {
@@ -222,18 +233,23 @@ impl Running {
                     mut statuses,
                 } => {
                     for (_, status) in &mut statuses {
-                        status.timestamp = self.owner.clock.corrected(status.timestamp);
+                        status.timestamp = self.event_loop.clock.corrected(status.timestamp);
                     }
                     self.send(Outgoing::Report { report, statuses });
                 }
                 Effect::Resync => self.send(Outgoing::Resync),
             }
         }
-        if let Some(writer) = self.owner.writer.as_ref().filter(|_| !writes.is_empty()) {
+        if let Some(writer) = self
+            .event_loop
+            .writer
+            .as_ref()
+            .filter(|_| !writes.is_empty())
+        {
             writer.write(writes);
         }
-        if let Some(left) = &self.vacating {
-            left.send_replace(self.owner.worker.len());
+        if let Some(left) = &self.leaving {
+            left.send_replace(self.event_loop.worker.len());
         }
     }
 
@@ -243,16 +259,16 @@ impl Running {
         if let Some(older) = &older {
             older.abort();
         }
-        let mut runner = self.owner.runner.clone();
-        runner.keeps_data = self.vacating.is_none() && !self.removals.is_ordered(task);
+        let mut runner = self.event_loop.runner.clone();
+        runner.keeps_data = self.leaving.is_none() && !self.removals.is_ordered(task);
         let outcomes = self.outcomes.clone();
-        let order = self.owner.worker.order(task);
-        let terms = order.map(Terms::of).unwrap_or_default();
+        let order = self.event_loop.worker.order(task);
+        let settings = order.map(CommandSettings::of).unwrap_or_default();
         let work = async move {
             if let Some(older) = older {
                 let _abandoned = older.await;
             }
-            let outcome = runner.execute(task, command, terms).await;
+            let outcome = runner.execute(task, command, settings).await;
             // The event loop exits only when the agent stops.
             let _gone = outcomes.send((task, attempt, outcome)).await;
         };
@@ -262,7 +278,7 @@ impl Running {
     /// Sends a request to the session. If that fails, the session is about to end, and the worker
     /// reports again in the next one.
     fn send(&mut self, outgoing: Outgoing) {
-        if let Some((_, outbox)) = &self.link
+        if let Some((_, outbox)) = &self.generation
             && outbox.try_send(outgoing).is_err()
         {
             tracing::debug!("the session does not take messages any more");
@@ -276,7 +292,7 @@ impl Running {
         for (_, handle) in std::mem::take(&mut self.commands).into_values() {
             let _abandoned = handle.await;
         }
-        if let Some(writer) = self.owner.writer.take() {
+        if let Some(writer) = self.event_loop.writer.take() {
             writer.finish().await;
         }
     }

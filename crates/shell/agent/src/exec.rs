@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use executor::{
-    BoxFuture, Command, CommandInput, CommandOutput, EngineRequest, ExecError, Executor, Output,
-    RunningCommand, TerminalSize,
+    BoxFuture, CommandInput, CommandOutput, EngineRequest, ExecCommand, ExecError, Executor,
+    Output, RunningCommand, TerminalSize,
 };
 use prost::Message;
 use tokio::sync::mpsc;
@@ -18,12 +18,12 @@ use tonic::{Status, Streaming};
 use types::TaskId;
 use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::exec_input::Input;
-use wire::swarm::v1::exec_output::Output as Said;
+use wire::swarm::v1::exec_output::Output as Reply;
 use wire::swarm::v1::{self as pb, ExecInput, ExecOffer, ExecOutput, ListenExecRequest};
 
 use crate::limits::{COMMAND_QUEUE_MAX, COMMANDS_MAX};
-use crate::reopen::anew;
-use crate::stream_pool::OwnConnection;
+use crate::reopen::keep_open;
+use crate::stream_pool::StreamPool;
 
 /// Measures this node for `swarmctl doctor`.
 pub trait Examiner: Send + Sync {
@@ -33,19 +33,19 @@ pub trait Examiner: Send + Sync {
 
 /// Serves the commands of one session.
 #[derive(Clone)]
-pub(crate) struct Runner {
+pub(crate) struct ExecServer {
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) examiner: Option<Arc<dyn Examiner>>,
     /// The session's connection, which receives the offers.
     pub(crate) session: Channel,
     /// The connections for the input and output of commands.
-    pub(crate) lane: Arc<OwnConnection>,
+    pub(crate) streams: Arc<StreamPool>,
 }
 
-impl Runner {
+impl ExecServer {
     /// Listens for commands. Never ends.
     pub(crate) async fn run(self) {
-        anew("offers of commands", || self.listen()).await;
+        keep_open("offers of commands", || self.listen()).await;
     }
 
     async fn listen(&self) -> Result<(), Status> {
@@ -64,76 +64,78 @@ impl Runner {
     }
 
     async fn serve(self, offer: ExecOffer) {
-        if let Err(status) = self.take(offer).await {
+        if let Err(status) = self.accept(offer).await {
             tracing::debug!(reason = status.message(), "a command was cut off");
         }
     }
 
-    async fn take(&self, offer: ExecOffer) -> Result<(), Status> {
-        let (said, queue) = mpsc::channel(COMMAND_QUEUE_MAX);
-        let taken = output(Said::OfferId(offer.id));
-        let _room = said.try_send(taken);
-        let mut client = ExecClient::new(self.lane.channel().await?);
+    async fn accept(&self, offer: ExecOffer) -> Result<(), Status> {
+        let (replies, queue) = mpsc::channel(COMMAND_QUEUE_MAX);
+        let taken = output(Reply::OfferId(offer.id));
+        let _queue_is_empty = replies.try_send(taken);
+        let mut client = ExecClient::new(self.streams.channel().await?);
         let inputs = client.serve(ReceiverStream::new(queue)).await?;
         let mut inputs = inputs.into_inner();
         let begun = match inputs.message().await?.and_then(|m| m.input) {
-            Some(Input::Command(asked)) => self.start(asked).await,
-            Some(Input::Request(asked)) => self.ask(asked).await,
-            Some(Input::Examine(asked)) => {
-                return finish(self.examine(asked).await, said, inputs).await;
+            Some(Input::Command(requested)) => self.start(requested).await,
+            Some(Input::Request(requested)) => self.forward(requested).await,
+            Some(Input::Examine(requested)) => {
+                return finish(self.examine(requested).await, replies, inputs).await;
             }
             _ => Err(ExecError::rejected("the first message names no command")),
         };
         let last = match begun {
-            Ok(running) => carry(running, &mut inputs, &said).await?,
-            Err(error) => Said::Failure(error.to_string()),
+            Ok(running) => relay(running, &mut inputs, &replies).await?,
+            Err(error) => Reply::Failure(error.to_string()),
         };
-        finish(last, said, inputs).await
+        finish(last, replies, inputs).await
     }
 
-    async fn examine(&self, asked: pb::ExamineNode) -> Said {
+    async fn examine(&self, requested: pb::ExamineNode) -> Reply {
         let Some(examiner) = &self.examiner else {
-            return Said::Failure("a simulated node cannot be examined".to_owned());
+            return Reply::Failure("a simulated node cannot be examined".to_owned());
         };
-        let examination = examiner.examine(asked.request.unwrap_or_default()).await;
-        Said::Examination(examination.encode_to_vec().into())
+        let examination = examiner
+            .examine(requested.request.unwrap_or_default())
+            .await;
+        Reply::Examination(examination.encode_to_vec().into())
     }
 
-    async fn start(&self, asked: pb::ExecCommand) -> Result<RunningCommand, ExecError> {
-        let task = task_id(&asked.task_id)?;
-        let command = Command {
-            words: asked.words,
-            env: asked.env,
-            user: asked.user,
-            dir: asked.dir,
-            terminal: asked.terminal.map(size),
-            takes_input: asked.takes_input,
+    async fn start(&self, requested: pb::ExecCommand) -> Result<RunningCommand, ExecError> {
+        let task = task_id(&requested.task_id)?;
+        let command = ExecCommand {
+            args: requested.words,
+            env: requested.env,
+            user: requested.user,
+            dir: requested.dir,
+            terminal: requested.terminal.map(size),
+            takes_input: requested.takes_input,
         };
         self.executor.command(task, command).await
     }
 
-    async fn ask(&self, asked: pb::EngineRequest) -> Result<RunningCommand, ExecError> {
-        let task = Some(&*asked.task_id).filter(|id| !id.is_empty());
+    async fn forward(&self, requested: pb::EngineRequest) -> Result<RunningCommand, ExecError> {
+        let task = Some(&*requested.task_id).filter(|id| !id.is_empty());
         let task = task.map(task_id).transpose()?;
-        let headers = asked.headers.into_iter();
+        let headers = requested.headers.into_iter();
         let request = EngineRequest {
-            method: asked.method,
-            operation: asked.operation,
-            query: asked.query,
+            method: requested.method,
+            operation: requested.operation,
+            query: requested.query,
             headers: headers.map(|h| (h.name, h.value)).collect(),
-            api_minor: asked.api_minor,
+            api_minor: requested.api_minor,
         };
         self.executor.request(task, request).await
     }
 }
 
 async fn finish(
-    last: Said,
-    said: mpsc::Sender<ExecOutput>,
+    last: Reply,
+    replies: mpsc::Sender<ExecOutput>,
     mut inputs: Streaming<ExecInput>,
 ) -> Result<(), Status> {
-    let _nobody_reads = said.send(output(last)).await;
-    drop(said);
+    let _receiver_dropped = replies.send(output(last)).await;
+    drop(replies);
     // Wait for the peer to close the stream. Dropping it first would discard data in flight.
     while inputs.message().await?.is_some() {}
     Ok(())
@@ -144,33 +146,33 @@ fn task_id(text: &str) -> Result<TaskId, ExecError> {
     text.parse().map_err(refused)
 }
 
-fn answer(status: u16, headers: Vec<(String, String)>) -> Said {
+fn answer(status: u16, headers: Vec<(String, String)>) -> Reply {
     let header = |(name, value)| pb::Header { name, value };
-    Said::Answer(pb::EngineAnswer {
+    Reply::Answer(pb::EngineAnswer {
         status: status.into(),
         headers: headers.into_iter().map(header).collect(),
     })
 }
 
 /// Relays the input and output of a command, and returns its final message.
-async fn carry(
+async fn relay(
     running: RunningCommand,
     inputs: &mut Streaming<ExecInput>,
-    said: &mpsc::Sender<ExecOutput>,
-) -> Result<Said, Status> {
+    replies: &mpsc::Sender<ExecOutput>,
+) -> Result<Reply, Status> {
     let RunningCommand {
         input,
         output: mut written,
     } = running;
     let feed = async {
-        while let Some(told) = inputs.message().await? {
-            let told = match told.input {
+        while let Some(message) = inputs.message().await? {
+            let message = match message.input {
                 Some(Input::Data(data)) => CommandInput::Data(data),
                 Some(Input::End(_)) => CommandInput::End,
                 Some(Input::Size(to)) => CommandInput::Size(size(to)),
                 _ => continue,
             };
-            if input.send(told).await.is_err() {
+            if input.send(message).await.is_err() {
                 // The command has exited, and `read` returns its status.
                 return std::future::pending().await;
             }
@@ -178,19 +180,19 @@ async fn carry(
         Err(Status::cancelled("nobody wants the command any more"))
     };
     let read = async {
-        while let Some(piece) = written.recv().await {
-            let piece = match piece {
-                Ok(CommandOutput::Data(Output::Stdout, data)) => Said::Stdout(data),
-                Ok(CommandOutput::Data(Output::Stderr, data)) => Said::Stderr(data),
-                Ok(CommandOutput::Answer(status, headers)) => answer(status, headers),
-                Ok(CommandOutput::Taken) => Said::Taken(true),
-                Ok(CommandOutput::Exit(code)) => return Ok(Said::ExitCode(code)),
-                Err(error) => return Ok(Said::Failure(error.to_string())),
+        while let Some(chunk) = written.recv().await {
+            let chunk = match chunk {
+                Ok(CommandOutput::Data(Output::Stdout, data)) => Reply::Stdout(data),
+                Ok(CommandOutput::Data(Output::Stderr, data)) => Reply::Stderr(data),
+                Ok(CommandOutput::Response(status, headers)) => answer(status, headers),
+                Ok(CommandOutput::InputAck) => Reply::Taken(true),
+                Ok(CommandOutput::Exit(code)) => return Ok(Reply::ExitCode(code)),
+                Err(error) => return Ok(Reply::Failure(error.to_string())),
             };
-            let sent = said.send(output(piece)).await;
+            let sent = replies.send(output(chunk)).await;
             sent.map_err(|_| Status::cancelled("nobody reads the command any more"))?;
         }
-        Ok(Said::Failure("the command was lost".to_owned()))
+        Ok(Reply::Failure("the command was lost".to_owned()))
     };
     tokio::select! {
         last = read => last,
@@ -198,8 +200,10 @@ async fn carry(
     }
 }
 
-fn output(said: Said) -> ExecOutput {
-    ExecOutput { output: Some(said) }
+fn output(replies: Reply) -> ExecOutput {
+    ExecOutput {
+        output: Some(replies),
+    }
 }
 
 fn size(size: pb::TerminalSize) -> TerminalSize {

@@ -13,7 +13,7 @@ const PROBE_PERIOD: Duration = Duration::from_millis(250);
 
 /// After this time, the start fails temporarily, so that the task's status shows what it is waiting
 /// for. The worker's retry continues the wait.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const STATUS_DELAY: Duration = Duration::from_secs(20);
 
 /// The ingress proxy, as the source of requests to the node's tasks.
 pub trait Traffic: Send + Sync + 'static {
@@ -60,7 +60,7 @@ pub(crate) async fn ready(
     let since = Instant::now();
     let probes = async {
         while let Err(why) = traffic.probe(task, container).await {
-            if since.elapsed() >= SILENCE_MAX {
+            if since.elapsed() >= STATUS_DELAY {
                 return Err(ExecError::Retry(why));
             }
             sleep(PROBE_PERIOD).await;

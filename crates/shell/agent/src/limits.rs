@@ -12,15 +12,15 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const DESCRIBE_PERIOD: Duration = Duration::from_secs(20);
 
 /// The delay before a failed `describe` or `adopt` call is retried.
-pub(crate) const EXECUTOR_RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const EXECUTOR_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How often a node reports that its executor is unavailable, so that a new leader learns of it. A
 /// changed reason is reported immediately.
-pub(crate) const KNOCK_PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const OUTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long `describe` may keep failing before the session is closed. This is longer than a restart
 /// of the engine, and as long as a task's `wait` tolerates.
-pub(crate) const EXECUTOR_ABSENCE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const EXECUTOR_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// The timeout of `describe`.
 pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,13 +29,13 @@ pub(crate) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const ADOPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a removed node tries to remove its networks.
-pub(crate) const TAKE_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TEAR_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum size of a manager's message. A complete set of assignments is one message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 30;
 
 /// The length of the event loop's queue. When it is full, flow control slows the session down.
-pub(crate) const OWNER_QUEUE_MAX: usize = 64;
+pub(crate) const EVENT_QUEUE_MAX: usize = 64;
 
 /// The length of the queue from the worker to the session. It holds one report at a time, and one
 /// resync request for each gap in the assignments.
@@ -61,7 +61,7 @@ pub(crate) const COMMANDS_MAX: usize = 256;
 pub(crate) const COMMAND_QUEUE_MAX: usize = 32;
 
 /// The delay before the followed logs of a task are reopened after an error.
-pub(crate) const LOG_RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const LOG_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay before a broken auxiliary stream of a session is reopened.
-pub(crate) const STREAM_RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const STREAM_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -18,27 +18,27 @@ use wire::api::{self, log_broker_client::LogBrokerClient};
 use wire::convert::timestamp;
 
 use crate::event_loop::Message;
-use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, SUBSCRIPTIONS_MAX};
-use crate::reopen::anew;
-use crate::stream_pool::OwnConnection;
+use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_DELAY, SUBSCRIPTIONS_MAX};
+use crate::reopen::keep_open;
+use crate::stream_pool::StreamPool;
 
 /// Serves the log subscriptions of one session.
 #[derive(Clone)]
-pub(crate) struct Publisher {
+pub(crate) struct LogPublisher {
     pub(crate) node: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) owner: mpsc::Sender<Message>,
+    pub(crate) event_loop: mpsc::Sender<Message>,
     pub(crate) tasks_changed: watch::Receiver<()>,
     /// The session's connection, which receives the subscriptions.
     pub(crate) session: Channel,
     /// The connections for the log records.
-    pub(crate) lane: Arc<OwnConnection>,
+    pub(crate) streams: Arc<StreamPool>,
 }
 
-impl Publisher {
+impl LogPublisher {
     /// Listens for subscriptions. Never ends.
     pub(crate) async fn run(self) {
-        anew("log subscriptions", || self.listen()).await;
+        keep_open("log subscriptions", || self.listen()).await;
     }
 
     async fn listen(&self) -> Result<(), tonic::Status> {
@@ -48,7 +48,7 @@ impl Publisher {
         // Dropping the set ends all publishing of this stream.
         let mut work = JoinSet::new();
         let mut open: BTreeMap<String, CancellationToken> = BTreeMap::new();
-        let places = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
         // Keep reading while no permit is free, because a close message frees one.
         loop {
             let message = tokio::select! {
@@ -72,7 +72,7 @@ impl Publisher {
             open.retain(|_, end| !end.is_cancelled());
             let end = CancellationToken::new();
             open.insert(message.id.clone(), end.clone());
-            work.spawn(self.clone().serve(message, end, places.clone()));
+            work.spawn(self.clone().serve(message, end, permits.clone()));
         }
     }
 
@@ -82,11 +82,11 @@ impl Publisher {
         self,
         subscription: api::SubscriptionMessage,
         end: CancellationToken,
-        places: Arc<Semaphore>,
+        permits: Arc<Semaphore>,
     ) -> Result<(), tonic::Status> {
         let id = subscription.id.clone();
         let publish = async {
-            let _place = places.acquire().await;
+            let _permit = permits.acquire().await;
             self.publish(subscription).await
         };
         let result = tokio::select! {
@@ -95,7 +95,7 @@ impl Publisher {
         };
         end.cancel();
         match result {
-            Err(status) if is_cut_off(&status) => Err(status),
+            Err(status) if is_transport_error(&status) => Err(status),
             Err(status) => {
                 let reason = status.message();
                 tracing::debug!(subscription = id, reason, "published logs were refused");
@@ -121,7 +121,7 @@ impl Publisher {
         let stream = tokio_stream::once(begins)
             .chain(batches)
             .chain(tokio_stream::once(closing));
-        let mut client = LogBrokerClient::new(self.lane.channel().await?);
+        let mut client = LogBrokerClient::new(self.streams.channel().await?);
         let (sent, ()) = tokio::join!(
             client.publish_logs(stream),
             self.collect(subscription, records)
@@ -143,12 +143,12 @@ impl Publisher {
         let mut readers = JoinSet::new();
         loop {
             changes.mark_unchanged();
-            for (task, _) in tasks(&self.owner).await {
+            for (task, _) in tasks(&self.event_loop).await {
                 if matches(&selector, &task, self.node) && seen.insert(task.id) {
                     let reader = Reader {
                         executor: self.executor.clone(),
                         node: self.node,
-                        owner: self.owner.clone(),
+                        event_loop: self.event_loop.clone(),
                         task,
                         options: options.clone(),
                         records: records.clone(),
@@ -174,15 +174,15 @@ impl Publisher {
 }
 
 /// Returns the tasks of this node with their states.
-async fn tasks(owner: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
+async fn tasks(event_loop: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
     let (answer, tasks) = oneshot::channel();
     // If the event loop has exited, the agent is stopping and there is nothing to read.
-    let _gone = owner.send(Message::Tasks(answer)).await;
+    let _gone = event_loop.send(Message::Tasks(answer)).await;
     tasks.await.unwrap_or_default()
 }
 
 /// Whether a call failed in transport. A status that the manager sent has no source.
-fn is_cut_off(status: &tonic::Status) -> bool {
+fn is_transport_error(status: &tonic::Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }
 
@@ -190,7 +190,7 @@ fn is_cut_off(status: &tonic::Status) -> bool {
 struct Reader {
     executor: Arc<dyn Executor>,
     node: NodeId,
-    owner: mpsc::Sender<Message>,
+    event_loop: mpsc::Sender<Message>,
     task: Arc<Task>,
     /// Selects the records that have not been sent yet.
     options: LogOptions,
@@ -202,10 +202,10 @@ impl Reader {
     async fn run(mut self) {
         while let Err(error) = self.read().await {
             if !self.options.follow || self.is_over(&error).await {
-                return say(self.task.id, &error);
+                return log_read_error(self.task.id, &error);
             }
             tokio::select! {
-                () = sleep(LOG_RETRY_PAUSE) => {}
+                () = sleep(LOG_RETRY_DELAY) => {}
                 () = self.records.closed() => return,
             }
         }
@@ -233,7 +233,7 @@ impl Reader {
             return !error.is_temporary();
         }
         // The task is not prepared yet, or has been removed.
-        let tasks = tasks(&self.owner).await;
+        let tasks = tasks(&self.event_loop).await;
         let own = tasks.iter().find(|(task, _)| task.id == self.task.id);
         own.is_none_or(|(_, state)| state.is_terminal())
     }
@@ -258,7 +258,7 @@ impl Reader {
     }
 }
 
-fn say(task: TaskId, error: &ExecError) {
+fn log_read_error(task: TaskId, error: &ExecError) {
     let error = error as &dyn std::error::Error;
     tracing::info!(%task, error, "the output of a task cannot be read");
 }
@@ -289,21 +289,21 @@ fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
         || selector.node_ids.contains(&node)
 }
 
-fn log_options(asked: &api::LogSubscriptionOptions) -> LogOptions {
+fn log_options(requested: &api::LogSubscriptionOptions) -> LogOptions {
     let wants = |stream: api::LogStream| {
-        asked.streams.is_empty() || asked.streams.contains(&i32::from(stream))
+        requested.streams.is_empty() || requested.streams.contains(&i32::from(stream))
     };
     // Both `-1 - n` and a positive `n` request the last `n` records.
-    let tail = match asked.tail {
+    let tail = match requested.tail {
         0 => None,
         n if n < 0 => Some(n.unsigned_abs() - 1),
         n => Some(n.unsigned_abs()),
     };
-    let since = asked.since.map_or(Timestamp::ZERO, |t| {
+    let since = requested.since.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)
     });
     LogOptions {
-        follow: asked.follow,
+        follow: requested.follow,
         tail,
         since,
         stdout: wants(api::LogStream::Stdout),
@@ -316,19 +316,19 @@ mod tests {
     use std::future::{pending, ready};
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use executor::{BoxFuture, Exit, Found, LogStream, Started, TaskRun};
+    use executor::{BoxFuture, Exit, FoundTask, LogStream, Started, TaskRun};
     use types::node::NodeDescription;
 
     use super::*;
 
     /// An executor that only serves `lines` log lines. The first read fails after one line. With no
     /// lines, the task does not exist.
-    struct Tape {
+    struct LogStub {
         lines: u64,
         broke_off: AtomicBool,
     }
 
-    impl Tape {
+    impl LogStub {
         fn play(&self, task: TaskId, since: Timestamp) -> Result<LogStream, ExecError> {
             if self.lines == 0 {
                 return Err(ExecError::NotFound(task));
@@ -351,7 +351,7 @@ mod tests {
         }
     }
 
-    impl Executor for Tape {
+    impl Executor for LogStub {
         executor::without_engine!();
 
         fn name(&self) -> &'static str {
@@ -366,7 +366,7 @@ mod tests {
             Box::pin(pending())
         }
 
-        fn adopt(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+        fn adopt(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
             Box::pin(pending())
         }
 
@@ -415,7 +415,7 @@ mod tests {
         fn command(
             &self,
             _: TaskId,
-            _: executor::Command,
+            _: executor::ExecCommand,
         ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
             Box::pin(pending())
         }
@@ -433,14 +433,14 @@ mod tests {
     fn follower(lines: u64, state: TaskState) -> (Reader, mpsc::Receiver<api::LogMessage>) {
         let task = Arc::new(executor::testing::task("web", |_| {}));
         let (records, written) = mpsc::channel(LOG_QUEUE_MAX);
-        let (owner, mut asked) = mpsc::channel(1);
+        let (event_loop, mut requested) = mpsc::channel(1);
         let reader = Reader {
-            executor: Arc::new(Tape {
+            executor: Arc::new(LogStub {
                 lines,
                 broke_off: AtomicBool::new(false),
             }),
             node: executor::testing::node_id(),
-            owner,
+            event_loop,
             task: task.clone(),
             options: LogOptions {
                 follow: true,
@@ -449,7 +449,7 @@ mod tests {
             records,
         };
         tokio::spawn(async move {
-            while let Some(Message::Tasks(answer)) = asked.recv().await {
+            while let Some(Message::Tasks(answer)) = requested.recv().await {
                 let _gone = answer.send(vec![(task.clone(), state)]);
             }
         });
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_goes_on_where_the_output_broke_off() {
+    async fn resumes_followed_logs_after_an_error() {
         let (reader, mut written) = follower(3, TaskState::Running);
         reader.run().await;
         let mut lines = Vec::new();
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn output_is_awaited_only_of_a_task_that_may_still_write_some() {
+    async fn waits_for_logs_only_until_the_task_is_terminal() {
         for (state, may_write) in [(TaskState::Preparing, true), (TaskState::Rejected, false)] {
             let (reader, _written) = follower(0, state);
             let read = tokio::time::timeout(Duration::from_secs(60), reader.run()).await;

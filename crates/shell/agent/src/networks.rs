@@ -19,13 +19,13 @@ use wire::swarm::v1::{
 
 use crate::drain;
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::reopen::anew;
+use crate::reopen::keep_open;
 
 /// The node's data plane, which receives the members of the networks that its tasks use.
 pub trait NetworkSink: Send + Sync {
     /// Returns the sender for the complete network state, or `None` while networking is
     /// unavailable.
-    fn told(&self) -> Option<&watch::Sender<Option<Attached>>>;
+    fn state(&self) -> Option<&watch::Sender<Option<Attached>>>;
 
     /// Watches the [`Attached::version`] that has been applied to the kernel. Returns `None` while
     /// networking is unavailable.
@@ -41,13 +41,13 @@ pub(crate) async fn follow(
     sink: Option<&dyn NetworkSink>,
 ) {
     if let Some(engine) = executor.engine() {
-        engine.attach_through(Arc::new(Managers(NetworksClient::new(session.clone()))));
+        engine.set_attacher(Arc::new(Managers(NetworksClient::new(session.clone()))));
     }
-    let Some((known, applied)) = sink.and_then(|sink| sink.told().zip(sink.applied())) else {
+    let Some((known, applied)) = sink.and_then(|sink| sink.state().zip(sink.applied())) else {
         return std::future::pending().await;
     };
     let listen = || listen(session.clone(), node, known, applied.clone());
-    anew("news of networks", listen).await;
+    keep_open("news of networks", listen).await;
 }
 
 async fn listen(

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_from_a_manager_is_exact_but_an_empty_one_is_not_believed() {
+    fn replaces_the_peers_unless_the_list_is_empty() {
         let mut peers = Peers::new([peer("a"), peer("b")]);
         peers.replace(&[(peer("b"), 10), (peer("c"), 10)]);
         assert_eq!(count(&peers, "a"), 0);

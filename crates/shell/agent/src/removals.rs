@@ -15,7 +15,7 @@ pub(crate) struct Removals(BTreeSet<TaskId>);
 
 impl Removals {
     /// Records the removals in a message.
-    pub(crate) fn hear(&mut self, message: &Assignments) {
+    pub(crate) fn record(&mut self, message: &Assignments) {
         let ordered = message.changes.iter().filter_map(|change| match change {
             Change::RemoveTask(id) => Some(*id),
             Change::UpdateTask(task) if task.desired_state == TaskState::Remove => Some(task.id),

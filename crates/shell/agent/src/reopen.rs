@@ -3,10 +3,10 @@
 use tokio::time::sleep;
 use tonic::Code;
 
-use crate::limits::STREAM_RETRY_PAUSE;
+use crate::limits::STREAM_RETRY_DELAY;
 
 /// Reopens a stream whenever it breaks. Never returns, so that a failure does not end the session.
-pub(crate) async fn anew<F: Future<Output = Result<(), tonic::Status>>>(
+pub(crate) async fn keep_open<F: Future<Output = Result<(), tonic::Status>>>(
     what: &str,
     listen: impl Fn() -> F,
 ) {
@@ -19,6 +19,6 @@ pub(crate) async fn anew<F: Future<Output = Result<(), tonic::Status>>>(
             Err(status) => tracing::debug!(reason = status.message(), "{what} were cut off"),
             Ok(()) => {}
         }
-        sleep(STREAM_RETRY_PAUSE).await;
+        sleep(STREAM_RETRY_DELAY).await;
     }
 }

@@ -14,9 +14,9 @@ use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
-use crate::description::Known;
+use crate::description::DescriptionCache;
 use crate::event_loop::{Message, Outgoing};
-use crate::limits::{CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_PAUSE, MESSAGE_BYTES_MAX};
+use crate::limits::{CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_DELAY, MESSAGE_BYTES_MAX};
 use crate::peers::Peer;
 
 /// The reason why a session ended or could not be opened.
@@ -75,6 +75,7 @@ impl SessionError {
 
     /// Whether the node was removed from the cluster. This is permanent, because node IDs are never
     /// reused.
+    // RENAME: is_node_removed
     pub fn says_removed(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
@@ -85,6 +86,7 @@ impl SessionError {
     }
 
     /// Returns the manager's address if it has a different root CA from this node.
+    // RENAME: root_ca_mismatch
     pub fn other_root(&self) -> Option<&str> {
         let Self::Connect { addr, source } = self else {
             return None;
@@ -94,6 +96,7 @@ impl SessionError {
     }
 
     /// Returns the manager's message if another machine is using this node's identity.
+    // RENAME: duplicate_node_message
     pub fn says_duplicate(&self) -> Option<&str> {
         match self {
             Self::Refused { status, .. } if status.code() == Code::AlreadyExists => {
@@ -106,14 +109,14 @@ impl SessionError {
 
 /// Reports why this node cannot open a session. The manager records the reason and refuses the
 /// call.
-pub(crate) async fn knock(
+pub(crate) async fn report_unavailable(
     channel: Channel,
     mut description: NodeDescription,
     machine: Option<u64>,
-    trouble: &str,
+    outage: &str,
 ) -> SessionError {
     let labels = &mut description.engine.labels;
-    labels.insert(EXECUTOR_TROUBLE_LABEL.to_owned(), trouble.to_owned());
+    labels.insert(EXECUTOR_TROUBLE_LABEL.to_owned(), outage.to_owned());
     let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match open(client, &description, machine, String::new()).await {
         Ok(_) => SessionError::Asked,
@@ -122,7 +125,7 @@ pub(crate) async fn knock(
 }
 
 /// A session that was opened and not yet announced to the worker.
-pub(crate) struct Opened {
+pub(crate) struct OpenSession {
     pub(crate) client: Client,
     pub(crate) id: String,
     stream: Streaming<api::SessionMessage>,
@@ -134,10 +137,10 @@ pub(crate) type Client = DispatcherClient<Channel>;
 
 /// The dependencies of a running session.
 pub(crate) struct Session<'a> {
-    pub(crate) link: u64,
+    pub(crate) generation: u64,
     pub(crate) executor: &'a dyn Executor,
     pub(crate) amend: &'a (dyn Fn(&mut NodeDescription) + Send + Sync),
-    pub(crate) owner: &'a mpsc::Sender<Message>,
+    pub(crate) event_loop: &'a mpsc::Sender<Message>,
     pub(crate) facts: &'a watch::Sender<Option<SessionFacts>>,
 }
 
@@ -149,7 +152,7 @@ fn refused(call: &'static str) -> impl Fn(Status) -> SessionError {
 }
 
 /// Awaits a call to the manager, with a timeout of [`CALL_TIMEOUT`].
-async fn answer<T>(
+async fn call_manager<T>(
     call: &'static str,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {
@@ -166,7 +169,7 @@ async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, Ses
 
 // === impl Opened ===
 
-impl Opened {
+impl OpenSession {
     /// Opens a session, and waits for the manager's first message.
     pub(crate) async fn open(
         channel: Channel,
@@ -206,7 +209,7 @@ async fn open(
         let first = stream.message().await?;
         Ok((stream, first))
     };
-    let (stream, first) = answer(CALL, both).await?;
+    let (stream, first) = call_manager(CALL, both).await?;
     Ok((stream, first.ok_or(SessionError::Ended(CALL))?))
 }
 
@@ -216,20 +219,20 @@ impl Session<'_> {
     /// Runs the session until one of its loops fails.
     pub(crate) async fn run(
         &self,
-        opened: Opened,
-        known: &mut Known,
+        opened: OpenSession,
+        cache: &mut DescriptionCache,
         outbox: mpsc::Receiver<Outgoing>,
         publish: impl FnMut(&SessionFacts) + Send,
     ) -> SessionError {
         let resync = Notify::new();
-        let described_anew = known.description.subscribe();
+        let description_changes = cache.description.subscribe();
         let (client, id) = (opened.client.clone(), opened.id.clone());
         tokio::select! {
             Err(e) = heartbeats(client.clone(), &id) => e,
             Err(e) = self.assignments(client.clone(), &id, &resync) => e,
             Err(e) = self.reports(client, &id, outbox, &resync) => e,
-            Err(e) = self.news(opened, described_anew, publish) => e,
-            e = self.describe(known) => e,
+            Err(e) = self.session_messages(opened, description_changes, publish) => e,
+            e = self.describe(cache) => e,
         }
     }
 
@@ -245,7 +248,7 @@ impl Session<'_> {
             let request = api::AssignmentsRequest {
                 session_id: session.to_owned(),
             };
-            let stream = answer(CALL, client.assignments(request)).await?;
+            let stream = call_manager(CALL, client.assignments(request)).await?;
             let mut stream = stream.into_inner();
             loop {
                 let message = tokio::select! {
@@ -253,8 +256,12 @@ impl Session<'_> {
                     () = resync.notified() => break,
                 };
                 let message = specs.assignments(message)?;
-                let link = self.link;
-                self.tell(Message::Assignments { link, message }).await?;
+                let generation = self.generation;
+                self.notify(Message::Assignments {
+                    generation,
+                    message,
+                })
+                .await?;
             }
         }
     }
@@ -280,14 +287,14 @@ impl Session<'_> {
                 updates: updates(&statuses),
             });
             wire::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
-            let accepted = match answer(CALL, client.update_task_status(request)).await {
+            let accepted = match call_manager(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
                 // The report could not be committed, but the session is still valid.
                 Err(e) if e.code() == Some(Code::Unavailable) => false,
                 Err(e) => return Err(e),
             };
-            self.tell(Message::Reported {
-                link: self.link,
+            self.notify(Message::Reported {
+                generation: self.generation,
                 report,
                 accepted,
             })
@@ -297,14 +304,14 @@ impl Session<'_> {
     }
 
     /// Receives session messages, and reopens the stream when the node description changes.
-    async fn news(
+    async fn session_messages(
         &self,
-        opened: Opened,
+        opened: OpenSession,
         mut described: watch::Receiver<NodeDescription>,
         mut publish: impl FnMut(&SessionFacts) + Send,
     ) -> Result<(), SessionError> {
         const CALL: &str = "session messages";
-        let Opened {
+        let OpenSession {
             client,
             id,
             mut stream,
@@ -334,21 +341,21 @@ impl Session<'_> {
 
     /// Refreshes the node description periodically. Returns when the executor has been failing for
     /// too long, so that the node gets no more tasks.
-    async fn describe(&self, known: &mut Known) -> SessionError {
+    async fn describe(&self, cache: &mut DescriptionCache) -> SessionError {
         // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
             sleep(pause).await;
-            pause = match known.look(self.executor, self.amend).await {
+            pause = match cache.refresh(self.executor, self.amend).await {
                 Ok(()) => DESCRIBE_PERIOD,
-                Err(reason) if known.is_stale() => return SessionError::Executor(reason),
-                Err(_) => EXECUTOR_RETRY_PAUSE,
+                Err(reason) if cache.is_stale() => return SessionError::Executor(reason),
+                Err(_) => EXECUTOR_RETRY_DELAY,
             };
         }
     }
 
-    async fn tell(&self, message: Message) -> Result<(), SessionError> {
-        let sent = self.owner.send(message).await;
+    async fn notify(&self, message: Message) -> Result<(), SessionError> {
+        let sent = self.event_loop.send(message).await;
         sent.map_err(|_| SessionError::Stopping)
     }
 }
@@ -359,7 +366,9 @@ async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionErro
         let request = api::HeartbeatRequest {
             session_id: session.to_owned(),
         };
-        let response = answer(CALL, client.heartbeat(request)).await?.into_inner();
+        let response = call_manager(CALL, client.heartbeat(request))
+            .await?
+            .into_inner();
         sleep(period(&response)).await;
     }
 }
@@ -367,8 +376,8 @@ async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionErro
 /// Returns the heartbeat period. A missing or zero period becomes the default, to avoid a busy
 /// loop.
 fn period(response: &api::HeartbeatResponse) -> Duration {
-    let asked = response.period.and_then(|p| Duration::try_from(p).ok());
-    asked
+    let requested = response.period.and_then(|p| Duration::try_from(p).ok());
+    requested
         .filter(|p| !p.is_zero())
         .unwrap_or(types::defaults::HEARTBEAT_PERIOD)
 }

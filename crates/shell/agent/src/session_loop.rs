@@ -17,20 +17,22 @@ use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 
 use crate::connect::{Connect, SessionFacts};
-use crate::description::{Known, amended, described, remains};
+use crate::description::{DescriptionCache, amended, describe_node, existing_tasks};
 use crate::event_loop::Message;
 use crate::limits::{
-    DESCRIBE_TIMEOUT, EXECUTOR_ABSENCE_MAX, EXECUTOR_RETRY_PAUSE, KNOCK_PERIOD, SESSION_QUEUE_MAX,
+    DESCRIBE_TIMEOUT, EXECUTOR_OUTAGE_MAX, EXECUTOR_RETRY_DELAY, OUTAGE_REPORT_INTERVAL,
+    SESSION_QUEUE_MAX,
 };
 use crate::peers::{OBSERVATION, Peer, Peers};
-use crate::session::{Opened, Session, SessionError, knock};
-use crate::stream_pool::OwnConnection;
+use crate::session::{OpenSession, Session, SessionError, report_unavailable};
+use crate::stream_pool::StreamPool;
 use crate::{exec, logs, networks};
 
 /// The connection state of an agent.
 #[derive(Debug, Clone)]
 pub enum AgentState {
     /// Waiting for the executor. A node that cannot run tasks must not be assigned any.
+    // RENAME: WaitingForExecutor
     WaitsForExecutor {
         /// The executor's error; `None` before the first call has returned.
         reason: Option<String>,
@@ -48,7 +50,7 @@ pub enum AgentState {
 }
 
 /// Maintains a session.
-pub(crate) struct Sessions {
+pub(crate) struct SessionLoop {
     pub(crate) node: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) amend: Arc<dyn Fn(&mut NodeDescription) + Send + Sync>,
@@ -57,7 +59,7 @@ pub(crate) struct Sessions {
     pub(crate) connect: Arc<dyn Connect>,
     pub(crate) peers: Peers,
     pub(crate) entropy: SeededEntropy,
-    pub(crate) owner: mpsc::Sender<Message>,
+    pub(crate) event_loop: mpsc::Sender<Message>,
     pub(crate) tasks_changed: watch::Receiver<()>,
     pub(crate) node_facts: watch::Sender<Option<NodeFacts>>,
     pub(crate) facts: watch::Sender<Option<SessionFacts>>,
@@ -69,61 +71,61 @@ pub(crate) struct Sessions {
 
 /// An outage of the executor: its reason, and when that was last reported.
 #[derive(Default)]
-struct Trouble {
+struct Outage {
     reason: Option<String>,
-    knocked: Option<Instant>,
+    reported_at: Option<Instant>,
 }
 
 /// A connection to a manager.
-struct Dialled {
+struct ManagerConnection {
     channel: Channel,
     /// `None` for this node's own manager.
     peer: Option<Peer>,
 }
 
-impl Sessions {
+impl SessionLoop {
     /// Runs until the agent stops.
     pub(crate) async fn run(mut self) {
         let stop = self.stop.clone();
         tokio::select! {
             () = stop.cancelled() => {}
-            () = self.keep() => {}
+            () = self.maintain() => {}
         }
     }
 
-    async fn keep(&mut self) {
-        let mut known = Some(Box::pin(self.start()).await);
+    async fn maintain(&mut self) {
+        let mut cache = Some(Box::pin(self.start()).await);
         let mut backoff = reconnect_delay::BACKOFF;
-        let mut link = 0;
+        let mut generation = 0;
         let mut avoid_local = false;
         loop {
-            let mut present = match self.still(known.take()).await {
-                Some(known) => known,
-                None => Known::new(self.describe(DESCRIBE_TIMEOUT).await),
+            let mut present = match self.unless_stale(cache.take()).await {
+                Some(cache) => cache,
+                None => DescriptionCache::new(self.describe(DESCRIBE_TIMEOUT).await),
             };
-            self.note_facts(&present.description.borrow());
-            link += 1;
+            self.publish_node_facts(&present.description.borrow());
+            generation += 1;
             let mut is_up = false;
             let dialled = self.dial(avoid_local).await;
             let (addr, error) = match dialled {
                 Err(error) => (None, error),
                 Ok(dialled) => {
                     let addr = dialled.peer.as_ref().map(|peer| peer.addr.clone());
-                    let session = self.session(link, dialled, &mut present, &mut is_up);
+                    let session = self.session(generation, dialled, &mut present, &mut is_up);
                     let error = Box::pin(session).await;
                     (addr, error)
                 }
             };
             // Keep the cache, so that the executor's outage limit applies across sessions.
-            known = Some(present);
+            cache = Some(present);
             if is_up {
                 backoff.reset();
             }
             // After the local manager has failed, try a remote one.
             avoid_local = addr.is_none() && !avoid_local;
             // A requested reconnect does not count against the manager.
-            let asked = matches!(error, SessionError::Asked);
-            if let Some(addr) = addr.as_ref().filter(|_| !asked) {
+            let requested = matches!(error, SessionError::Asked);
+            if let Some(addr) = addr.as_ref().filter(|_| !requested) {
                 self.peers.observe(addr, -OBSERVATION);
             }
             let unreached = matches!(
@@ -144,65 +146,65 @@ impl Sessions {
     }
 
     /// Adopts the existing tasks and describes the node, while sending keep-alive heartbeats.
-    async fn start(&mut self) -> Known {
+    async fn start(&mut self) -> DescriptionCache {
         // With the same random numbers, these calls go to the manager that the first session will
         // try.
         let peers = self.peers.in_order(&mut self.entropy.clone());
         let keep_alive = keep_alive::keep_alive(self.connect.clone(), peers);
         let answers = async {
-            self.look_for_remains().await;
-            Known::new(self.describe(EXECUTOR_ABSENCE_MAX).await)
+            self.adopt_tasks().await;
+            DescriptionCache::new(self.describe(EXECUTOR_OUTAGE_MAX).await)
         };
         tokio::select! {
             biased;
-            known = answers => known,
+            cache = answers => cache,
             never = keep_alive => match never {},
         }
     }
 
     /// Lists the existing tasks, retrying until the executor responds.
-    async fn look_for_remains(&mut self) {
-        let mut trouble = Trouble::default();
+    async fn adopt_tasks(&mut self) {
+        let mut outage = Outage::default();
         loop {
-            match remains(self.executor.as_ref(), self.node).await {
+            match existing_tasks(self.executor.as_ref(), self.node).await {
                 Ok(tasks) => {
                     // The event loop exits only when the agent stops.
-                    let _gone = self.owner.send(Message::Found(tasks)).await;
+                    let _gone = self.event_loop.send(Message::Found(tasks)).await;
                     return;
                 }
-                Err(reason) => self.bear(&mut trouble, reason).await,
+                Err(reason) => self.handle_outage(&mut outage, reason).await,
             }
         }
     }
 
     /// Returns the cache, unless the executor has been failing for too long. Refreshes it first if
     /// that is due, because nothing else does so without a session.
-    async fn still(&self, known: Option<Known>) -> Option<Known> {
-        let mut known = known?;
-        if known.is_due() {
+    async fn unless_stale(&self, cache: Option<DescriptionCache>) -> Option<DescriptionCache> {
+        let mut cache = cache?;
+        if cache.is_due() {
             // If the outage lasts, `describe` gets and reports the reason.
-            let _silent = known
-                .look(self.executor.as_ref(), self.amend.as_ref())
+            let _reported_later = cache
+                .refresh(self.executor.as_ref(), self.amend.as_ref())
                 .await;
         }
-        Some(known).filter(|k| !k.is_stale())
+        Some(cache).filter(|k| !k.is_stale())
     }
 
     /// Describes the node, retrying until the executor responds within `limit`.
     async fn describe(&mut self, limit: Duration) -> NodeDescription {
-        let mut trouble = Trouble::default();
+        let mut outage = Outage::default();
         loop {
-            match described(self.executor.as_ref(), limit).await {
+            match describe_node(self.executor.as_ref(), limit).await {
                 Ok(description) => {
                     return amended(description, self.amend.as_ref());
                 }
-                Err(reason) => self.bear(&mut trouble, reason).await,
+                Err(reason) => self.handle_outage(&mut outage, reason).await,
             }
         }
     }
 
     /// Publishes the node facts that templates use.
-    fn note_facts(&self, description: &NodeDescription) {
+    fn publish_node_facts(&self, description: &NodeDescription) {
         self.node_facts.send_replace(Some(NodeFacts {
             id: Some(self.node),
             hostname: description.hostname.clone(),
@@ -211,34 +213,35 @@ impl Sessions {
     }
 
     /// Logs an executor outage, reports it to a manager, and waits for the retry delay.
-    async fn bear(&mut self, trouble: &mut Trouble, reason: String) {
-        let is_news = trouble.reason.as_ref() != Some(&reason);
-        if is_news {
+    async fn handle_outage(&mut self, outage: &mut Outage, reason: String) {
+        let has_changed = outage.reason.as_ref() != Some(&reason);
+        if has_changed {
             tracing::warn!(
                 reason,
                 "this node waits for its executor and takes no tasks"
             );
-            trouble.reason = Some(reason.clone());
+            outage.reason = Some(reason.clone());
         }
         let shown = Some(reason.clone());
         self.state
             .send_replace(AgentState::WaitsForExecutor { reason: shown });
-        let is_due = trouble
-            .knocked
-            .is_none_or(|at| at.elapsed() >= KNOCK_PERIOD);
-        if is_news || is_due {
-            trouble.knocked = Some(Instant::now());
-            self.knock(&reason).await;
+        let is_due = outage
+            .reported_at
+            .is_none_or(|at| at.elapsed() >= OUTAGE_REPORT_INTERVAL);
+        if has_changed || is_due {
+            outage.reported_at = Some(Instant::now());
+            self.report_unavailable(&reason).await;
         }
-        sleep(EXECUTOR_RETRY_PAUSE).await;
+        sleep(EXECUTOR_RETRY_DELAY).await;
     }
 
     /// Tells a manager, if one can be reached, why this node has no session.
-    async fn knock(&mut self, reason: &str) {
+    async fn report_unavailable(&mut self, reason: &str) {
         let description = amended(NodeDescription::default(), self.amend.as_ref());
         let answer = match self.dial(false).await {
             Ok(dialled) => {
-                knock(dialled.channel, description, self.connect.machine(), reason).await
+                report_unavailable(dialled.channel, description, self.connect.machine(), reason)
+                    .await
             }
             Err(error) => error,
         };
@@ -248,40 +251,41 @@ impl Sessions {
         }
     }
 
-    async fn dial(&mut self, avoid_local: bool) -> Result<Dialled, SessionError> {
+    async fn dial(&mut self, avoid_local: bool) -> Result<ManagerConnection, SessionError> {
         let peers = self.peers.in_order(&mut self.entropy);
         let local = self.connect.local();
         if let Some(channel) = local.filter(|_| !avoid_local || peers.is_empty()) {
             let peer = None;
-            return Ok(Dialled { channel, peer });
+            return Ok(ManagerConnection { channel, peer });
         }
         let failed = |addr: &str| self.peers.observe(addr, -OBSERVATION);
         let (peer, channel) = dial::any(self.connect.as_ref(), peers, failed).await?;
         let peer = Some(peer);
-        Ok(Dialled { channel, peer })
+        Ok(ManagerConnection { channel, peer })
     }
 
     async fn session(
         &mut self,
-        link: u64,
-        dialled: Dialled,
-        known: &mut Known,
+        generation: u64,
+        dialled: ManagerConnection,
+        cache: &mut DescriptionCache,
         is_up: &mut bool,
     ) -> SessionError {
         let channel = dialled.channel.clone();
-        let present = known.description.borrow().clone();
-        let opened = match Opened::open(dialled.channel, &present, self.connect.machine()).await {
-            Ok(opened) => opened,
-            Err(error) => return error,
-        };
+        let present = cache.description.borrow().clone();
+        let opened =
+            match OpenSession::open(dialled.channel, &present, self.connect.machine()).await {
+                Ok(opened) => opened,
+                Err(error) => return error,
+            };
         *is_up = true;
         if let Some(peer) = &dialled.peer {
             self.peers.observe(&peer.addr, OBSERVATION);
         }
         let (outbox, outgoing) = mpsc::channel(SESSION_QUEUE_MAX);
         if self
-            .owner
-            .send(Message::Connected { link, outbox })
+            .event_loop
+            .send(Message::Connected { generation, outbox })
             .await
             .is_err()
         {
@@ -291,25 +295,25 @@ impl Sessions {
         self.state.send_replace(AgentState::Connected { manager });
         self.channel.send_replace(Some(channel.clone()));
         let session = Session {
-            link,
+            generation,
             executor: self.executor.as_ref(),
             amend: self.amend.as_ref(),
-            owner: &self.owner,
+            event_loop: &self.event_loop,
             facts: &self.facts,
         };
-        let logs = logs::Publisher {
+        let logs = logs::LogPublisher {
             node: self.node,
             executor: self.executor.clone(),
-            owner: self.owner.clone(),
+            event_loop: self.event_loop.clone(),
             tasks_changed: self.tasks_changed.clone(),
             session: channel,
-            lane: Arc::new(OwnConnection::new(self.connect.clone(), dialled.peer)),
+            streams: Arc::new(StreamPool::new(self.connect.clone(), dialled.peer)),
         };
-        let commands = exec::Runner {
+        let commands = exec::ExecServer {
             executor: self.executor.clone(),
             examiner: self.examiner.clone(),
             session: logs.session.clone(),
-            lane: logs.lane.clone(),
+            streams: logs.streams.clone(),
         };
         let (executor, sink) = (self.executor.as_ref(), self.networks.as_deref());
         let networks = networks::follow(logs.session.clone(), self.node, executor, sink);
@@ -317,7 +321,7 @@ impl Sessions {
         let peers = &mut self.peers;
         let publish = |facts: &SessionFacts| peers.replace(&facts.managers);
         let error = tokio::select! {
-            error = session.run(opened, known, outgoing, publish) => error,
+            error = session.run(opened, cache, outgoing, publish) => error,
             () = self.reconnect.notified() => SessionError::Asked,
             () = logs.run() => SessionError::Stopping,
             () = commands.run() => SessionError::Stopping,
@@ -326,7 +330,10 @@ impl Sessions {
         };
         self.channel.send_replace(None);
         // The event loop exits only when the agent stops.
-        let _gone = self.owner.send(Message::Disconnected { link }).await;
+        let _gone = self
+            .event_loop
+            .send(Message::Disconnected { generation })
+            .await;
         error
     }
 }

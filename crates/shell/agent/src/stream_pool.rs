@@ -6,12 +6,12 @@ use tokio::sync::Mutex;
 use tonic::transport::Channel;
 use transport::STALLING_CALLS_MAX;
 
-use crate::connect::{Connect, ConnectError, reach};
+use crate::connect::{Connect, ConnectError, connect_with_timeout};
 use crate::peers::Peer;
 
 /// Connections for logs and `exec` streams, opened on demand. Stalled readers fill a connection's
 /// window, and must not block heartbeats or other readers.
-pub(crate) struct OwnConnection {
+pub(crate) struct StreamPool {
     connect: Arc<dyn Connect>,
     /// `None` for this node's own manager.
     peer: Option<Peer>,
@@ -19,7 +19,7 @@ pub(crate) struct OwnConnection {
     channel: Mutex<Option<(Channel, u32)>>,
 }
 
-impl OwnConnection {
+impl StreamPool {
     /// Creates a pool for the manager of the session.
     pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
         let channel = Mutex::default();
@@ -32,7 +32,7 @@ impl OwnConnection {
 
     async fn open(&self) -> Result<Channel, ConnectError> {
         match &self.peer {
-            Some(peer) => reach(self.connect.as_ref(), peer).await,
+            Some(peer) => connect_with_timeout(self.connect.as_ref(), peer).await,
             None => (self.connect.local()).ok_or_else(|| "this node has no manager".into()),
         }
     }

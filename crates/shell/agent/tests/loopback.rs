@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use agent::{Agent, AgentState, Config, Connect, ConnectError, Fleet, Peer, SessionFacts};
 use executor::{
-    BoxFuture, ExecError, Executor, Exit, Found, FoundState, LogOptions, LogStream, Started,
+    BoxFuture, ExecError, Executor, Exit, FoundState, FoundTask, LogOptions, LogStream, Started,
     TaskRun,
 };
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
@@ -124,7 +124,7 @@ async fn assigned_tasks_run_and_are_reported_and_the_node_is_described() {
 }
 
 #[tokio::test]
-async fn a_lost_session_costs_no_task_and_changes_follow_on_the_next() {
+async fn tasks_survive_a_lost_session() {
     let node = Node::new().await;
     let ids = node.assign(5);
     let agent = node.start();
@@ -149,7 +149,7 @@ async fn a_lost_session_costs_no_task_and_changes_follow_on_the_next() {
 }
 
 #[tokio::test]
-async fn a_restarted_agent_takes_its_tasks_up_without_a_manager_and_starts_nothing_anew() {
+async fn a_restarted_agent_adopts_its_tasks_without_a_manager() {
     let node = Node::new().await;
     let ids = node.assign(5);
     let agent = node.start();
@@ -177,7 +177,7 @@ async fn a_restarted_agent_takes_its_tasks_up_without_a_manager_and_starts_nothi
 }
 
 #[tokio::test]
-async fn what_a_lost_database_forgot_is_adopted_or_removed() {
+async fn adopts_or_removes_tasks_after_losing_the_database() {
     let node = Node::new().await;
     let ids = node.assign(4);
     let agent = node.start();
@@ -202,7 +202,7 @@ async fn what_a_lost_database_forgot_is_adopted_or_removed() {
 }
 
 #[tokio::test]
-async fn a_gap_in_the_chain_makes_the_agent_ask_for_everything() {
+async fn resyncs_after_a_gap_in_the_assignments() {
     let node = Node::new().await;
     node.assign(1);
     let agent = node.start();
@@ -287,7 +287,7 @@ async fn heartbeats_do_not_wait_behind_output_that_nobody_reads() {
 }
 
 #[tokio::test]
-async fn quiet_followers_that_left_make_room_for_others() {
+async fn closed_subscriptions_release_their_permits() {
     let node = Node::new().await;
     let ids = node.assign(1);
     let agent = node.start();
@@ -356,7 +356,7 @@ async fn the_nodes_own_manager_comes_first_and_another_gets_a_turn_when_it_fails
 }
 
 #[tokio::test]
-async fn a_manager_that_does_not_answer_is_left_for_another() {
+async fn fails_over_from_an_unreachable_manager() {
     let node = Node::new().await;
     let mut config = node.config();
     let dead = Peer {
@@ -427,7 +427,7 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
 /// An executor whose engine can be made unreachable.
 struct Flaky {
     inner: SimExecutor,
-    away: std::sync::atomic::AtomicBool,
+    is_down: std::sync::atomic::AtomicBool,
 }
 
 impl Flaky {
@@ -435,7 +435,7 @@ impl Flaky {
         &'a self,
         answer: BoxFuture<'a, Result<T, ExecError>>,
     ) -> BoxFuture<'a, Result<T, ExecError>> {
-        match self.away.load(std::sync::atomic::Ordering::SeqCst) {
+        match self.is_down.load(std::sync::atomic::Ordering::SeqCst) {
             true => Box::pin(async { Err(ExecError::retry("the engine is away")) }),
             false => answer,
         }
@@ -457,7 +457,7 @@ impl Executor for Flaky {
         self.answer(self.inner.describe())
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         self.answer(self.inner.adopt(node))
     }
 
@@ -504,7 +504,7 @@ impl Executor for Flaky {
     fn command(
         &self,
         task: TaskId,
-        command: executor::Command,
+        command: executor::ExecCommand,
     ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
         self.answer(self.inner.command(task, command))
     }
@@ -519,12 +519,12 @@ impl Executor for Flaky {
 }
 
 #[tokio::test]
-async fn an_executor_that_is_away_for_a_moment_is_no_trouble_to_a_new_session() {
+async fn a_short_executor_outage_does_not_block_a_new_session() {
     let node = Node::new().await;
     node.assign(1);
     let executor = Arc::new(Flaky {
         inner: SimExecutor::attach(node.engine.clone()),
-        away: false.into(),
+        is_down: false.into(),
     });
     let config = Config {
         executor: executor.clone(),
@@ -533,14 +533,14 @@ async fn an_executor_that_is_away_for_a_moment_is_no_trouble_to_a_new_session() 
     let agent = Agent::start(config).unwrap();
     node.manager.until_all(TaskState::Running).await;
     executor
-        .away
+        .is_down
         .store(true, std::sync::atomic::Ordering::SeqCst);
     let before = node.manager.with(|s| s.sessions);
     agent.reconnect();
     node.manager
         .until("there is another session", |s| s.sessions > before)
         .await;
-    assert_eq!(node.manager.with(|s| trouble(s)), None);
+    assert_eq!(node.manager.with(|s| reported_outage(s)), None);
     assert!(matches!(
         &*agent.state().borrow(),
         AgentState::Connecting { .. } | AgentState::Connected { .. }
@@ -549,9 +549,9 @@ async fn an_executor_that_is_away_for_a_moment_is_no_trouble_to_a_new_session() 
 }
 
 /// No manager answers.
-struct Nobody;
+struct Unreachable;
 
-impl Connect for Nobody {
+impl Connect for Unreachable {
     fn connect<'a>(&'a self, _: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
         Box::pin(async { Err("nobody is there".into()) })
     }
@@ -566,17 +566,17 @@ impl Connect for Nobody {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_executor_that_went_away_while_no_manager_was_reached_is_noticed_before_there_is_one() {
+async fn detects_an_executor_outage_without_a_session() {
     let engine = Arc::new(SimEngine::new(SimConfig::default()));
     let executor = Arc::new(Flaky {
         inner: SimExecutor::attach(engine),
-        away: false.into(),
+        is_down: false.into(),
     });
     let agent = Agent::start(Config {
         node: executor::testing::node_id(),
         executor: executor.clone(),
         database: None,
-        connect: Arc::new(Nobody),
+        connect: Arc::new(Unreachable),
         managers: vec![Peer {
             node: None,
             addr: "nowhere:2377".to_owned(),
@@ -590,11 +590,11 @@ async fn an_executor_that_went_away_while_no_manager_was_reached_is_noticed_befo
     let tried = |s: &AgentState| matches!(s, AgentState::Connecting { last: Some(_) });
     state.wait_for(tried).await.unwrap();
     executor
-        .away
+        .is_down
         .store(true, std::sync::atomic::Ordering::SeqCst);
-    let told = |s: &AgentState| matches!(s, AgentState::WaitsForExecutor { reason: Some(_) });
+    let is_waiting = |s: &AgentState| matches!(s, AgentState::WaitsForExecutor { reason: Some(_) });
     let hour = std::time::Duration::from_secs(3600);
-    let noticed = tokio::time::timeout(hour, state.wait_for(told)).await;
+    let noticed = tokio::time::timeout(hour, state.wait_for(is_waiting)).await;
     assert!(noticed.is_ok());
     agent.stop().await;
 }
@@ -625,7 +625,7 @@ async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartb
     let config = Config {
         executor: Arc::new(Flaky {
             inner: SimExecutor::attach(node.engine.clone()),
-            away: true.into(),
+            is_down: true.into(),
         }),
         connect: connect.clone(),
         ..node.config()
@@ -640,18 +640,18 @@ async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartb
     assert!(opened <= reports + 2, "{opened} for {reports} reports");
 }
 
-fn trouble(state: &fake::State) -> Option<String> {
+fn reported_outage(state: &fake::State) -> Option<String> {
     let engine = state.description.clone()?.engine?;
     engine.labels.get(EXECUTOR_TROUBLE_LABEL).cloned()
 }
 
 #[tokio::test]
-async fn a_node_whose_executor_is_away_says_why_and_goes_on_when_it_is_back() {
+async fn reports_an_executor_outage_and_recovers() {
     let node = Node::new().await;
     node.assign(2);
     let executor = Arc::new(Flaky {
         inner: SimExecutor::attach(node.engine.clone()),
-        away: true.into(),
+        is_down: true.into(),
     });
     let config = Config {
         executor: executor.clone(),
@@ -660,7 +660,7 @@ async fn a_node_whose_executor_is_away_says_why_and_goes_on_when_it_is_back() {
     let agent = Agent::start(config).unwrap();
     node.manager
         .until("the reason is told", |s| {
-            trouble(s).as_deref() == Some("the engine is away")
+            reported_outage(s).as_deref() == Some("the engine is away")
         })
         .await;
     assert!(matches!(
@@ -668,9 +668,9 @@ async fn a_node_whose_executor_is_away_says_why_and_goes_on_when_it_is_back() {
         AgentState::WaitsForExecutor { reason: Some(_) }
     ));
     executor
-        .away
+        .is_down
         .store(false, std::sync::atomic::Ordering::SeqCst);
     node.manager.until_all(TaskState::Running).await;
-    assert_eq!(node.manager.with(|s| trouble(s)), None);
+    assert_eq!(node.manager.with(|s| reported_outage(s)), None);
     agent.stop().await;
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use executor::{Command, CommandOutput, Output};
+use executor::{CommandOutput, ExecCommand, Output};
 use tokio::io::AsyncWriteExt;
 use types::Timestamp;
 use types::backup::{Method, Retention, Snapshot};
@@ -19,7 +19,7 @@ use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::pause_guard::Guard;
+use crate::pause_guard::PauseGuard;
 use crate::restic::Tags;
 use crate::snapshot::Copier;
 
@@ -41,7 +41,7 @@ pub(crate) async fn run(
 ) -> Result<Outcome> {
     // Backups run one at a time: each needs disk space for a copy, and two must not pause the same
     // container.
-    let _turn = job.unless_canceled(job.node.backups.lock()).await?;
+    let _exclusive = job.unless_canceled(job.node.backups.lock()).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
     restic.create(false).await?;
@@ -61,7 +61,7 @@ pub(crate) async fn run(
         is_dump: tags.is_dump,
         is_scheduled: tags.is_scheduled,
     });
-    job.tidy(journal).await;
+    job.clean_up(journal).await;
     if let Some(retention) = retention
         && let Err(why) = restic.apply(retention).await
     {
@@ -137,15 +137,15 @@ async fn snapshot(
     prefetch(&copier).await.cannot("copy the volume")?;
     let writers = writers(job).await?;
     journal
-        .note(|notes| notes.paused.clone_from(&writers))
+        .update(|record| record.paused.clone_from(&writers))
         .await?;
-    let guard = Guard::start(job.node.docker_host.as_deref(), &writers, limit)?;
+    let guard = PauseGuard::start(job.node.docker_host.as_deref(), &writers, limit)?;
     let began = Instant::now();
-    let hurried = Copier {
+    let with_deadline = Copier {
         deadline: (!writers.is_empty()).then(|| began + limit),
         ..copier.clone()
     };
-    let copied = copy_paused(job, &writers, hurried, limit).await;
+    let copied = copy_paused(job, &writers, with_deadline, limit).await;
     let paused = began.elapsed();
     journal.resume(job.node.volumes()).await?;
     drop(guard);
@@ -203,9 +203,9 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
         .filter(|user| user.service_name.as_deref() == Some(service));
     let task = own.find_map(|user| user.task);
     let task = task.ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
-    let command = Command {
-        words: ["sh", "-c", line].map(str::to_owned).into(),
-        ..Command::default()
+    let command = ExecCommand {
+        args: ["sh", "-c", line].map(str::to_owned).into(),
+        ..ExecCommand::default()
     };
     let running = job.node.executor.command(task, command).await;
     let mut running = running.cannot("run the dump command")?;
@@ -221,7 +221,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
             .cannot("run the dump command")?
         {
             CommandOutput::Data(Output::Stdout, data) => {
-                disk::ensure_room(dir, data.len() as u64).cannot("store the dump")?;
+                disk::ensure_free_space(dir, data.len() as u64).cannot("store the dump")?;
                 file.write_all(&data).await.cannot("store the dump")?;
                 is_empty &= data.is_empty();
             }
@@ -230,7 +230,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
                 errors.drain(..errors.len().saturating_sub(STDERR_BYTES_MAX));
             }
             CommandOutput::Exit(code) => break code,
-            CommandOutput::Answer(..) | CommandOutput::Taken => {}
+            CommandOutput::Response(..) | CommandOutput::InputAck => {}
         }
     };
     file.flush().await.cannot("store the dump")?;
@@ -258,7 +258,7 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     wire::backup::checked(&bytes).ok_or("the cluster state broke off")?;
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
-    disk::ensure_room(dir, bytes.len() as u64).cannot_at("write", &path)?;
+    disk::ensure_free_space(dir, bytes.len() as u64).cannot_at("write", &path)?;
     let mut options = tokio::fs::File::options();
     let file = options.write(true).create_new(true).mode(0o600).open(&path);
     let mut file = file.await.cannot_at("create", &path)?;

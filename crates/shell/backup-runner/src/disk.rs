@@ -16,7 +16,7 @@ pub(crate) const DATA: &str = "_data";
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
 /// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
-pub(crate) fn ensure_room(dir: &Path, bytes: u64) -> io::Result<()> {
+pub(crate) fn ensure_free_space(dir: &Path, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(RESERVE_BYTES_MAX);

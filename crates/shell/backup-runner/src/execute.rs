@@ -42,7 +42,7 @@ async fn run_journaled(job: &Job) -> Result<Outcome> {
     // Clean up before the report, which lets tasks start. A canceled job keeps its files,
     // because a restore continues after a restart.
     if !job.cancel.is_cancelled() {
-        job.tidy(&mut journal).await;
+        job.clean_up(&mut journal).await;
     }
     result
 }

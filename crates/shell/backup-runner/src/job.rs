@@ -14,7 +14,7 @@ use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
 use crate::error::{CANCELED, Result};
 use crate::journal::Journal;
-use crate::node::{Node, RETRY_PAUSE};
+use crate::node::{Node, RETRY_DELAY};
 use crate::restic::Restic;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,8 +34,8 @@ pub(crate) struct Job {
 
 impl Job {
     /// Removes temporary files. A failed cleanup is retried when the operation has ended.
-    pub(crate) async fn tidy(&self, journal: &mut Journal) {
-        if let Err(error) = journal.tidy(self.node.volumes()).await {
+    pub(crate) async fn clean_up(&self, journal: &mut Journal) {
+        if let Err(error) = journal.clean_up(self.node.volumes()).await {
             tracing::warn!(id = %self.operation.id, ?error, "cannot clean up after an operation");
         }
     }
@@ -83,7 +83,7 @@ impl Job {
                 if matches!(sent, Ok(Ok(_))) {
                     return;
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         };
         let _canceled = self.unless_canceled(Box::pin(deliver)).await;

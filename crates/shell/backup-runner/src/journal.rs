@@ -13,12 +13,12 @@ use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::volumes::LocalVolumes;
 
-const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(200);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Each field is stored before the change that it describes is made.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Notes {
+pub(crate) struct UndoRecord {
     /// Containers that may be paused.
     pub(crate) paused: Vec<String>,
     /// A directory of temporary files.
@@ -32,12 +32,12 @@ pub(crate) struct Notes {
     /// The destination's volume, if the restore has created it.
     pub(crate) created: Option<String>,
     /// The volumes that a move brings to this node.
-    pub(crate) incoming: Vec<Incoming>,
+    pub(crate) incoming: Vec<IncomingVolume>,
 }
 
 /// One volume of a move, on the destination.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingVolume {
     pub(crate) volume: String,
     /// Whether the node had no volume of that name.
     pub(crate) is_new: bool,
@@ -47,14 +47,14 @@ pub(crate) struct Incoming {
     pub(crate) inode: Option<u64>,
 }
 
-impl Incoming {
+impl IncomingVolume {
     /// Whether a directory is the one that rsync writes to.
     pub(crate) fn is_received(&self, dir: &Path) -> bool {
         self.inode.is_some() && disk::inode(dir) == self.inode
     }
 
     /// Removes a partial copy. One that was exchanged stays: the move may have been committed.
-    async fn tidy(&self, volumes: LocalVolumes<'_>) -> Result<()> {
+    async fn clean_up(&self, volumes: LocalVolumes<'_>) -> Result<()> {
         let Some(spare) = volumes.directory(&self.spare).await? else {
             return Ok(());
         };
@@ -73,7 +73,7 @@ impl Incoming {
 /// The journal of one operation.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    pub(crate) notes: Notes,
+    pub(crate) record: UndoRecord,
     path: PathBuf,
     /// Every restic process inherits this lock. One that outlives the daemon would store an
     /// incomplete snapshot if the next daemon deleted the files that it reads.
@@ -98,14 +98,14 @@ impl Journal {
         let lock = path.with_extension("lock");
         let mut options = File::options();
         let opened = options.read(true).append(true).create(true).open(&lock);
-        let notes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Notes::default(),
+        let record = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => UndoRecord::default(),
             read => {
                 serde_json::from_slice(&read.cannot_at("read", &path)?).cannot_at("read", &path)?
             }
         };
         let lock = opened.cannot_at("create", &lock)?;
-        Ok(Self { notes, path, lock })
+        Ok(Self { record, path, lock })
     }
 
     /// Waits until no process of an earlier daemon works on the operation.
@@ -115,7 +115,7 @@ impl Journal {
                 Err(TryLockError::WouldBlock) if cancel.is_cancelled() => {
                     return Err(CANCELED.to_owned());
                 }
-                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_RETRY_PAUSE).await,
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_RETRY_DELAY).await,
                 locked => return locked.cannot_at("lock", &self.path),
             }
         }
@@ -127,9 +127,9 @@ impl Journal {
     }
 
     /// Updates the record and syncs it to disk.
-    pub(crate) async fn note(&mut self, change: impl FnOnce(&mut Notes)) -> Result<()> {
-        change(&mut self.notes);
-        let bytes = serde_json::to_vec(&self.notes).cannot_at("write", &self.path)?;
+    pub(crate) async fn update(&mut self, change: impl FnOnce(&mut UndoRecord)) -> Result<()> {
+        change(&mut self.record);
+        let bytes = serde_json::to_vec(&self.record).cannot_at("write", &self.path)?;
         let path = self.path.clone();
         let written = tokio::task::spawn_blocking(move || replace(&path, &bytes)).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -138,40 +138,41 @@ impl Journal {
 
     /// Creates an empty directory of temporary files.
     pub(crate) async fn stage(&mut self, dir: PathBuf) -> Result<PathBuf> {
-        self.note(|notes| notes.staging = Some(dir.clone())).await?;
+        self.update(|record| record.staging = Some(dir.clone()))
+            .await?;
         disk::remove(&dir).await?;
         disk::create_private(&dir).map(|()| dir)
     }
 
     /// Resumes the containers that the operation has paused.
     pub(crate) async fn resume(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
-        if self.notes.paused.is_empty() {
+        if self.record.paused.is_empty() {
             return Ok(());
         }
         let mut resumed = Ok(());
-        for container in &self.notes.paused {
+        for container in &self.record.paused {
             resumed = resumed.and(volumes.resume(container).await);
         }
         resumed.cannot("resume a container")?;
-        self.note(|notes| notes.paused.clear()).await
+        self.update(|record| record.paused.clear()).await
     }
 
     /// Cleans up after the operation. The only volumes that it removes are empty ones, and copies
     /// that were never put to use.
-    pub(crate) async fn tidy(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
+    pub(crate) async fn clean_up(&mut self, volumes: LocalVolumes<'_>) -> Result<()> {
         self.resume(volumes).await?;
-        if let Some(staging) = &self.notes.staging {
+        if let Some(staging) = &self.record.staging {
             disk::remove(staging).await?;
         }
-        for incoming in &self.notes.incoming {
-            incoming.tidy(volumes).await?;
+        for incoming in &self.record.incoming {
+            incoming.clean_up(volumes).await?;
         }
-        let created = self.notes.created.iter().filter(|_| !self.is_swapped());
-        for name in created.chain(&self.notes.spare) {
+        let created = self.record.created.iter().filter(|_| !self.is_swapped());
+        for name in created.chain(&self.record.spare) {
             let Some(dir) = volumes.directory(name).await? else {
                 continue;
             };
-            let is_unused = self.notes.spare.as_ref() == Some(name) && self.is_restored(&dir);
+            let is_unused = self.record.spare.as_ref() == Some(name) && self.is_restored(&dir);
             if is_unused || disk::is_empty(&dir) {
                 volumes.remove(name).await?;
             }
@@ -181,19 +182,19 @@ impl Journal {
 
     /// Whether a directory is the complete, restored one.
     pub(crate) fn is_restored(&self, dir: &Path) -> bool {
-        self.notes.restored.is_some() && disk::inode(dir) == self.notes.restored
+        self.record.restored.is_some() && disk::inode(dir) == self.record.restored
     }
 
     /// Whether the restored directory has become the volume's.
     pub(crate) fn is_swapped(&self) -> bool {
-        let destination = self.notes.destination.as_deref();
+        let destination = self.record.destination.as_deref();
         destination.is_some_and(|dir| self.is_restored(dir))
     }
 
     /// Deletes the journal.
     pub(crate) fn remove(self) {
         for extension in ["json", "new", "lock"] {
-            let _tidied_again_later = fs::remove_file(self.path.with_extension(extension));
+            let _retried_later = fs::remove_file(self.path.with_extension(extension));
         }
     }
 }

@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 use crate::volumes::LocalVolumes;
 
 /// The delay before a call to the managers or the executor is retried.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Opens a new connection to the manager of the session, if there is one.
 pub struct Dial(pub Box<dyn Fn() -> BoxFuture<'static, Option<Channel>> + Send + Sync>);

@@ -16,11 +16,11 @@ const MARGIN: Duration = Duration::from_secs(5);
 /// Resumes the containers when its standard input ends, as it does when the daemon dies, or when
 /// the pause has lasted too long. Dropping it kills the process.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub(crate) struct PauseGuard {
     _process: Child,
 }
 
-impl Guard {
+impl PauseGuard {
     pub(crate) fn start(
         docker_host: Option<&str>,
         containers: &[String],

@@ -17,7 +17,7 @@ use crate::journal::Journal;
 
 /// How long a container may keep the volume after the managers have seen its tasks end.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
-const RELEASE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 fn spare_name(operation: &Operation) -> String {
     format!("{:.200}.before-{:.8}", operation.volume, operation.id)
@@ -53,13 +53,14 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Out
         ));
     }
     // An attempt before a restart has swapped nothing, because the leader had not allowed it.
-    journal.tidy(volumes).await?;
+    journal.clean_up(volumes).await?;
     let spare = spare_name(&job.operation);
-    let begun = journal.note(|notes| (notes.spare, notes.restored) = (Some(spare.clone()), None));
+    let begun =
+        journal.update(|record| (record.spare, record.restored) = (Some(spare.clone()), None));
     begun.await?;
     let data = volumes.create(&spare).await?;
     let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
-    disk::ensure_room(&staging, snapshot.bytes).cannot("restore")?;
+    disk::ensure_free_space(&staging, snapshot.bytes).cannot("restore")?;
     restic.restore(&snapshot.id, &staging).await?;
     let restored = staging.join(DATA);
     if !restored
@@ -72,7 +73,7 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Out
         ));
     }
     journal
-        .note(|notes| notes.restored = disk::inode(&restored))
+        .update(|record| record.restored = disk::inode(&restored))
         .await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
     disk::sync(&data).await?;
@@ -115,12 +116,12 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
     await_release(job).await?;
     if volumes.directory(volume).await?.is_none() {
         journal
-            .note(|notes| notes.created = Some(volume.clone()))
+            .update(|record| record.created = Some(volume.clone()))
             .await?;
     }
     let destination = volumes.create(volume).await?;
-    let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
-    noted.await?;
+    let recorded = journal.update(|record| record.destination = Some(destination.clone()));
+    recorded.await?;
     disk::exchange_directories(&restored, &destination)?;
     if let Err(error) = disk::sync_parents(restored, destination).await {
         tracing::warn!(%error, volume, "cannot sync a restored volume");
@@ -139,7 +140,7 @@ async fn await_release(job: &Job) -> Result<()> {
                 user.id
             ));
         }
-        job.unless_canceled(sleep(RELEASE_RETRY_PAUSE)).await?;
+        job.unless_canceled(sleep(RELEASE_RETRY_DELAY)).await?;
     }
     Ok(())
 }

@@ -23,10 +23,10 @@ use crate::error::Result;
 use crate::execute::execute;
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::node::{Dial, Node, RETRY_PAUSE};
+use crate::node::{Dial, Node, RETRY_DELAY};
 
 /// The delay before a failed cleanup is retried.
-const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// How long a stopping daemon waits for jobs to resume containers and to end restic.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
@@ -78,13 +78,14 @@ pub async fn run(config: Config, stop: CancellationToken) {
         tasks: TaskTracker::new(),
         stop: stop.clone(),
     };
-    stop.run_until_cancelled(Box::pin(runner.follow())).await;
+    stop.run_until_cancelled(Box::pin(runner.watch_sessions()))
+        .await;
     runner.tasks.close();
     let _the_journals_remain = timeout(STOP_TIMEOUT, runner.tasks.wait()).await;
 }
 
 impl Runner {
-    async fn follow(&mut self) -> Infallible {
+    async fn watch_sessions(&mut self) -> Infallible {
         self.resume_containers().await;
         let mut session = self.node.session.clone();
         loop {
@@ -106,7 +107,7 @@ impl Runner {
                 continue;
             };
             while journal.resume(self.node.volumes()).await.is_err() {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -119,7 +120,7 @@ impl Runner {
                 Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
                 Ok(()) => {}
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         std::future::pending().await
     }
@@ -128,12 +129,12 @@ impl Runner {
         let mut client = BackupsClient::new(channel);
         let mut stream = client.watch(WatchOperationsRequest {}).await?.into_inner();
         while let Some(message) = stream.message().await? {
-            self.obey(message.orders);
+            self.apply_orders(message.orders);
         }
         Ok(())
     }
 
-    fn obey(&mut self, orders: Vec<OperationOrder>) {
+    fn apply_orders(&mut self, orders: Vec<OperationOrder>) {
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
         for mut order in orders {
@@ -177,21 +178,21 @@ impl Runner {
 async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: CancellationToken) {
     if let Some(job) = job {
         job.cancel.cancel();
-        let _its_journal_is_tidied_anyway = job.task.await;
+        let _cleaned_up_below = job.task.await;
     }
-    let tidy = async {
-        while let Err(error) = Box::pin(forget(&node, id, &stop)).await {
+    let clean_up = async {
+        while let Err(error) = Box::pin(clean_up_journal(&node, id, &stop)).await {
             tracing::warn!(%id, ?error, "cannot clean up after an operation");
-            sleep(TIDY_RETRY_PAUSE).await;
+            sleep(CLEANUP_RETRY_DELAY).await;
         }
     };
-    stop.run_until_cancelled(tidy).await;
+    stop.run_until_cancelled(clean_up).await;
 }
 
-async fn forget(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
+async fn clean_up_journal(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
     let mut journal = Journal::open(&node.dir, id)?;
     journal.lock(stop).await?;
-    journal.tidy(node.volumes()).await?;
+    journal.clean_up(node.volumes()).await?;
     journal.remove();
     Ok(())
 }

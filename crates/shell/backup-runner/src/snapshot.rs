@@ -26,7 +26,7 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
 use self::manifest::Record;
-use crate::disk::ensure_room;
+use crate::disk::ensure_free_space;
 use crate::error::CANCELED;
 
 /// A file that changed more recently may change again without getting another change time.
@@ -289,7 +289,7 @@ impl Copier {
         if rustix::fs::ioctl_ficlone(to, from).is_ok() {
             return Ok(());
         }
-        ensure_room(&self.pool, meta.blocks() * 512)?;
+        ensure_free_space(&self.pool, meta.blocks() * 512)?;
         let mut offset = 0;
         while offset < meta.len() {
             self.check(0)?;
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_is_of_the_pause_whatever_tasks_do_afterwards() {
+    fn ignores_changes_after_the_pause() {
         let (dir, copier) = prefetched("mkdir -p a/b; echo 1 > a/b/f; ln -s f a/b/l; chmod 700 a");
         let before = "echo 2 > a/new; ln -sf new a/b/l; chmod 555 a; mkdir c; mkfifo c/p";
         sh(&copier.source, before);

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_read_as_docker_users_write_them() {
+    fn parses_docker_host_syntax() {
         for (text, shown) in [
             ("", "unix:///var/run/docker.sock"),
             ("unix://", "unix:///var/run/docker.sock"),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn other_addresses_are_refused_with_the_reason() {
+    fn rejects_unsupported_addresses() {
         for text in [
             "docker",
             "unix://rel",

@@ -16,7 +16,7 @@
 
 mod hosts;
 mod proxy;
-mod reconcile;
+pub(crate) mod reconcile;
 mod resolv;
 mod rewrite;
 mod stranded;
@@ -41,22 +41,21 @@ use types::{Attachment, Network, TaskId};
 
 use self::hosts::HostsFiles;
 pub(crate) use self::proxy::Proxy;
-pub(crate) use self::reconcile::follow;
 pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
 
 /// How long to wait for the managers. The engine cancels a driver call after 30 s.
-const MANAGERS_TIME_MAX: Duration = Duration::from_secs(20);
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a stopping container waits for the managers. After that, they are notified later.
-const DETACH_TIME_MAX: Duration = Duration::from_secs(5);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay before a call to the managers is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How long a start waits for the name of its container. During its own startup, the engine lists
 /// nothing until its containers run.
-const NAME_TIME_MAX: Duration = Duration::from_secs(3);
+const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the engine's lists may contradict its last driver call about an endpoint.
 const SETTLING_TIME: Duration = Duration::from_secs(120);
@@ -65,7 +64,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(120);
 /// of the container, so later versions must be able to read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Wish {
+struct AttachmentRequest {
     network: String,
     container: String,
     /// The container's name at the time of the request. The engine's list takes precedence.
@@ -78,7 +77,7 @@ struct Wish {
     resolver: String,
 }
 
-impl Wish {
+impl AttachmentRequest {
     fn attachment(self, endpoint: &str, name: Option<&str>) -> Option<Attachment> {
         Some(Attachment {
             network: self.network.parse().ok()?,
@@ -95,8 +94,8 @@ impl Wish {
 
 /// The engine's last driver call about an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Word {
-    Made,
+enum EndpointEvent {
+    Created,
     Deleted,
 }
 
@@ -105,9 +104,9 @@ enum Word {
 pub(crate) struct Attachments {
     engine: Engine,
     managers: watch::Sender<Option<Arc<dyn Attacher>>>,
-    recent: Mutex<HashMap<String, (Word, Instant)>>,
+    recent: Mutex<HashMap<String, (EndpointEvent, Instant)>>,
     /// Notified when the records and the engine may differ.
-    doubt: Notify,
+    needs_reconcile: Notify,
     /// Notified when a failed restart may now succeed.
     stranded: Notify,
     pub(crate) hosts: HostsFiles,
@@ -119,19 +118,19 @@ impl Attachments {
             engine,
             managers: watch::Sender::new(None),
             recent: Mutex::default(),
-            doubt: Notify::new(),
+            needs_reconcile: Notify::new(),
             stranded: Notify::new(),
             hosts: HostsFiles::default(),
         }
     }
 
-    pub(crate) fn ask_through(&self, managers: Arc<dyn Attacher>) {
+    pub(crate) fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         self.managers.send_replace(Some(managers));
         self.stranded.notify_one();
     }
 
     /// Retries a call until `limit` has passed, each time over the newest session.
-    async fn ask<T, F: Future<Output = Result<T, ExecError>>>(
+    async fn call_managers<T, F: Future<Output = Result<T, ExecError>>>(
         &self,
         limit: Duration,
         call: impl Fn(Arc<dyn Attacher>) -> F,
@@ -143,44 +142,44 @@ impl Attachments {
                 if let Some(managers) = managers {
                     match call(managers).await {
                         Err(ExecError::Retry(text)) => why = text,
-                        answer => return answer,
+                        response => return response,
                     }
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         };
-        let answer = timeout(limit, answered).await;
-        answer.unwrap_or_else(|_| Err(ExecError::retry(format!("no manager answers: {why}"))))
+        let response = timeout(limit, answered).await;
+        response.unwrap_or_else(|_| Err(ExecError::retry(format!("no manager answers: {why}"))))
     }
 
     async fn find(&self, name: &str) -> Result<Option<Network>, ExecError> {
         let find = |managers: Arc<dyn Attacher>| async move { managers.find(name).await };
-        self.ask(MANAGERS_TIME_MAX, find).await
+        self.call_managers(MANAGER_TIMEOUT, find).await
     }
 
     async fn attach(&self, wanted: &Attachment) -> Result<(TaskId, Vec<String>), ExecError> {
         let attach = |to: Arc<dyn Attacher>| async move { to.attach(wanted.clone()).await };
-        self.ask(MANAGERS_TIME_MAX, attach).await
+        self.call_managers(MANAGER_TIMEOUT, attach).await
     }
 
     async fn detach(&self, endpoint: &str) -> Result<(), ExecError> {
         let detach = |from: Arc<dyn Attacher>| async move { from.detach(endpoint).await };
-        self.ask(DETACH_TIME_MAX, detach).await
+        self.call_managers(DETACH_TIMEOUT, detach).await
     }
 
-    fn recent(&self) -> MutexGuard<'_, HashMap<String, (Word, Instant)>> {
+    fn recent(&self) -> MutexGuard<'_, HashMap<String, (EndpointEvent, Instant)>> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|_, (_, at)| at.elapsed() < SETTLING_TIME);
         recent
     }
 
-    fn note(&self, endpoint: &str, word: Word) {
-        let noted = (word, Instant::now());
-        self.recent().insert(endpoint.to_owned(), noted);
+    fn record_event(&self, endpoint: &str, event: EndpointEvent) {
+        let entry = (event, Instant::now());
+        self.recent().insert(endpoint.to_owned(), entry);
     }
 
-    fn last_word(&self, endpoint: &str) -> Option<Word> {
-        self.recent().get(endpoint).map(|(word, _)| *word)
+    fn last_event(&self, endpoint: &str) -> Option<EndpointEvent> {
+        self.recent().get(endpoint).map(|(event, _)| *event)
     }
 
     /// Finds a container in the list, because a starting container cannot be inspected.
@@ -189,15 +188,15 @@ impl Attachments {
             .all(true)
             .filters(&HashMap::from([(filter, vec![value])]));
         let docker = self.engine.docker();
-        let rows = timeout(NAME_TIME_MAX, docker.list_containers(Some(options.build())));
+        let rows = timeout(NAME_TIMEOUT, docker.list_containers(Some(options.build())));
         rows.await.ok()?.ok()?.pop()
     }
 
     async fn grant(&self, endpoint: &str, option: &str) -> Result<Granted, String> {
         let unreadable = || format!("the option {option} cannot be read");
-        let wish: Wish = serde_json::from_str(option).map_err(|_| unreadable())?;
-        let row = self.listed("id", &wish.container).await;
-        let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
+        let request: AttachmentRequest = serde_json::from_str(option).map_err(|_| unreadable())?;
+        let row = self.listed("id", &request.container).await;
+        let wanted = request.attachment(endpoint, row.as_ref().and_then(name_of));
         let wanted = wanted.ok_or_else(unreadable)?;
         let (task, addresses) = self.attach(&wanted).await.map_err(|error| {
             if !error.is_temporary() {
@@ -209,7 +208,7 @@ impl Attachments {
         let mut addresses = addresses.into_iter();
         let address = addresses.next().unwrap_or_default();
         if let Some(plain) = types::network::plain_address(&address)
-            && self.engine.release().maps_addresses
+            && self.engine.quirks().maps_addresses
         {
             self.hosts.attach(endpoint, wanted.container, plain);
         }
@@ -252,12 +251,12 @@ impl Attaching for Attachments {
         option: &'a str,
     ) -> Pending<'a, Result<Granted, String>> {
         Box::pin(async move {
-            self.note(endpoint, Word::Made);
+            self.record_event(endpoint, EndpointEvent::Created);
             let granted = self.grant(endpoint, option).await;
             if granted.is_err() {
                 // A call that timed out may still have created a record.
-                self.note(endpoint, Word::Deleted);
-                self.doubt.notify_one();
+                self.record_event(endpoint, EndpointEvent::Deleted);
+                self.needs_reconcile.notify_one();
             }
             granted
         })
@@ -265,17 +264,17 @@ impl Attaching for Attachments {
 
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
-            self.note(endpoint, Word::Deleted);
+            self.record_event(endpoint, EndpointEvent::Deleted);
             self.hosts.detach(endpoint);
             if self.detach(endpoint).await.is_err() {
-                self.doubt.notify_one();
+                self.needs_reconcile.notify_one();
             }
         })
     }
 
     fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()> {
         Box::pin(async move {
-            if !self.engine.release().maps_addresses {
+            if !self.engine.quirks().maps_addresses {
                 return;
             }
             let mut container = self.hosts.container(endpoint);

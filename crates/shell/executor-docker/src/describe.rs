@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn remapped_users_are_told_by_the_engines_directory() {
+    fn reads_the_id_offset_from_the_engines_directory() {
         let offset = |option: &str, dir: &str| {
             id_offset(&SystemInfo {
                 security_options: Some(vec!["name=apparmor".into(), option.into()]),

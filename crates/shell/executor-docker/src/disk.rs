@@ -32,12 +32,12 @@ const SIZE_MAX: u64 = 100 << 30;
 
 /// Checks the disk until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct DiskMonitor {
     is_full: Arc<AtomicBool>,
     _checks: AbortOnDropHandle<()>,
 }
 
-impl Disk {
+impl DiskMonitor {
     pub(crate) fn watch(engine: Engine, tasks: Arc<Lifecycle>, pulled: Arc<PulledImages>) -> Self {
         let is_full = Arc::new(AtomicBool::new(false));
         let flag = is_full.clone();

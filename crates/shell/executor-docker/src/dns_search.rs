@@ -4,7 +4,7 @@
 //! cluster. A search domain for each network turns `web` into `web.front`, which it forwards.
 
 /// The node's resolver configuration, from which containers inherit what they do not set.
-pub(crate) fn of_node() -> String {
+pub(crate) fn node_resolv_conf() -> String {
     std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default()
 }
 

@@ -9,7 +9,7 @@ use bollard::{BollardRequest, Docker};
 use engine_client::EngineAddress;
 use executor::ExecError;
 
-use crate::quirks::Release;
+use crate::quirks::Quirks;
 
 /// The timeout of all calls except streams and stops.
 const CALL_TIMEOUT_SECS: u64 = 120;
@@ -65,7 +65,7 @@ pub(crate) struct Engine {
 struct Client {
     docker: Docker,
     api: ApiVersion,
-    release: Release,
+    quirks: Quirks,
 }
 
 impl Client {
@@ -85,7 +85,7 @@ impl Client {
         };
         let docker = docker.map_err(unreachable)?;
         let docker = docker.negotiate_version().await.map_err(unreachable)?;
-        let docker = docker.with_request_modifier(with_readable_login);
+        let docker = docker.with_request_modifier(with_url_safe_auth);
         let agreed = docker.client_version();
         let api = ApiVersion(agreed.major_version, agreed.minor_version);
         if api < API_MIN {
@@ -95,18 +95,18 @@ impl Client {
                 needed: format!("{}.{}", API_MIN.0, API_MIN.1),
             });
         }
-        let release = Release::of(&docker.version().await.unwrap_or_default());
+        let quirks = Quirks::of(&docker.version().await.unwrap_or_default());
         Ok(Self {
             docker,
             api,
-            release,
+            quirks,
         })
     }
 }
 
 /// Converts registry credentials to URL-safe base64. bollard uses the standard alphabet, and
 /// engines ignore such credentials (moby 33434).
-fn with_readable_login(mut request: BollardRequest) -> BollardRequest {
+fn with_url_safe_auth(mut request: BollardRequest) -> BollardRequest {
     let login = request.headers_mut().get_mut("x-registry-auth");
     if let Some(login) = login
         && let Ok(text) = login.to_str()
@@ -140,7 +140,7 @@ impl Engine {
     }
 
     /// Negotiates the API version again, for all clones of this value.
-    pub(crate) async fn connect_again(&self) -> Result<(), ConnectError> {
+    pub(crate) async fn reconnect(&self) -> Result<(), ConnectError> {
         let client = Client::connect(&self.address).await?;
         *self.client.write().unwrap_or_else(PoisonError::into_inner) = client;
         Ok(())
@@ -162,8 +162,8 @@ impl Engine {
     }
 
     /// Returns the engine's quirks as of the last negotiation.
-    pub(crate) fn release(&self) -> Release {
-        self.client().release
+    pub(crate) fn quirks(&self) -> Quirks {
+        self.client().quirks
     }
 
     fn client(&self) -> Client {
@@ -173,25 +173,28 @@ impl Engine {
 
     /// Converts the error of an operation. An error response is normally permanent, and a missing
     /// response is temporary.
-    pub(crate) fn failed(&self, doing: &str, error: &Error) -> ExecError {
+    // RENAME: operation_error
+    pub(crate) fn failed(&self, context: &str, error: &Error) -> ExecError {
         match error {
             Error::DockerResponseServerError {
                 status_code: SERVICE_UNAVAILABLE,
                 message,
-            } => ExecError::retry(format!("{doing}: {message}")),
+            } => ExecError::retry(format!("{context}: {message}")),
             // The engine was replaced with another version. The `events` module negotiates again.
             Error::DockerResponseServerError {
                 status_code: BAD_REQUEST,
                 message,
             } if message.starts_with(VERSION_REFUSED) => {
-                ExecError::retry(format!("{doing}: {message}"))
+                ExecError::retry(format!("{context}: {message}"))
             }
             Error::DockerResponseServerError { message, .. } => {
-                ExecError::rejected(format!("{doing}: {message}"))
+                ExecError::rejected(format!("{context}: {message}"))
             }
-            Error::DockerStreamError { error } => ExecError::rejected(format!("{doing}: {error}")),
+            Error::DockerStreamError { error } => {
+                ExecError::rejected(format!("{context}: {error}"))
+            }
             other => ExecError::retry(format!(
-                "{doing}: the Docker Engine at {} does not answer: {}",
+                "{context}: the Docker Engine at {} does not answer: {}",
                 self.address,
                 words(other)
             )),
@@ -208,8 +211,8 @@ impl Engine {
 
     /// Converts the error of a query. It is always temporary, because a failed query must not fail
     /// a task.
-    pub(crate) fn unclear(&self, doing: &str, error: &Error) -> ExecError {
-        ExecError::retry(self.failed(doing, error).to_string())
+    pub(crate) fn query_error(&self, context: &str, error: &Error) -> ExecError {
+        ExecError::retry(self.failed(context, error).to_string())
     }
 }
 
@@ -239,6 +242,7 @@ pub(crate) fn is_conflict(error: &Error) -> bool {
 }
 
 /// Returns the message of the innermost error. The outer errors add no information.
+// RENAME: root_cause
 pub(crate) fn words(error: &Error) -> String {
     if let Error::DockerResponseServerError { message, .. } = error {
         return message.clone();

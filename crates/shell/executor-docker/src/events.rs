@@ -40,27 +40,27 @@ pub(crate) async fn follow(engine: Engine, tasks: Arc<TaskTable>) {
 /// Reads one stream to its end, and returns the number of events.
 async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
     // The stream breaks when the engine stops, and it may restart as a different version.
-    if let Err(error) = engine.connect_again().await {
+    if let Err(error) = engine.reconnect().await {
         tracing::debug!(%error, "the engine's events cannot be followed");
-        tasks.lose_sight();
+        tasks.mark_all_unwatched();
         return 0;
     }
     let mut events = Box::pin(
         engine.docker().events(Some(
             EventsOptionsBuilder::default()
-                .since(&reach_back())
+                .since(&since_parameter())
                 .filters(&filters())
                 .build(),
         )),
     );
-    tasks.nudge_all();
+    tasks.notify_all();
     tasks.revived.notify_one();
     let mut count = 0;
     while let Some(event) = events.next().await {
         match event {
             Ok(event) => {
                 count += 1;
-                nudge(tasks, &event);
+                notify(tasks, &event);
             }
             Err(error) => {
                 tracing::debug!(error = words(&error), "the engine's event stream broke");
@@ -69,13 +69,13 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
         }
     }
     // Whatever broke the stream may also have stopped containers.
-    tasks.lose_sight();
-    tasks.nudge_all();
+    tasks.mark_all_unwatched();
+    tasks.notify_all();
     count
 }
 
 /// Returns the `since` parameter for a new event stream.
-pub(crate) fn reach_back() -> String {
+pub(crate) fn since_parameter() -> String {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -89,7 +89,7 @@ fn filters() -> HashMap<String, Vec<String>> {
     ])
 }
 
-fn nudge(tasks: &TaskTable, event: &EventMessage) {
+fn notify(tasks: &TaskTable, event: &EventMessage) {
     let attributes = event
         .actor
         .as_ref()
@@ -103,17 +103,17 @@ fn nudge(tasks: &TaskTable, event: &EventMessage) {
     match action {
         // Health checks run as `exec`, and would cause two inspections each.
         _ if action.starts_with("exec_") => return,
-        "kill" => entry.seen().is_signalled = true,
+        "kill" => entry.observed().is_signalled = true,
         "stop" => {
             let nanos = event.time_nano.and_then(|nanos| u64::try_from(nanos).ok());
-            entry.seen().stopped_at = nanos.map(Timestamp);
+            entry.observed().stopped_at = nanos.map(Timestamp);
         }
         _ => {}
     }
     // Notify first: a concurrent `mark_terminated` either sees the notification, or its flag is
     // seen here.
-    entry.nudge();
-    if action == "start" && entry.seen().is_over {
+    entry.notify();
+    if action == "start" && entry.observed().is_terminated {
         tasks.revived.notify_one();
     }
 }

@@ -9,7 +9,7 @@ use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::ExecConfig;
 use bollard::query_parameters::ResizeExecOptions;
 use executor::{
-    Command, CommandInput, CommandLink, CommandOutput, ExecError, Output, RunningCommand,
+    CommandChannels, CommandInput, CommandOutput, ExecCommand, ExecError, Output, RunningCommand,
     TerminalSize,
 };
 use futures_util::StreamExt;
@@ -24,10 +24,10 @@ use crate::engine::{ApiVersion, Engine, is_not_found};
 const READ_BYTES_MAX: usize = 32 * 1024;
 
 /// How long the engine may take to report the process ID of a command.
-const PROCESS_TIME_MAX: Duration = Duration::from_secs(5);
+const PID_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between requests for the process ID.
-const PROCESS_RETRY_PAUSE: Duration = Duration::from_millis(50);
+const PID_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A detach sequence that nobody types. Without one, the engine would use its default.
 const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_";
@@ -39,7 +39,7 @@ const SIZE_API: ApiVersion = ApiVersion(1, 42);
 pub(crate) async fn run(
     engine: Engine,
     container: String,
-    command: Command,
+    command: ExecCommand,
 ) -> Result<RunningCommand, ExecError> {
     let is_tty = command.terminal.is_some();
     let some = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -52,7 +52,7 @@ pub(crate) async fn run(
         detach_keys: Some(DETACH_KEYS.to_owned()),
         console_size: size.map(|size| vec![size.rows.into(), size.columns.into()]),
         env: Some(command.env),
-        cmd: Some(command.words),
+        cmd: Some(command.args),
         user: some(command.user),
         working_dir: some(command.dir),
         ..ExecConfig::default()
@@ -77,23 +77,23 @@ pub(crate) async fn run(
     let StartExecResults::Attached { output, input } = started else {
         return Err(ExecError::retry("the engine did not attach to the command"));
     };
-    let (running, link) = RunningCommand::channel();
-    let attached = Attached {
+    let (running, channels) = RunningCommand::channel();
+    let session = ExecSession {
         engine,
         container,
         id,
     };
     tokio::spawn(async move {
         if let Some(size) = command.terminal {
-            attached.resize(size).await;
+            session.resize(size).await;
         }
-        attached.carry(input, output, link).await;
+        session.relay(input, output, channels).await;
     });
     Ok(running)
 }
 
 /// A running exec instance.
-struct Attached {
+struct ExecSession {
     engine: Engine,
     container: String,
     id: String,
@@ -101,21 +101,21 @@ struct Attached {
 
 type Source = Pin<Box<dyn futures_util::Stream<Item = Result<LogOutput, Error>> + Send>>;
 
-impl Attached {
+impl ExecSession {
     /// Relays input and output until the command exits or the caller disconnects.
-    async fn carry(
+    async fn relay(
         &self,
         input: Pin<Box<dyn AsyncWrite + Send>>,
         output: Source,
-        mut link: CommandLink,
+        mut channels: CommandChannels,
     ) {
-        let said = link.output.clone();
+        let sender = channels.output.clone();
         let ended = tokio::select! {
-            ended = read(output, &said) => ended,
-            () = self.write(input, &mut link) => return self.hang_up().await,
-            () = said.closed() => return self.hang_up().await,
+            ended = read(output, &sender) => ended,
+            () = self.write(input, &mut channels) => return self.hang_up().await,
+            () = sender.closed() => return self.hang_up().await,
         };
-        if said.is_closed() {
+        if sender.is_closed() {
             return self.hang_up().await;
         }
         let last = match ended {
@@ -123,21 +123,21 @@ impl Attached {
             Err(error) => Err(error),
         };
         let last = last.map_err(|error| self.engine.failed("lost the command", &error));
-        let _nobody_reads = said.send(last).await;
+        let _receiver_dropped = sender.send(last).await;
     }
 
     /// Forwards input until the caller closes the channel.
-    async fn write(&self, input: Pin<Box<dyn AsyncWrite + Send>>, link: &mut CommandLink) {
+    async fn write(&self, input: Pin<Box<dyn AsyncWrite + Send>>, channels: &mut CommandChannels) {
         let mut input = Some(input);
-        while let Some(told) = link.input.recv().await {
-            let written = match (told, input.as_mut()) {
+        while let Some(message) = channels.input.recv().await {
+            let written = match (message, input.as_mut()) {
                 (CommandInput::Data(data), Some(input)) => {
                     let written = input.write_all(&data).await;
-                    let _nobody_reads = link.output.send(Ok(CommandOutput::Taken)).await;
+                    let _receiver_dropped = channels.output.send(Ok(CommandOutput::InputAck)).await;
                     written
                 }
                 (CommandInput::Data(_), None) => {
-                    let _nobody_reads = link.output.send(Ok(CommandOutput::Taken)).await;
+                    let _receiver_dropped = channels.output.send(Ok(CommandOutput::InputAck)).await;
                     continue;
                 }
                 (CommandInput::End, Some(input)) => input.shutdown().await,
@@ -172,14 +172,14 @@ impl Attached {
     /// Sends SIGHUP, as a closed terminal does. The engine keeps a command running after its client
     /// disconnects, and has no API to terminate it.
     async fn hang_up(&self) {
-        let pid = timeout(PROCESS_TIME_MAX, self.process()).await;
+        let pid = timeout(PID_TIMEOUT, self.process()).await;
         let pid = pid.ok().flatten();
         // The engine may be in a different PID namespace.
-        let is_its = |pid: &i32| {
+        let is_in_container = |pid: &i32| {
             let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"));
             *pid > 1 && groups.is_ok_and(|groups| groups.contains(&self.container))
         };
-        if let Some(pid) = pid.filter(is_its) {
+        if let Some(pid) = pid.filter(is_in_container) {
             // Signal the whole process group.
             let _has_ended = killpg(Pid::from_raw(pid), Signal::SIGHUP);
         }
@@ -195,7 +195,7 @@ impl Attached {
                 Ok((None, pid)) if pid > 0 => return i32::try_from(pid).ok(),
                 // The container is gone. Other errors may be temporary.
                 Err(error) if is_not_found(&error) => return None,
-                _ => sleep(PROCESS_RETRY_PAUSE).await,
+                _ => sleep(PID_RETRY_DELAY).await,
             }
         }
     }
@@ -204,17 +204,17 @@ impl Attached {
 /// Forwards the command's output until it ends.
 async fn read(
     mut output: Source,
-    said: &tokio::sync::mpsc::Sender<Result<CommandOutput, ExecError>>,
+    sender: &tokio::sync::mpsc::Sender<Result<CommandOutput, ExecError>>,
 ) -> Result<(), Error> {
-    while let Some(piece) = output.next().await {
-        let (output, data) = match piece? {
+    while let Some(chunk) = output.next().await {
+        let (output, data) = match chunk? {
             LogOutput::StdErr { message } => (Output::Stderr, message),
             LogOutput::StdOut { message } | LogOutput::Console { message } => {
                 (Output::Stdout, message)
             }
             LogOutput::StdIn { .. } => continue,
         };
-        if said
+        if sender
             .send(Ok(CommandOutput::Data(output, data)))
             .await
             .is_err()

@@ -5,8 +5,8 @@ use std::io;
 
 use bytes::Bytes;
 use executor::{
-    CommandInput, CommandLink, CommandOutput, EngineRequest, ExecError, Output, PIECE_BYTES_MAX,
-    RunningCommand,
+    CommandChannels, CommandInput, CommandOutput, EngineRequest, ExecError, Output,
+    PIECE_BYTES_MAX, RunningCommand,
 };
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -21,7 +21,7 @@ use tokio_util::io::ReaderStream;
 use crate::attach::Proxy;
 use crate::engine::{ApiVersion, Engine};
 
-type Said = mpsc::Sender<Result<CommandOutput, ExecError>>;
+type OutputSender = mpsc::Sender<Result<CommandOutput, ExecError>>;
 type Writer = WriteHalf<TokioIo<Upgraded>>;
 
 /// Returns the names and values of the headers that are valid text.
@@ -34,14 +34,14 @@ pub fn header_pairs(headers: &HeaderMap) -> impl Iterator<Item = (String, String
 async fn path(
     engine: &Engine,
     container: Option<String>,
-    asked: &EngineRequest,
+    request: &EngineRequest,
 ) -> Result<String, ExecError> {
-    let operation = &asked.operation;
+    let operation = &request.operation;
     let Some(container) = container else {
-        executor::offered_by_node(&asked.method, operation)?;
+        executor::offered_by_node(&request.method, operation)?;
         return Ok(operation.clone());
     };
-    let Some(exec) = executor::offered(&asked.method, operation)? else {
+    let Some(exec) = executor::offered(&request.method, operation)? else {
         return Ok(format!("containers/{container}/{operation}"));
     };
     let found = engine.docker().inspect_exec(exec).await;
@@ -56,33 +56,33 @@ async fn path(
 pub(crate) async fn run(
     proxy: Proxy,
     container: Option<String>,
-    asked: EngineRequest,
+    request: EngineRequest,
 ) -> Result<RunningCommand, ExecError> {
     let engine = &proxy.engine;
-    let (path, query) = (path(engine, container, &asked).await?, &asked.query);
+    let (path, query) = (path(engine, container, &request).await?, &request.query);
     // The client negotiated its API version with another node's engine.
-    let wanted = engine.api().min(ApiVersion(1, asked.api_minor as usize));
-    let ApiVersion(major, minor) = wanted.max(engine.release().api_min);
+    let wanted = engine.api().min(ApiVersion(1, request.api_minor as usize));
+    let ApiVersion(major, minor) = wanted.max(engine.quirks().api_min);
     let mut head = Request::builder()
-        .method(asked.method.as_str())
+        .method(request.method.as_str())
         .uri(format!("/v{major}.{minor}/{path}?{query}"));
-    for (name, value) in &asked.headers {
+    for (name, value) in &request.headers {
         head = head.header(name, value);
     }
     let head = head.body(());
     let head = head.map_err(|error| ExecError::rejected(format!("no request: {error}")))?;
-    let (running, link) = RunningCommand::channel();
-    tokio::spawn(carry(proxy, head, link));
+    let (running, channels) = RunningCommand::channel();
+    tokio::spawn(relay(proxy, head, channels));
     Ok(running)
 }
 
 /// Relays both directions until the response ends or the caller disconnects.
-async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
-    let CommandLink { input, output } = link;
-    let (body, pieces) = mpsc::channel(1);
+async fn relay(proxy: Proxy, head: Request<()>, channels: CommandChannels) {
+    let CommandChannels { input, output } = channels;
+    let (body, chunks) = mpsc::channel(1);
     let (upgraded, writer) = oneshot::channel();
-    let request = head.map(|()| StreamBody::new(frames(pieces)).boxed_unsync());
-    let answered = async { read(proxy.pass(request).await?, upgraded, &output).await };
+    let request = head.map(|()| StreamBody::new(frames(chunks)).boxed_unsync());
+    let answered = async { read(proxy.forward(request).await?, upgraded, &output).await };
     let ended = tokio::select! {
         ended = answered => ended,
         () = write(input, body, writer, &output) => return,
@@ -90,18 +90,18 @@ async fn carry(proxy: Proxy, head: Request<()>, link: CommandLink) {
     };
     let last = ended.map(|()| CommandOutput::Exit(0));
     let last = last.map_err(|error| proxy.engine.no_response(&error));
-    let _nobody_reads = output.send(last).await;
+    let _receiver_dropped = output.send(last).await;
 }
 
 /// Returns a body that ends at a `None` item. It fails if the channel closes first, so that a
 /// partial upload is not mistaken for a complete one.
-fn frames(pieces: mpsc::Receiver<Option<Bytes>>) -> impl Stream<Item = io::Result<Frame<Bytes>>> {
-    stream::unfold(pieces, |mut pieces| async {
-        let frame = match pieces.recv().await {
-            Some(piece) => Ok(Frame::data(piece?)),
+fn frames(chunks: mpsc::Receiver<Option<Bytes>>) -> impl Stream<Item = io::Result<Frame<Bytes>>> {
+    stream::unfold(chunks, |mut chunks| async {
+        let frame = match chunks.recv().await {
+            Some(chunk) => Ok(Frame::data(chunk?)),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
         };
-        Some((frame, pieces))
+        Some((frame, chunks))
     })
 }
 
@@ -111,20 +111,20 @@ async fn write(
     mut input: mpsc::Receiver<CommandInput>,
     body: mpsc::Sender<Option<Bytes>>,
     writer: oneshot::Receiver<Writer>,
-    said: &Said,
+    sender: &OutputSender,
 ) {
-    while let Some(CommandInput::Data(piece)) = input.recv().await {
-        let _refused = body.send(Some(piece)).await;
-        let _nobody_reads = said.send(Ok(CommandOutput::Taken)).await;
+    while let Some(CommandInput::Data(chunk)) = input.recv().await {
+        let _refused = body.send(Some(chunk)).await;
+        let _receiver_dropped = sender.send(Ok(CommandOutput::InputAck)).await;
     }
     if input.is_closed() {
         return;
     }
     let _refused = body.send(None).await;
     if let Ok(mut writer) = writer.await {
-        while let Some(CommandInput::Data(piece)) = input.recv().await {
-            let _refused = writer.write_all(&piece).await;
-            let _nobody_reads = said.send(Ok(CommandOutput::Taken)).await;
+        while let Some(CommandInput::Data(chunk)) = input.recv().await {
+            let _refused = writer.write_all(&chunk).await;
+            let _receiver_dropped = sender.send(Ok(CommandOutput::InputAck)).await;
         }
         let _closed = writer.shutdown().await;
     }
@@ -132,32 +132,36 @@ async fn write(
 }
 
 async fn read(
-    mut answer: Response<executor::HttpBody>,
+    mut response: Response<executor::HttpBody>,
     upgraded: oneshot::Sender<Writer>,
-    said: &Said,
+    sender: &OutputSender,
 ) -> io::Result<()> {
-    let headers = header_pairs(answer.headers()).collect();
-    say(said, CommandOutput::Answer(answer.status().into(), headers)).await?;
-    let mut pieces = if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let connection = hyper::upgrade::on(&mut answer).await.map_err(broken)?;
+    let headers = header_pairs(response.headers()).collect();
+    send_output(
+        sender,
+        CommandOutput::Response(response.status().into(), headers),
+    )
+    .await?;
+    let mut chunks = if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let connection = hyper::upgrade::on(&mut response).await.map_err(broken)?;
         let (reader, writer) = tokio::io::split(TokioIo::new(connection));
         let _nobody_writes = upgraded.send(writer);
         ReaderStream::with_capacity(reader, PIECE_BYTES_MAX).boxed()
     } else {
-        let body = answer.into_body().into_data_stream();
+        let body = response.into_body().into_data_stream();
         body.map_err(broken).boxed()
     };
-    while let Some(mut rest) = pieces.try_next().await? {
+    while let Some(mut rest) = chunks.try_next().await? {
         while !rest.is_empty() {
-            let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
-            say(said, CommandOutput::Data(Output::Stdout, piece)).await?;
+            let chunk = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+            send_output(sender, CommandOutput::Data(Output::Stdout, chunk)).await?;
         }
     }
     Ok(())
 }
 
-async fn say(said: &Said, output: CommandOutput) -> io::Result<()> {
-    said.send(Ok(output)).await.map_err(broken)
+async fn send_output(sender: &OutputSender, output: CommandOutput) -> io::Result<()> {
+    sender.send(Ok(output)).await.map_err(broken)
 }
 
 fn broken(why: impl Display) -> io::Error {

@@ -11,34 +11,34 @@ use types::node::{IMAGES_BYTES_MAX, IMAGES_MAX};
 use crate::engine::Engine;
 
 /// The minimum interval between refreshes. Each change of the list updates the node's record.
-const LOOK_PERIOD: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The timeout of a refresh. An engine with a slow disk could otherwise exceed the timeout of the
 /// node description, and placement works without the list.
-pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The name of an untagged image.
-const NAMELESS: &str = "<none>";
+const UNTAGGED: &str = "<none>";
 
 /// The cached list of images.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct ImageList {
     last: Mutex<Option<(Instant, String)>>,
 }
 
-impl Held {
+impl ImageList {
     /// Returns the image references, newest first and separated by spaces. An image without a tag
     /// is listed by its digest. If the engine does not respond in time, returns the previous list.
     pub(crate) async fn names(&self, engine: &Engine) -> String {
         let mut last = self.last.lock().await;
         let known = match &*last {
-            Some((at, names)) if at.elapsed() < LOOK_PERIOD => return names.clone(),
+            Some((at, names)) if at.elapsed() < REFRESH_INTERVAL => return names.clone(),
             Some((_, names)) => names.clone(),
             None => String::new(),
         };
         let docker = engine.docker();
         let listed = docker.list_images(None::<ListImagesOptions>);
-        let names = match timeout(LOOK_TIME_MAX, listed).await {
+        let names = match timeout(REFRESH_TIMEOUT, listed).await {
             Ok(Ok(images)) => names(images),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "cannot list the images");
@@ -59,12 +59,12 @@ fn names(images: Vec<ImageSummary>) -> String {
         .into_iter()
         .flat_map(|image| {
             let created = image.created;
-            let untagged = image.repo_tags.iter().all(|tag| tag.starts_with(NAMELESS));
+            let untagged = image.repo_tags.iter().all(|tag| tag.starts_with(UNTAGGED));
             let digests = image.repo_digests.into_iter().filter(move |_| untagged);
             let names = image.repo_tags.into_iter().chain(digests);
             names.map(move |name| (-created, name))
         })
-        .filter(|(_, tag)| !tag.starts_with(NAMELESS) && !tag.contains(' '))
+        .filter(|(_, tag)| !tag.starts_with(UNTAGGED) && !tag.contains(' '))
         .collect();
     named.sort();
     let mut list = String::new();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_come_first_and_nameless_ones_not_at_all() {
+    fn lists_newest_first_and_omits_unnamed_images() {
         let images = vec![
             image(1, &["old:1"]),
             image(3, &["new:2", "new:latest"]),

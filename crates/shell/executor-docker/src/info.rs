@@ -15,14 +15,14 @@ use tokio::time::sleep;
 use crate::engine::Engine;
 
 /// How long to wait for a new response before using the previous one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(2);
 
-type Answer = Result<Arc<SystemInfo>, ExecError>;
-type Call = Shared<BoxFuture<'static, Answer>>;
+type InfoResult = Result<Arc<SystemInfo>, ExecError>;
+type Call = Shared<BoxFuture<'static, InfoResult>>;
 
 /// The last response, and the call in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Info(Mutex<State>);
+pub(crate) struct InfoCache(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -31,7 +31,7 @@ struct State {
     call: Option<Call>,
 }
 
-impl Info {
+impl InfoCache {
     /// Returns the last response.
     pub(crate) fn last(&self) -> Option<Arc<SystemInfo>> {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,7 +39,7 @@ impl Info {
     }
 
     /// Returns a new response, or the last one if the engine is slow but alive.
-    pub(crate) async fn get(&self, engine: &Engine) -> Answer {
+    pub(crate) async fn get(&self, engine: &Engine) -> InfoResult {
         let (call, last) = {
             let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             // An answer that arrived after its caller gave up is too old to count as new.
@@ -47,26 +47,26 @@ impl Info {
                 state.call = None;
                 state.last = late.ok().or(state.last.take());
             }
-            let call = state.call.get_or_insert_with(|| ask(engine.clone()));
+            let call = state.call.get_or_insert_with(|| fetch(engine.clone()));
             (call.clone(), state.last.clone())
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = call => answer,
+            response = call => response,
             Some(last) = if_alive(engine, last) => return Ok(last),
         };
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.call = None;
-        state.last = answer.clone().ok().or(state.last.take());
-        answer
+        state.last = response.clone().ok().or(state.last.take());
+        response
     }
 }
 
-fn ask(engine: Engine) -> Call {
+fn fetch(engine: Engine) -> Call {
     let call = tokio::spawn(async move {
         let info = engine.docker().info().await;
         info.map(Arc::new)
-            .map_err(|error| engine.unclear("cannot describe the node", &error))
+            .map_err(|error| engine.query_error("cannot describe the node", &error))
     });
     let call = tokio_util::task::AbortOnDropHandle::new(call);
     let aborted = |error| {
@@ -74,13 +74,13 @@ fn ask(engine: Engine) -> Call {
             "cannot describe the node: {error}"
         )))
     };
-    call.map(move |answer| answer.unwrap_or_else(aborted))
+    call.map(move |response| response.unwrap_or_else(aborted))
         .boxed()
         .shared()
 }
 
 async fn if_alive(engine: &Engine, last: Option<Arc<SystemInfo>>) -> Option<Arc<SystemInfo>> {
     let last = last?;
-    sleep(PATIENCE).await;
+    sleep(SLOW_RESPONSE_THRESHOLD).await;
     engine.docker().ping().await.ok().map(|_| last)
 }

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_of_an_end_is_told_apart() {
+    fn distinguishes_exit_causes() {
         let cause = |inspect: &ContainerInspectResponse| match Phase::of(inspect) {
             Phase::Ended { exit, .. } => (exit.code, exit.cause),
             other => panic!("{other:?}"),
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_checks_must_fail_as_the_container_says() {
+    fn uses_the_containers_health_retries() {
         let mut inspect = inspect(Status::RUNNING, Some(Health::UNHEALTHY));
         let mut with_retries = |retries| {
             inspect.config = Some(ContainerConfig {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_tells_how_far_a_container_got() {
+    fn derives_the_phase_from_a_list_row() {
         let listed = |state, status: &str| {
             Phase::listed(&ContainerSummary {
                 id: Some("abc".into()),

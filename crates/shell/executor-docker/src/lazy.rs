@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dataplane::LazyPlane;
 use executor::{
-    Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
-    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun, Volume,
-    VolumeUser, Volumes,
+    Attacher, BoxFuture, EngineAccess, EngineProxy, EngineRequest, ExecCommand, ExecError,
+    Executor, Exit, FoundTask, LogOptions, LogStream, ResolvedImage, RunningCommand, Started,
+    TaskRun, Volume, VolumeUser, Volumes,
 };
 use tokio::sync::OnceCell;
 use types::container::PullOptions;
@@ -19,11 +19,12 @@ use crate::volumes::operations::with_timeout;
 use crate::{DockerConfig, DockerExecutor, networks};
 
 /// Pause between connection attempts of a call that cannot fail.
-const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Connects on the first call that reaches the engine. Until then, calls fail with a temporary
 /// error.
 #[derive(Debug)]
+// RENAME: LazyDockerExecutor
 pub struct PatientDocker {
     config: DockerConfig,
     plane: Arc<LazyPlane>,
@@ -51,7 +52,7 @@ impl PatientDocker {
         };
         let docker = self.connected.get_or_try_init(connect).await?;
         if let Ok(source) = self.loader.source() {
-            docker.fetch_images_from(source);
+            docker.set_image_source(source);
         }
         Ok(docker)
     }
@@ -74,7 +75,7 @@ impl Executor for PatientDocker {
         Box::pin(async { self.get().await?.describe().await })
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         Box::pin(async move { self.get().await?.adopt(node).await })
     }
 
@@ -95,7 +96,7 @@ impl Executor for PatientDocker {
             loop {
                 match self.get().await {
                     Ok(docker) => return docker.vanished(task).await,
-                    Err(_) => tokio::time::sleep(RECONNECT_PAUSE).await,
+                    Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
                 }
             }
         })
@@ -140,7 +141,7 @@ impl Executor for PatientDocker {
     fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(async move { self.get().await?.command(task, command).await })
     }
@@ -157,10 +158,10 @@ impl Executor for PatientDocker {
         self.connected.get().is_some_and(Executor::is_disk_full)
     }
 
-    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
+    fn tear_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
         Box::pin(async {
             let absent = match self.get().await {
-                Ok(docker) => return docker.take_down().await,
+                Ok(docker) => return docker.tear_down().await,
                 Err(absent) => absent,
             };
             // Ports can be closed without the engine.
@@ -169,12 +170,12 @@ impl Executor for PatientDocker {
                 plugin_dir,
                 ..
             } = &self.config;
-            networks::take_down_kernel(address.is_local().then_some(plugin_dir)).await?;
+            networks::tear_down_kernel(address.is_local().then_some(plugin_dir)).await?;
             Err(absent)
         })
     }
 
-    fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
+    fn set_image_source(&self, managers: Arc<dyn executor::ImageSource>) {
         self.loader.set_source(managers);
     }
 
@@ -241,10 +242,10 @@ impl EngineAccess for PatientDocker {
         Box::pin(async move { self.get().await?.request(task, request).await })
     }
 
-    fn attach_through(&self, managers: Arc<dyn Attacher>) {
+    fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         // A session starts only after `describe` has succeeded, so the engine is connected.
         if let Some(docker) = self.connected.get() {
-            docker.attach_through(managers);
+            docker.set_attacher(managers);
         }
     }
 

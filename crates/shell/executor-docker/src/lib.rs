@@ -43,8 +43,9 @@ use std::sync::Arc;
 
 use dataplane::{LazyPlane, PLUGIN_DIR};
 use executor::{
-    Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
-    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun, Volumes,
+    Attacher, BoxFuture, EngineAccess, EngineProxy, EngineRequest, ExecCommand, ExecError,
+    Executor, Exit, FoundTask, LogOptions, LogStream, ResolvedImage, RunningCommand, Started,
+    TaskRun, Volumes,
 };
 use futures_util::FutureExt;
 use futures_util::future::{join, try_join};
@@ -62,9 +63,9 @@ pub use lazy::PatientDocker;
 pub use networks::LABEL_NETWORK_ID;
 
 use crate::attach::Proxy;
-use crate::disk::Disk;
+use crate::disk::DiskMonitor;
 use crate::engine::Engine;
-use crate::image_list::Held;
+use crate::image_list::ImageList;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
@@ -111,10 +112,10 @@ impl Default for DockerConfig {
 pub struct DockerExecutor {
     lifecycle: Arc<Lifecycle>,
     engine: Engine,
-    held: Held,
+    image_list: ImageList,
     plugins: Plugins,
     networks: Arc<Networks>,
-    disk: Disk,
+    disk: DiskMonitor,
     _tasks: [AbortOnDropHandle<()>; 4],
 }
 
@@ -143,16 +144,16 @@ impl DockerExecutor {
         }
         let watch = tokio::spawn(events::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
-        let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
-        let attached = tokio::spawn(attach::follow(networks.clone(), engine.clone()));
+        let remove_unused = tokio::spawn(networks::remove_unused(networks.clone(), engine.clone()));
+        let attached = tokio::spawn(attach::reconcile::run(networks.clone(), engine.clone()));
         Ok(Self {
-            disk: Disk::watch(engine.clone(), lifecycle.clone(), pulled),
+            disk: DiskMonitor::watch(engine.clone(), lifecycle.clone(), pulled),
             lifecycle,
             engine,
-            held: Held::default(),
+            image_list: ImageList::default(),
             plugins: Plugins::default(),
             networks,
-            _tasks: [watch, tidy, revived, attached].map(AbortOnDropHandle::new),
+            _tasks: [watch, remove_unused, revived, attached].map(AbortOnDropHandle::new),
         })
     }
 }
@@ -168,7 +169,7 @@ impl Executor for DockerExecutor {
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         Box::pin(async move {
-            let images = self.held.names(&self.engine);
+            let images = self.image_list.names(&self.engine);
             let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
             let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
             let is_rootless = describe::is_rootless(&info);
@@ -188,7 +189,7 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         Box::pin(self.lifecycle.adopt(node))
     }
 
@@ -201,7 +202,7 @@ impl Executor for DockerExecutor {
 
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
         match run.task.is_standalone() {
-            true => Box::pin(standalone::made(&self.engine, run.id())),
+            true => Box::pin(standalone::wait_until_created(&self.engine, run.id())),
             false => Box::pin(self.lifecycle.start(run)),
         }
     }
@@ -209,7 +210,9 @@ impl Executor for DockerExecutor {
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
         Box::pin(async move {
             match self.lifecycle.wait(task).await {
-                Err(ExecError::NotFound(_)) => standalone::removed(&self.engine, task).await,
+                Err(ExecError::NotFound(_)) => {
+                    standalone::wait_until_removed(&self.engine, task).await
+                }
                 ended => ended,
             }
         })
@@ -258,7 +261,7 @@ impl Executor for DockerExecutor {
     fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(self.lifecycle.command(task, command))
     }
@@ -275,11 +278,11 @@ impl Executor for DockerExecutor {
         self.disk.is_full()
     }
 
-    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
-        Box::pin(self.lifecycle.take_down())
+    fn tear_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.tear_down())
     }
 
-    fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
+    fn set_image_source(&self, managers: Arc<dyn executor::ImageSource>) {
         self.lifecycle.images.loader.set_source(managers);
     }
 
@@ -325,8 +328,8 @@ impl EngineAccess for DockerExecutor {
         Box::pin(self.lifecycle.request(task, request))
     }
 
-    fn attach_through(&self, managers: Arc<dyn Attacher>) {
-        self.networks.attachments.ask_through(managers);
+    fn set_attacher(&self, managers: Arc<dyn Attacher>) {
+        self.networks.attachments.set_attacher(managers);
     }
 
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>> {

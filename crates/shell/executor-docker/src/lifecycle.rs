@@ -20,7 +20,7 @@ use bollard::query_parameters::{
 };
 use dataplane::Stage;
 use executor::{
-    Command, ExecError, Exit, ExitCause, Found, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
+    ExecCommand, ExecError, Exit, ExitCause, FoundTask, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
     LogStream, RunningCommand, Started, TaskRun,
 };
 use futures_util::{StreamExt, stream};
@@ -36,13 +36,13 @@ use types::{NodeId, TaskId, defaults};
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, words};
 use crate::image::{self, Images, PullPolicy};
-use crate::info::Info;
+use crate::info::InfoCache;
 use crate::inspect::{Phase, task_of};
-use crate::limiter::Places;
+use crate::limiter::CallLimiter;
 use crate::networks::Networks;
 use crate::pulled::PulledImages;
 use crate::secret_files::FileStore;
-use crate::tasks::{Entry, Seen, TaskTable};
+use crate::tasks::{Entry, Observed, TaskTable};
 use crate::volumes::{check::check_mounts, seed};
 use crate::{describe, exec, logs, spec};
 
@@ -50,22 +50,22 @@ use crate::{describe, exec, logs, spec};
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
 
 /// The timeout of all those inspections together. The remaining containers use their list rows.
-const INSPECTIONS_TIME_MAX: Duration = Duration::from_secs(10);
+const INSPECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a wait inspects its container without an event, in case the event stream
 /// has failed silently.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval at which a wait retries while the engine is unreachable.
-const ABSENT_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+const OUTAGE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a wait tolerates an unreachable engine. A restart of the engine takes a few seconds,
 /// plus the containers' grace periods without `live-restore`.
-const ENGINE_ABSENCE_MAX: Duration = Duration::from_secs(30);
+const ENGINE_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// How long a killed container may take to end. One that hangs in the kernel never does, and
 /// Docker 20.10 does not even answer then.
-const KILL_TIME_MAX: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Part of the engine's error message when a container name is in use.
 const NAME_TAKEN: &str = "container name";
@@ -82,11 +82,11 @@ pub(crate) struct Lifecycle {
     engine: Engine,
     tasks: Arc<TaskTable>,
     pub(crate) images: Images,
-    info: Info,
+    info: InfoCache,
     pull: PullPolicy,
     pub(crate) offer: Offer,
     files: FileStore,
-    places: Places,
+    limiter: CallLimiter,
     networks: Arc<Networks>,
     /// Whether the engine uses SELinux. Assumed until the first `/info` response.
     has_selinux: AtomicBool,
@@ -115,11 +115,11 @@ impl Lifecycle {
             engine,
             tasks: Arc::default(),
             images: Images::new(pulled),
-            info: Info::default(),
+            info: InfoCache::default(),
             pull,
             offer,
             files: FileStore::new(files_dir),
-            places: Places::default(),
+            limiter: CallLimiter::default(),
             networks,
             has_selinux: AtomicBool::new(true),
             is_rootless: AtomicBool::new(false),
@@ -149,11 +149,11 @@ impl Lifecycle {
         Ok(info)
     }
 
-    pub(crate) async fn adopt(&self, node: NodeId) -> Result<Vec<Found>, ExecError> {
+    pub(crate) async fn adopt(&self, node: NodeId) -> Result<Vec<FoundTask>, ExecError> {
         let containers = self.list(format!("{LABEL_NODE_ID}={node}")).await?;
-        let until = Instant::now() + INSPECTIONS_TIME_MAX;
+        let until = Instant::now() + INSPECTIONS_TIMEOUT;
         let found = stream::iter(containers)
-            .map(|container| self.found(container, until))
+            .map(|container| self.adopt_container(container, until))
             .buffer_unordered(INSPECTIONS_IN_FLIGHT_MAX)
             .collect::<Vec<_>>()
             .await;
@@ -162,7 +162,11 @@ impl Lifecycle {
 
     /// Adopts a listed container even if it cannot be inspected: one broken container must not hide
     /// the others.
-    async fn found(&self, container: ContainerSummary, until: Instant) -> Option<Found> {
+    async fn adopt_container(
+        &self,
+        container: ContainerSummary,
+        until: Instant,
+    ) -> Option<FoundTask> {
         let id = container.id.clone()?;
         let Some(task_id) = task_of(&container) else {
             tracing::warn!(
@@ -177,8 +181,8 @@ impl Lifecycle {
         };
         let entry = self.tasks.entry(task_id);
         entry.set_container(Some(id));
-        entry.seen().never_ran = phase == Phase::Created;
-        Some(Found {
+        entry.observed().never_ran = phase == Phase::Created;
+        Some(FoundTask {
             task_id,
             state: phase.found(),
         })
@@ -194,7 +198,7 @@ impl Lifecycle {
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
         spec::run::add(&mut body, run, &options)?;
-        spec::search_networks(&mut body, run, &crate::dns_search::of_node());
+        spec::add_search_domains(&mut body, run, &crate::dns_search::node_resolv_conf());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
         self.check_files(run)?;
@@ -217,8 +221,8 @@ impl Lifecycle {
     }
 
     fn check_files(&self, run: &TaskRun) -> Result<(), ExecError> {
-        let is_shut_out = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
-        if is_shut_out && !run.files.is_empty() {
+        let is_unreadable = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
+        if is_unreadable && !run.files.is_empty() {
             return Err(ExecError::rejected(
                 "a rootless engine cannot read the secrets and configs of a swarmd that is root",
             ));
@@ -244,26 +248,28 @@ impl Lifecycle {
         seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());
-        let turn = entry.turn().await;
+        let guard = entry.lock_operations().await;
         shielded(async move {
-            let _one_at_a_time = turn;
-            let _provided = this.networks.provide(&this.engine, &run).await?;
+            let _one_at_a_time = guard;
+            let _networks_held = this.networks.ensure_created(&this.engine, &run).await?;
             let platform = image::asked_platform(run.container()?);
             let options = CreateContainerOptionsBuilder::default().name(&name);
             let options = options.platform(&platform).build();
             let docker = this.engine.docker();
             let create = docker.create_container(Some(options), body);
-            match this.places.call(create).await {
+            match this.limiter.call(create).await {
                 Ok(created) => {
                     this.networks
                         .connect(&this.engine, &run, &created.id)
                         .await?;
                     entry.set_container(Some(created.id));
                     entry.set_fresh();
-                    entry.seen().never_ran = true;
+                    entry.observed().never_ran = true;
                     Ok(Created::Yes)
                 }
-                Err(error) if is_conflict(&error) => this.taken(&run, &name, &entry, &error).await,
+                Err(error) if is_conflict(&error) => {
+                    this.handle_conflict(&run, &name, &entry, &error).await
+                }
                 Err(error) if is_not_found(&error) && !words(&error).contains(VOLUME_PLUGIN) => {
                     Ok(Created::ImageMissing(words(&error)))
                 }
@@ -275,7 +281,7 @@ impl Lifecycle {
 
     /// Handles a conflict during creation. If the task has a container, an earlier call created it.
     /// The conflict may also have another cause, such as a volume with a different driver.
-    async fn taken(
+    async fn handle_conflict(
         &self,
         run: &TaskRun,
         name: &str,
@@ -303,29 +309,29 @@ impl Lifecycle {
     // === start ===
 
     pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
-        let never_ran = self.tasks.entry(run.id()).seen().never_ran;
-        let started_now = match self.begin_in_turn(run).await {
+        let never_ran = self.tasks.entry(run.id()).observed().never_ran;
+        let started_now = match self.start_exclusively(run).await {
             // `docker container prune` removes containers that are waiting to start.
             Err(ExecError::NotFound(_)) if never_ran => {
                 Box::pin(self.prepare(run)).await?;
-                self.begin_in_turn(run).await?
+                self.start_exclusively(run).await?
             }
             begun => begun?,
         };
         let entry = self.tasks.entry(run.id());
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             let phase = self
                 .phase(run.id())
                 .await?
                 .ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
-                    self.note_process(&entry, &started.container);
+                    self.record_process(&entry, &started.container);
                     let process = (started.container.pid, Stage::Listening);
-                    self.networks.runs(run.id(), Some(process));
-                    self.networks.settle(run.id()).await;
+                    self.networks.set_process(run.id(), Some(process));
+                    self.networks.wait_until_routed(run.id()).await;
                     return Ok(started);
                 }
                 // The container exited right after this start. Without a health check it counts as
@@ -340,39 +346,39 @@ impl Lifecycle {
                     });
                 }
                 Phase::Ended { exit, .. } => {
-                    let exit = self.explained(run.id(), exit).await?;
-                    self.close(run.id(), &nudges);
+                    let exit = self.with_exit_cause(run.id(), exit).await?;
+                    self.mark_terminated(run.id(), &changes);
                     return Err(ExecError::Exited(exit));
                 }
                 Phase::Unhealthy(_, grace) => {
-                    self.end_unhealthy(run.id(), grace).await?;
+                    self.stop_unhealthy(run.id(), grace).await?;
                     continue;
                 }
                 // Set up the network path before other nodes learn that the task is ready.
                 Phase::Starting(early) => {
                     let process = (early.container.pid, Stage::Starting);
-                    self.networks.runs(run.id(), Some(process));
+                    self.networks.set_process(run.id(), Some(process));
                 }
                 Phase::Created => {}
             }
-            nudged(&mut nudges, RECHECK_INTERVAL).await;
+            wait_for_change(&mut changes, RECHECK_INTERVAL).await;
         }
     }
 
-    async fn begin_in_turn(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
+    async fn start_exclusively(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
         let (this, run) = (Arc::clone(self), run.clone());
         let entry = self.tasks.entry(run.id());
-        let turn = entry.turn().await;
+        let guard = entry.lock_operations().await;
         shielded(async move {
-            let _one_at_a_time = turn;
-            this.begin(&run, &entry).await
+            let _one_at_a_time = guard;
+            this.start_once(&run, &entry).await
         })
         .await
     }
 
     /// Starts the container unless it has ever run, and returns whether it did. The caller must
     /// hold the entry's operation lock.
-    async fn begin(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
+    async fn start_once(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
         let task = run.id();
         let is_fresh = entry.take_fresh();
         if !is_fresh {
@@ -387,24 +393,26 @@ impl Lifecycle {
             self.check_files(run)?;
         }
         self.networks.ready(run).await?;
-        let _provided = self.networks.provide(&self.engine, run).await?;
+        let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
-        *entry.seen() = Seen {
+        *entry.observed() = Observed {
             is_watched: true,
-            ..Seen::default()
+            ..Observed::default()
         };
-        match self.places.call(start).await {
+        match self.limiter.call(start).await {
             Ok(()) => Ok(true),
             Err(error) if is_not_found(&error) && self.inspect(&id).await?.is_none() => {
-                entry.seen().never_ran = true;
+                entry.observed().never_ran = true;
                 Err(ExecError::NotFound(task))
             }
             // The next start finds the container missing, and creates a new one.
             Err(error) if words(&error).contains(BEING_REMOVED) => {
-                entry.seen().never_ran = true;
-                Err(self.engine.unclear("cannot start the container", &error))
+                entry.observed().never_ran = true;
+                Err(self
+                    .engine
+                    .query_error("cannot start the container", &error))
             }
             Err(error) => Err(self.engine.failed("cannot start the container", &error)),
         }
@@ -414,11 +422,11 @@ impl Lifecycle {
 
     pub(crate) async fn wait(&self, task: TaskId) -> Result<Exit, ExecError> {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         let mut last_seen: Option<ContainerStatus> = None;
         let mut absent_since: Option<Instant> = None;
         let exit = loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             match self.phase(task).await {
                 Ok(None) => {
                     let Some(container) = last_seen else {
@@ -428,9 +436,11 @@ impl Lifecycle {
                     };
                     break lost(container, "its container was removed");
                 }
-                Ok(Some(Phase::Ended { exit, .. })) => break self.explained(task, exit).await?,
+                Ok(Some(Phase::Ended { exit, .. })) => {
+                    break self.with_exit_cause(task, exit).await?;
+                }
                 Ok(Some(Phase::Unhealthy(_, grace))) => {
-                    self.end_unhealthy(task, grace).await?;
+                    self.stop_unhealthy(task, grace).await?;
                     continue;
                 }
                 // Only started tasks are awaited, so the engine lost the start in a power cut.
@@ -443,26 +453,29 @@ impl Lifecycle {
                 }
                 Ok(Some(phase)) => {
                     absent_since = None;
-                    entry.seen().is_watched = true;
+                    entry.observed().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
-                    last_seen.iter().for_each(|c| self.note_process(&entry, c));
+                    last_seen
+                        .iter()
+                        .for_each(|c| self.record_process(&entry, c));
                     let pid = last_seen.as_ref().map(|container| container.pid);
-                    self.networks.runs(task, pid.zip(Some(Stage::Listening)));
+                    self.networks
+                        .set_process(task, pid.zip(Some(Stage::Listening)));
                 }
                 Err(error) => {
                     let since = *absent_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() > ENGINE_ABSENCE_MAX {
+                    if since.elapsed() > ENGINE_OUTAGE_MAX {
                         return Err(error);
                     }
                 }
             }
             let pause = match absent_since {
-                Some(_) => ABSENT_RECHECK_INTERVAL,
+                Some(_) => OUTAGE_RECHECK_INTERVAL,
                 None => RECHECK_INTERVAL,
             };
-            nudged(&mut nudges, pause).await;
+            wait_for_change(&mut changes, pause).await;
         };
-        self.close(task, &nudges);
+        self.mark_terminated(task, &changes);
         Ok(exit)
     }
 
@@ -504,7 +517,9 @@ impl Lifecycle {
         match self.engine.docker().inspect_container(id, None).await {
             Ok(inspect) => Ok(Some(inspect)),
             Err(error) if is_not_found(&error) => Ok(None),
-            Err(error) => Err(self.engine.unclear("cannot inspect the container", &error)),
+            Err(error) => Err(self
+                .engine
+                .query_error("cannot inspect the container", &error)),
         }
     }
 
@@ -520,7 +535,10 @@ impl Lifecycle {
             .filters(&filters)
             .build();
         let list = self.engine.docker().list_containers(Some(options)).await;
-        list.map_err(|error| self.engine.unclear("cannot list the containers", &error))
+        list.map_err(|error| {
+            self.engine
+                .query_error("cannot list the containers", &error)
+        })
     }
 
     // === end ===
@@ -543,16 +561,16 @@ impl Lifecycle {
                 signal: None,
             });
             let stop = docker.stop_container(&id, options);
-            self.accepted("cannot stop the container", stop.await)?;
+            self.ignore_harmless("cannot stop the container", stop.await)?;
         }
-        self.ended(task).await
+        self.wait_until_stopped(task).await
     }
 
     pub(crate) async fn kill(&self, task: TaskId) -> Result<(), ExecError> {
         let Some(id) = self.after_start(task).await? else {
-            return self.ended(task).await;
+            return self.wait_until_stopped(task).await;
         };
-        let killed = timeout(KILL_TIME_MAX, self.kill_container(task, &id)).await;
+        let killed = timeout(KILL_TIMEOUT, self.kill_container(task, &id)).await;
         killed.unwrap_or_else(|_| {
             Err(ExecError::retry(format!(
                 "the container {id} does not die of SIGKILL"
@@ -562,10 +580,10 @@ impl Lifecycle {
 
     /// Stops an unhealthy container. If it cannot be killed, the error is permanent, so that the
     /// task is replaced and does not count as running.
-    async fn end_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
-        self.note_unhealthy(task).await?;
-        let patience = grace.saturating_add(defaults::STOP_SLACK);
-        if let Ok(stopped) = timeout(patience, self.signal(task, None)).await {
+    async fn stop_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
+        self.record_unhealthy(task).await?;
+        let limit = grace.saturating_add(defaults::STOP_SLACK);
+        if let Ok(stopped) = timeout(limit, self.signal(task, None)).await {
             return stopped;
         }
         let Err(error) = self.kill(task).await else {
@@ -586,41 +604,41 @@ impl Lifecycle {
     }
 
     async fn kill_container(&self, task: TaskId, id: &str) -> Result<(), ExecError> {
-        self.accepted("cannot kill the container", self.send_kill(id).await)?;
-        self.ended(task).await
+        self.ignore_harmless("cannot kill the container", self.send_kill(id).await)?;
+        self.wait_until_stopped(task).await
     }
 
     /// Waits for any start in progress, and returns the task's container.
     async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
         let entry = self.tasks.entry(task);
-        let _after_start = entry.gate.lock().await;
+        let _after_start = entry.operation_lock.lock().await;
         self.container(task).await
     }
 
     /// Ignores the harmless errors of a stop or kill. The engine continues a stop that timed out,
     /// and rejects one for a container that is stopped or removed.
-    fn accepted(&self, doing: &str, result: Result<(), Error>) -> Result<(), ExecError> {
+    fn ignore_harmless(&self, context: &str, result: Result<(), Error>) -> Result<(), ExecError> {
         match result {
             Ok(()) | Err(Error::RequestTimeoutError) => Ok(()),
             Err(error) if is_conflict(&error) || is_not_found(&error) => Ok(()),
-            Err(error) => Err(self.engine.failed(doing, &error)),
+            Err(error) => Err(self.engine.failed(context, &error)),
         }
     }
 
     /// Waits until the task's container is not running.
-    async fn ended(&self, task: TaskId) -> Result<(), ExecError> {
+    async fn wait_until_stopped(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             match self.phase(task).await? {
                 None | Some(Phase::Created | Phase::Ended { .. }) => break,
-                Some(_) => nudged(&mut nudges, RECHECK_INTERVAL).await,
+                Some(_) => wait_for_change(&mut changes, RECHECK_INTERVAL).await,
             }
         }
         // If the container is started after all, its files must be written again.
         entry.take_fresh();
-        self.close(task, &nudges);
+        self.mark_terminated(task, &changes);
         Ok(())
     }
 
@@ -634,10 +652,10 @@ impl Lifecycle {
 
     pub(crate) async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
-        let _after_start = entry.gate.lock().await;
-        let mut nudges = entry.subscribe();
+        let _after_start = entry.operation_lock.lock().await;
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             let Some(id) = self.container(task).await? else {
                 break;
             };
@@ -656,7 +674,7 @@ impl Lifecycle {
                 Err(error) if is_not_found(&error) => break,
                 // Another removal is in progress.
                 Err(error) if is_conflict(&error) => {
-                    nudged(&mut nudges, ABSENT_RECHECK_INTERVAL).await;
+                    wait_for_change(&mut changes, OUTAGE_RECHECK_INTERVAL).await;
                 }
                 Err(error) => {
                     return Err(self.engine.failed("cannot remove the container", &error));
@@ -664,7 +682,7 @@ impl Lifecycle {
             }
         }
         self.tasks.forget(task);
-        self.networks.runs(task, None);
+        self.networks.set_process(task, None);
         self.files.forget(task).map_err(|error| {
             ExecError::retry(format!(
                 "cannot remove the files of secrets and configs: {error}"
@@ -672,10 +690,10 @@ impl Lifecycle {
         })
     }
 
-    pub(crate) async fn take_down(&self) -> Result<(), ExecError> {
-        self.files.take_down();
+    pub(crate) async fn tear_down(&self) -> Result<(), ExecError> {
+        self.files.tear_down();
         attach::disconnect_all(&Proxy::new(&self.engine, &self.networks)).await;
-        self.networks.take_down(&self.engine).await
+        self.networks.tear_down(&self.engine).await
     }
 
     pub(crate) async fn logs(
@@ -695,14 +713,14 @@ impl Lifecycle {
             options.tail = None;
         }
         let this = Arc::clone(self);
-        let begun = async move { !is_early || this.has_begun(task).await };
+        let begun = async move { !is_early || this.wait_for_start(task).await };
         Ok(logs::open(self.engine.clone(), id, options, begun))
     }
 
     pub(crate) async fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> Result<RunningCommand, ExecError> {
         let phase = self.phase(task).await?;
         let id = self.tasks.entry(task).container();
@@ -735,18 +753,18 @@ impl Lifecycle {
     }
 
     /// Waits until a created container is started; false if it is removed instead.
-    async fn has_begun(&self, task: TaskId) -> bool {
+    async fn wait_for_start(&self, task: TaskId) -> bool {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             let pause = match self.phase(task).await {
                 Ok(Some(Phase::Created)) => RECHECK_INTERVAL,
                 Ok(Some(_)) => return true,
                 Ok(None) => break,
-                Err(_) => ABSENT_RECHECK_INTERVAL,
+                Err(_) => OUTAGE_RECHECK_INTERVAL,
             };
-            nudged(&mut nudges, pause).await;
+            wait_for_change(&mut changes, pause).await;
         }
         drop(entry);
         self.tasks.forget_unused(task);
@@ -766,9 +784,9 @@ async fn shielded<T: Send + 'static>(
     }
 }
 
-async fn nudged(nudges: &mut watch::Receiver<u64>, pause: Duration) {
+async fn wait_for_change(changes: &mut watch::Receiver<u64>, pause: Duration) {
     // A timeout counts as a change. The caller's entry keeps the sender alive.
-    let _ = tokio::time::timeout(pause, nudges.changed()).await;
+    let _ = tokio::time::timeout(pause, changes.changed()).await;
 }
 
 fn container_of(phase: Phase) -> Option<ContainerStatus> {

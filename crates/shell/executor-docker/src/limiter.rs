@@ -8,31 +8,31 @@ use tokio::time::timeout;
 
 /// The concurrency limit. Measured on Docker 20.10 with two cores: one at a time is 1.7 times
 /// slower, and sixteen gain little over eight but starve running tasks.
-const PLACES: usize = 8;
+const PERMITS: usize = 8;
 
 /// How long a call may hold its permit. A longer call is stuck, for example on a mount whose server
 /// is gone, and must not block the others.
-const PLACE_TIME_MAX: Duration = Duration::from_secs(5);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limits the concurrency of expensive engine calls.
 #[derive(Debug)]
-pub(crate) struct Places(Semaphore);
+pub(crate) struct CallLimiter(Semaphore);
 
-impl Default for Places {
+impl Default for CallLimiter {
     fn default() -> Self {
-        Self(Semaphore::new(PLACES))
+        Self(Semaphore::new(PERMITS))
     }
 }
 
-impl Places {
+impl CallLimiter {
     /// Waits for a permit, and runs the call without a timeout.
     pub(crate) async fn call<T>(&self, call: impl Future<Output = T>) -> T {
-        let place = self.0.acquire().await;
+        let permit = self.0.acquire().await;
         let mut call = pin!(call);
-        if let Ok(answer) = timeout(PLACE_TIME_MAX, &mut call).await {
-            return answer;
+        if let Ok(response) = timeout(PERMIT_TIMEOUT, &mut call).await {
+            return response;
         }
-        drop(place);
+        drop(permit);
         call.await
     }
 }

@@ -144,14 +144,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_terminals_pieces_become_lines_with_their_times() {
-        let pieces = [
+    async fn splits_terminal_output_into_timestamped_lines() {
+        let chunks = [
             console("2026-01-01T00:00:00Z he"),
             console("llo\n2026-01-01T00:00:01Z wor"),
             console("ld"),
         ];
         let (sender, mut stream) = LogStream::channel();
-        let source = futures_util::stream::iter(pieces);
+        let source = futures_util::stream::iter(chunks);
         copy(source, &sender, Timestamp::ZERO).await.unwrap();
         drop(sender);
         let mut lines = Vec::new();

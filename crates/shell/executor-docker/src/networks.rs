@@ -40,7 +40,7 @@ const PODMAN: &str = "the engine is Podman, which has no network plugins; instal
 
 /// How long a start waits for the managers to send the members of its networks before it is
 /// retried.
-const READY_TIME_MAX: Duration = Duration::from_secs(3);
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval between checks of networks that exited containers still refer to.
 const LEFTOVER_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ pub(crate) struct Networks {
     /// Held while a container is created, so that its networks are not removed meanwhile.
     in_use: Arc<RwLock<()>>,
     /// Held while a network is created, because engines allow duplicate names.
-    making: Mutex<()>,
+    creating: Mutex<()>,
     /// The standalone containers on these networks.
     pub(crate) attachments: Arc<Attachments>,
     /// Notified when a network may have lost its last container.
@@ -71,7 +71,7 @@ impl Networks {
     pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
         let plugin = match engine.address.is_local() {
-            true if engine.release().is_podman => Err(PODMAN.to_owned()),
+            true if engine.quirks().is_podman => Err(PODMAN.to_owned()),
             true => DockerPlugin::start(plane, plugin_dir, attachments.clone())
                 .await
                 .map_err(|error| match error {
@@ -87,7 +87,7 @@ impl Networks {
             plugin,
             plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
             in_use: Arc::default(),
-            making: Mutex::default(),
+            creating: Mutex::default(),
             attachments,
             released: Notify::new(),
         }
@@ -99,14 +99,14 @@ impl Networks {
     }
 
     /// Subscribes to the network state from the managers. Returns `None` without a data plane.
-    pub(crate) fn told(&self) -> Option<watch::Receiver<Option<Attached>>> {
+    pub(crate) fn subscribe(&self) -> Option<watch::Receiver<Option<Attached>>> {
         self.plane().ok().map(|plane| plane.told().subscribe())
     }
 
     /// Adds the node's networking capabilities to its description. The engine's plugin list is
     /// unreliable: once the driver has been used, it is listed forever.
     pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
-        let trouble = match self.plane() {
+        let problem = match self.plane() {
             _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
             Err(why) => Some(format!("{UNABLE}: {why}")),
             Ok(plane) => {
@@ -116,13 +116,13 @@ impl Networks {
         };
         engine
             .labels
-            .extend(trouble.map(|text| (TROUBLE_LABEL.to_owned(), text)));
+            .extend(problem.map(|text| (TROUBLE_LABEL.to_owned(), text)));
     }
 
     /// Removes the networks of the cluster from engine and kernel.
-    pub(crate) async fn take_down(&self, engine: &Engine) -> Result<(), ExecError> {
+    pub(crate) async fn tear_down(&self, engine: &Engine) -> Result<(), ExecError> {
         let Ok(plugin) = &self.plugin else {
-            return take_down_kernel(self.plugin_dir.as_deref()).await;
+            return tear_down_kernel(self.plugin_dir.as_deref()).await;
         };
         // The engine calls the driver to remove networks, so the driver is stopped last.
         let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
@@ -133,14 +133,14 @@ impl Networks {
     }
 
     /// Creates the networks of a task in the engine. They remain while the guard is held.
-    pub(crate) async fn provide(
+    pub(crate) async fn ensure_created(
         &self,
         engine: &Engine,
         run: &TaskRun,
     ) -> Result<OwnedRwLockReadGuard<()>, ExecError> {
         let held = self.hold().await;
         for Endpoint { name, network, .. } in endpoints(run)? {
-            self.provide_one(engine, &name, &network).await?;
+            self.ensure_network(engine, &name, &network).await?;
         }
         Ok(held)
     }
@@ -151,7 +151,7 @@ impl Networks {
     }
 
     /// Creates a network with this name in the engine, unless it exists.
-    pub(crate) async fn provide_one(
+    pub(crate) async fn ensure_network(
         &self,
         engine: &Engine,
         name: &str,
@@ -160,8 +160,8 @@ impl Networks {
         if let Err(why) = self.plane() {
             return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
         }
-        let _one_at_a_time = self.making.lock().await;
-        provide(engine, name, network).await
+        let _one_at_a_time = self.creating.lock().await;
+        ensure_created(engine, name, network).await
     }
 
     /// Connects a created container to the networks of its task, except the first, on which it was
@@ -187,14 +187,14 @@ impl Networks {
     }
 
     /// Records the process of a task, or that it has none, for the routing mesh.
-    pub(crate) fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
+    pub(crate) fn set_process(&self, task: TaskId, process: Option<(i32, Stage)>) {
         if let Ok(plane) = self.plane() {
             plane.runs(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 
     /// Waits until the routing mesh can reach a running task.
-    pub(crate) async fn settle(&self, task: TaskId) {
+    pub(crate) async fn wait_until_routed(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
             plane.settle(task).await;
         }
@@ -219,7 +219,7 @@ impl Networks {
             let network = &attached.network;
             if !plane
                 .ports()
-                .ready(run.id(), network.id, address, READY_TIME_MAX)
+                .ready(run.id(), network.id, address, READY_TIMEOUT)
                 .await
             {
                 return Err(ExecError::retry(format!(
@@ -233,7 +233,7 @@ impl Networks {
 }
 
 /// Removes the networks of the cluster from the kernel, if the engine is on this machine.
-pub(crate) async fn take_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
+pub(crate) async fn tear_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
     match plugin_dir {
         Some(dir) => DockerPlugin::remove_leftovers(dir)
             .await
@@ -268,7 +268,7 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
 
 /// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
 /// removes it only if swarmd created it.
-async fn provide_gateway(engine: &Engine) {
+async fn create_gateway(engine: &Engine) {
     let options = [
         ("name", GATEWAY_BRIDGE),
         ("enable_icc", "false"),
@@ -289,12 +289,12 @@ async fn provide_gateway(engine: &Engine) {
     }
 }
 
-async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
+async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
     if exists(engine, name).await? {
         return Ok(());
     }
     if !network.spec.internal && !exists(engine, GATEWAY_BRIDGE).await? {
-        provide_gateway(engine).await;
+        create_gateway(engine).await;
     }
     let id = network.id.to_string();
     let request = NetworkCreateRequest {
@@ -308,19 +308,19 @@ async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), E
         labels: Some(HashMap::from([(LABEL_NETWORK_ID.to_owned(), id)])),
         ..NetworkCreateRequest::default()
     };
-    let made = engine.docker().create_network(request).await;
-    made.map_err(|error| engine.failed("cannot make the network", &error))?;
+    let created = engine.docker().create_network(request).await;
+    created.map_err(|error| engine.failed("cannot make the network", &error))?;
     Ok(())
 }
 
 /// Removes unused cluster networks from the engine until it is dropped.
-pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
-    let Some(mut told) = networks.told() else {
+pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
+    let Some(mut state) = networks.subscribe() else {
         return;
     };
     let (mut kept, mut recheck) = (None, None);
     loop {
-        let wanted = told.borrow_and_update().as_ref().map(wanted);
+        let wanted = state.borrow_and_update().as_ref().map(wanted);
         if let Some(wanted) = wanted.filter(|wanted| kept.as_ref() != Some(wanted)) {
             let pause = match networks.in_use.try_write() {
                 Ok(_nobody) => {
@@ -334,7 +334,7 @@ pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
             recheck = pause.map(|pause| Instant::now() + pause);
         }
         tokio::select! {
-            changed = told.changed() => if changed.is_err() { return },
+            changed = state.changed() => if changed.is_err() { return },
             () = networks.released.notified() => kept = None,
             () = sleep_until(recheck.unwrap_or_else(Instant::now)), if recheck.is_some() => {
                 (kept, recheck) = (None, None);

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use types::node::PluginDescription;
 
 use crate::engine::Engine;
-use crate::image_list::LOOK_TIME_MAX;
+use crate::image_list::REFRESH_TIMEOUT;
 
 /// The cached drivers of managed plugins.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl Plugins {
     /// in time.
     pub(crate) async fn drivers(&self, engine: &Engine) -> Vec<PluginDescription> {
         let mut last = self.0.lock().await;
-        match timeout(LOOK_TIME_MAX, listed(engine)).await {
+        match timeout(REFRESH_TIMEOUT, listed(engine)).await {
             Ok(Ok(plugins)) => *last = drivers(&plugins),
             Ok(Err(error)) => tracing::debug!(%error, "cannot list the plugins"),
             Err(_) => tracing::debug!("listing the plugins takes too long"),

@@ -83,7 +83,7 @@ impl PulledImages {
             && before.is_none_or(|before| before.id != after.id)
         {
             let mut images = self.images.lock().await;
-            note(&mut images, after, !reference.contains('@'));
+            record(&mut images, after, !reference.contains('@'));
             self.save(&images).await;
         }
         Ok(())
@@ -144,7 +144,7 @@ impl PulledImages {
 }
 
 /// Adds an image, unless it has tags that no pull for a task gave it.
-fn note(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
+fn record(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
     let known = images.iter().position(|image| image.id == new.id);
     let known = known.map(|at| images.remove(at).tags).unwrap_or_default();
     if new.tags.difference(&known).count() <= usize::from(is_by_tag) {
@@ -220,12 +220,12 @@ mod tests {
     #[test]
     fn an_image_that_was_on_the_node_under_another_name_is_not_ours() {
         let mut images = Vec::new();
-        note(&mut images, image("a", &["app:1"]), true);
-        note(&mut images, image("b", &[]), false);
-        note(&mut images, image("c", &["app:3", "mine:1"]), true);
-        note(&mut images, image("d", &["mine:2"]), false);
+        record(&mut images, image("a", &["app:1"]), true);
+        record(&mut images, image("b", &[]), false);
+        record(&mut images, image("c", &["app:3", "mine:1"]), true);
+        record(&mut images, image("d", &["mine:2"]), false);
         assert_eq!(ids(&images), ["a", "b"]);
-        note(&mut images, image("a", &["app:1", "app:1.0"]), true);
+        record(&mut images, image("a", &["app:1", "app:1.0"]), true);
         assert_eq!(ids(&images), ["b", "a"], "pulled again by a second tag");
     }
 

@@ -12,7 +12,7 @@ pub(crate) const API_INTERFACE_SYSCTLS: ApiVersion = ApiVersion(1, 46);
 
 /// The quirks of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Release {
+pub(crate) struct Quirks {
     /// The oldest API that it serves.
     pub(crate) api_min: ApiVersion,
     /// It is Podman's imitation of the API, which has no remote network drivers.
@@ -21,7 +21,7 @@ pub(crate) struct Release {
     pub(crate) maps_addresses: bool,
 }
 
-impl Release {
+impl Quirks {
     pub(crate) fn of(version: &SystemVersion) -> Self {
         let (major, minor) = numbers(version.min_api_version.as_deref());
         let mut components = version.components.iter().flatten();
@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn engines_are_told_apart() {
-        let of = |json: &str| Release::of(&serde_json::from_str(json).unwrap());
+    fn detects_quirks_from_the_version() {
+        let of = |json: &str| Quirks::of(&serde_json::from_str(json).unwrap());
         let docker = of(r#"{"Version":"29.0.4","MinAPIVersion":"1.44"}"#);
         assert_eq!(docker.api_min, ApiVersion(1, 44));
         assert!(docker.maps_addresses && !docker.is_podman);

@@ -91,9 +91,9 @@ impl FileStore {
                 what.display()
             ))
         };
-        make_dir(&self.root).map_err(|error| refuse(&self.root, error))?;
+        create_private_dir(&self.root).map_err(|error| refuse(&self.root, error))?;
         self.require_memory()?;
-        make_dir(&dir).map_err(|error| refuse(&dir, error))?;
+        create_private_dir(&dir).map_err(|error| refuse(&dir, error))?;
         for (file, placed) in mounted(run).zip(self.placed(run)) {
             write_file(file, &placed.source, offset)
                 .map_err(|error| refuse(&placed.source, error))?;
@@ -111,28 +111,28 @@ impl FileStore {
 
     /// Records, for later daemon processes, that a task is being stopped as unhealthy, with the
     /// output of its health check.
-    pub(crate) fn note_unhealthy(&self, task: TaskId, output: &str) -> io::Result<()> {
-        make_dir(&self.root)?;
-        fs::write(self.note(task), output)
+    pub(crate) fn record_unhealthy(&self, task: TaskId, output: &str) -> io::Result<()> {
+        create_private_dir(&self.root)?;
+        fs::write(self.health_record_path(task), output)
     }
 
     /// Returns the output that [`Self::record_unhealthy`] stored.
     pub(crate) fn unhealthy(&self, task: TaskId) -> Option<String> {
-        fs::read_to_string(self.note(task)).ok()
+        fs::read_to_string(self.health_record_path(task)).ok()
     }
 
     /// Removes the files and the health record of a task.
     pub(crate) fn forget(&self, task: TaskId) -> io::Result<()> {
-        let _most_have_none = fs::remove_file(self.note(task));
+        let _most_have_none = fs::remove_file(self.health_record_path(task));
         self.remove(task)
     }
 
-    fn note(&self, task: TaskId) -> PathBuf {
+    fn health_record_path(&self, task: TaskId) -> PathBuf {
         self.dir(task).with_extension("unhealthy")
     }
 
     /// Removes the root with its tmpfs, unless tasks have files there: nodes may share it.
-    pub(crate) fn take_down(&self) {
+    pub(crate) fn tear_down(&self) {
         if fs::read_dir(&self.root).is_ok_and(|mut files| files.next().is_none()) {
             let _not_mounted = umount(&self.root);
             let _in_use_again = fs::remove_dir(&self.root);
@@ -171,7 +171,7 @@ fn mounted(run: &TaskRun) -> impl Iterator<Item = &TaskFile> {
     files.filter(|file| !types::seed::is_target(&file.target.name))
 }
 
-fn make_dir(dir: &Path) -> io::Result<()> {
+fn create_private_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 

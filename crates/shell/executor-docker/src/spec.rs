@@ -16,7 +16,7 @@ use crate::engine::ApiVersion;
 use crate::secret_files::PlacedFile;
 
 pub(crate) use host::keep_log_driver;
-pub(crate) use network::{Endpoint, endpoints, host_ports, port_key, search_networks};
+pub(crate) use network::{Endpoint, add_search_domains, endpoints, host_ports, port_key};
 
 /// The kernel's limit.
 const HOSTNAME_BYTES_MAX: usize = 64;
@@ -56,7 +56,7 @@ pub(crate) fn create_body(
     mounts::add(&mut host_config, spec, files, api, has_selinux)?;
     network::add(&mut host_config, run, &ports)?;
     let endpoints = endpoints(run)?;
-    network::ask_for_names(&mut host_config, &endpoints);
+    network::add_cluster_dns(&mut host_config, &endpoints);
     let first = endpoints.into_iter().next();
     let first = first.map(|endpoint| HashMap::from([(endpoint.name, endpoint.settings)]));
     Ok(ContainerCreateBody {

@@ -15,16 +15,19 @@ use types::{TaskId, standalone};
 use crate::engine::Engine;
 
 /// How long the container may take to appear. Its creation can copy gigabytes into a volume.
-const MAKING_TIME_MAX: Duration = Duration::from_secs(300);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The range of the polling interval. It starts short, because a client is waiting.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Waits until the container exists.
-pub(crate) async fn made(engine: &Engine, task: TaskId) -> Result<Started, ExecError> {
+pub(crate) async fn wait_until_created(
+    engine: &Engine,
+    task: TaskId,
+) -> Result<Started, ExecError> {
     let begun = Instant::now();
-    while begun.elapsed() < MAKING_TIME_MAX {
+    while begun.elapsed() < CREATE_TIMEOUT {
         if let Some(container_id) = find(engine, task).await? {
             let container = ContainerStatus {
                 container_id,
@@ -39,7 +42,7 @@ pub(crate) async fn made(engine: &Engine, task: TaskId) -> Result<Started, ExecE
 }
 
 /// Waits until the container is gone.
-pub(crate) async fn removed(engine: &Engine, task: TaskId) -> Result<Exit, ExecError> {
+pub(crate) async fn wait_until_removed(engine: &Engine, task: TaskId) -> Result<Exit, ExecError> {
     let id = find(engine, task).await?.ok_or(ExecError::NotFound(task))?;
     let until_removed = WaitContainerOptionsBuilder::default().condition("removed");
     let until_removed = until_removed.build();
@@ -60,7 +63,8 @@ async fn find(engine: &Engine, task: TaskId) -> Result<Option<String>, ExecError
         .all(true)
         .filters(&HashMap::from([("label", vec![label])]));
     let listed = engine.docker().list_containers(Some(options.build())).await;
-    let listed = listed.map_err(|error| engine.unclear("cannot list the containers", &error))?;
+    let listed =
+        listed.map_err(|error| engine.query_error("cannot list the containers", &error))?;
     // Take the oldest: containers of an image that was committed from it inherit its labels.
     Ok(listed.into_iter().next_back().and_then(|found| found.id))
 }

@@ -140,10 +140,10 @@ async fn send(
         Ok(())
     };
     let post = async {
-        let answer = post(engine, chunks).await.map_err(|error| {
+        let response = post(engine, chunks).await.map_err(|error| {
             ExecError::retry(format!("cannot load the image into the engine: {error}"))
         })?;
-        match refusal(&answer) {
+        match refusal(&response) {
             Some(why) => Err(ExecError::rejected(format!("cannot load the image: {why}"))),
             None => Ok(()),
         }
@@ -158,14 +158,14 @@ async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<
     let body = StreamBody::new(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))));
     let request = Request::post("/images/load?quiet=1").header(CONTENT_TYPE, "application/x-tar");
     let request = request.body(body).map_err(io::Error::other)?;
-    let answer = engine.address.send(request).await?.into_body().collect();
-    Ok(answer.await.map_err(io::Error::other)?.to_bytes())
+    let response = engine.address.send(request).await?.into_body().collect();
+    Ok(response.await.map_err(io::Error::other)?.to_bytes())
 }
 
 /// Extracts the error of a failed load from the engine's JSON messages.
-fn refusal(answer: &[u8]) -> Option<String> {
+fn refusal(response: &[u8]) -> Option<String> {
     let mut is_loaded = false;
-    let messages = serde_json::Deserializer::from_slice(answer).into_iter::<Value>();
+    let messages = serde_json::Deserializer::from_slice(response).into_iter::<Value>();
     for message in messages.map_while(Result::ok) {
         let output = message["stream"].as_str().unwrap_or_default();
         let error = message["errorDetail"]["message"].as_str();
@@ -205,13 +205,13 @@ mod tests {
         let loaded = r#"{"stream":"Loaded image: a:1\n"}"#;
         assert_eq!(refusal(loaded.as_bytes()), None);
         let not_unpacked = format!(r#"{loaded}{{"stream":"{NOT_UNPACKED} a:1: no space\n"}}"#);
-        for (answer, why) in [
+        for (response, why) in [
             (r#"{"errorDetail":{"message":"no space"}}"#, "no space"),
             (r#"{"message":"no space"}"#, "no space"),
             (&not_unpacked, "no space"),
             ("", "did not confirm it"),
         ] {
-            assert!(refusal(answer.as_bytes()).unwrap().ends_with(why));
+            assert!(refusal(response.as_bytes()).unwrap().ends_with(why));
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct TaskTable {
 
 /// What this process has observed about a container.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observed {
     /// The container existed, and has not been started.
     pub(crate) never_ran: bool,
     /// The container was seen running, and the engine has been reachable since.
@@ -32,7 +32,7 @@ pub(crate) struct Seen {
     /// Its main process, if that was seen on this machine.
     pub(crate) process: Option<ContainerStatus>,
     /// Its task has ended.
-    pub(crate) is_over: bool,
+    pub(crate) is_terminated: bool,
 }
 
 /// One task.
@@ -42,12 +42,12 @@ pub(crate) struct Entry {
     container: Mutex<Option<String>>,
     /// Whether this process created the container and has not attempted to start it.
     fresh: AtomicBool,
-    seen: Mutex<Seen>,
+    observed: Mutex<Observed>,
     /// Serializes the creation and start of the container, so that an exited container is not
     /// mistaken for a new one.
-    pub(crate) gate: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) operation_lock: Arc<tokio::sync::Mutex<()>>,
     /// Counts the notifications that the container may have changed.
-    nudges: watch::Sender<u64>,
+    changes: watch::Sender<u64>,
 }
 
 impl Default for Entry {
@@ -55,9 +55,9 @@ impl Default for Entry {
         Self {
             container: Mutex::default(),
             fresh: AtomicBool::new(false),
-            seen: Mutex::default(),
-            gate: Arc::default(),
-            nudges: watch::Sender::new(0),
+            observed: Mutex::default(),
+            operation_lock: Arc::default(),
+            changes: watch::Sender::new(0),
         }
     }
 }
@@ -65,8 +65,8 @@ impl Default for Entry {
 impl Entry {
     /// Acquires the operation lock. A call that outlives its caller acquires it before it is
     /// spawned, so that the caller's next call is ordered after it.
-    pub(crate) async fn turn(&self) -> OwnedMutexGuard<()> {
-        Arc::clone(&self.gate).lock_owned().await
+    pub(crate) async fn lock_operations(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.operation_lock).lock_owned().await
     }
 
     pub(crate) fn container(&self) -> Option<String> {
@@ -77,8 +77,8 @@ impl Entry {
         *self.lock() = id;
     }
 
-    pub(crate) fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_fresh(&self) {
@@ -90,11 +90,11 @@ impl Entry {
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
-        self.nudges.subscribe()
+        self.changes.subscribe()
     }
 
-    pub(crate) fn nudge(&self) {
-        self.nudges.send_modify(|count| *count += 1);
+    pub(crate) fn notify(&self) {
+        self.changes.send_modify(|count| *count += 1);
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<String>> {
@@ -115,7 +115,7 @@ impl TaskTable {
         let entry = self.lock().remove(&task);
         if let Some(entry) = entry {
             entry.set_container(None);
-            entry.nudge();
+            entry.notify();
         }
     }
 
@@ -134,20 +134,22 @@ impl TaskTable {
     }
 
     pub(crate) fn has_ended_tasks(&self) -> bool {
-        self.lock().values().any(|entry| entry.seen().is_over)
+        self.lock()
+            .values()
+            .any(|entry| entry.observed().is_terminated)
     }
 
     /// Marks all containers as unwatched, because the engine may have restarted.
-    pub(crate) fn lose_sight(&self) {
+    pub(crate) fn mark_all_unwatched(&self) {
         for entry in self.lock().values() {
-            entry.seen().is_watched = false;
+            entry.observed().is_watched = false;
         }
     }
 
     /// Wakes the waiters of all tasks.
-    pub(crate) fn nudge_all(&self) {
+    pub(crate) fn notify_all(&self) {
         for entry in self.lock().values() {
-            entry.nudge();
+            entry.notify();
         }
     }
 

@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn parses_rfc3339() {
         for text in [
             "2026-11-21T12:46:20.123456789Z",
             "2024-02-29T23:59:59.000000000Z",
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engines_zero_and_nonsense_are_not_set() {
+    fn zero_and_invalid_timestamps_are_unset() {
         for text in [
             "0001-01-01T00:00:00Z",
             "",

@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use executor::{
-    BoxFuture, ExecError, Executor, Exit, Found, LogOptions, LogStream, Started, TaskRun,
+    BoxFuture, ExecError, Executor, Exit, FoundTask, LogOptions, LogStream, Started, TaskRun,
 };
 use types::node::NodeDescription;
 use types::{GenericResource, NodeId, TaskId};
@@ -92,7 +92,7 @@ impl Executor for ProcessExecutor {
         )))
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         Box::pin(std::future::ready(self.lifecycle.adopt(node)))
     }
 
@@ -139,7 +139,7 @@ impl Executor for ProcessExecutor {
     fn command(
         &self,
         _: TaskId,
-        _: executor::Command,
+        _: executor::ExecCommand,
     ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
         let why = "the process executor runs no commands in tasks";
         Box::pin(std::future::ready(Err(ExecError::rejected(why))))

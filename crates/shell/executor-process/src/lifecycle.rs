@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use executor::{
-    ExecError, Exit, ExitCause, Found, FoundState, LogOptions, LogStream, Started, TaskRun,
+    ExecError, Exit, ExitCause, FoundState, FoundTask, LogOptions, LogStream, Started, TaskRun,
 };
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -28,18 +28,18 @@ use types::{NodeId, TaskId, Timestamp};
 
 use crate::shim::{FAILED_LINE, NOT_RUN_CODE, STARTED_LINE};
 use crate::spec::Launch;
-use crate::task_dir::{ChildRecord, ExitRecord, Stage, TaskDir};
+use crate::task_dir::{ChildRecord, ExitRecord, Phase, TaskDir};
 
 /// The polling interval when there is no shim to wait for: before it has started, or after it was
 /// killed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a killed task may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for the exit code after all processes of the task have exited. The disk may be
 /// too full to record it.
-const UNWRITTEN_MAX: Duration = Duration::from_secs(15);
+const EXIT_RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a shim may take to start the command.
 const SHIM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub(crate) struct Lifecycle {
     dir: PathBuf,
     shim: Vec<String>,
     /// Held while a task is started, so that its shim is started once.
-    gates: Mutex<HashMap<TaskId, Arc<tokio::sync::Mutex<()>>>>,
+    start_locks: Mutex<HashMap<TaskId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Lifecycle {
@@ -60,7 +60,7 @@ impl Lifecycle {
             // The shim changes to another directory.
             dir: dir.canonicalize()?,
             shim,
-            gates: Mutex::default(),
+            start_locks: Mutex::default(),
         })
     }
 
@@ -68,13 +68,16 @@ impl Lifecycle {
         TaskDir::new(self.dir.join(task.to_string()))
     }
 
-    fn gate(&self, task: TaskId) -> Arc<tokio::sync::Mutex<()>> {
-        let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
-        gates.retain(|_, gate| Arc::strong_count(gate) > 1);
-        Arc::clone(gates.entry(task).or_default())
+    fn start_lock(&self, task: TaskId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut start_locks = self
+            .start_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        start_locks.retain(|_, start_lock| Arc::strong_count(start_lock) > 1);
+        Arc::clone(start_locks.entry(task).or_default())
     }
 
-    pub(crate) fn adopt(&self, node: NodeId) -> Result<Vec<Found>, ExecError> {
+    pub(crate) fn adopt(&self, node: NodeId) -> Result<Vec<FoundTask>, ExecError> {
         let entries = fs::read_dir(&self.dir).map_err(|error| {
             ExecError::retry(format!("cannot read {}: {error}", self.dir.display()))
         })?;
@@ -84,7 +87,7 @@ impl Lifecycle {
         let mut found = Vec::new();
         for task_id in ids {
             match self.find(task_id, &node) {
-                Ok(Some(state)) => found.push(Found { task_id, state }),
+                Ok(Some(state)) => found.push(FoundTask { task_id, state }),
                 Ok(None) => {}
                 // One damaged directory must not hide the others.
                 Err(error) => tracing::warn!(%task_id, %error, "cannot read the task's directory"),
@@ -98,15 +101,15 @@ impl Lifecycle {
         if dir.launch()?.and_then(|launch| launch.node).as_deref() != Some(node) {
             return Ok(None);
         }
-        Ok(Some(match dir.stage()? {
-            Stage::Absent => return Ok(None),
-            Stage::Prepared | Stage::Starting => FoundState::Prepared,
+        Ok(Some(match dir.phase()? {
+            Phase::Absent => return Ok(None),
+            Phase::Prepared | Phase::Starting => FoundState::Prepared,
             // `wait` reports the exit, once the shim has recorded it.
-            Stage::Running(child) | Stage::Ending(child) => {
+            Phase::Running(child) | Phase::Ending(child) => {
                 FoundState::Running(started(task, &child))
             }
-            Stage::Exited(record) => FoundState::Exited(exit(task, record)),
-            Stage::Lost(child) => FoundState::Exited(lost(task, child)),
+            Phase::Exited(record) => FoundState::Exited(exit(task, record)),
+            Phase::Lost(child) => FoundState::Exited(lost(task, child)),
         }))
     }
 
@@ -136,27 +139,27 @@ impl Lifecycle {
     }
 
     async fn start_shim(&self, task: TaskId) -> Result<Started, ExecError> {
-        let gate = self.gate(task);
-        let _one_at_a_time = gate.lock().await;
+        let start_lock = self.start_lock(task);
+        let _one_at_a_time = start_lock.lock().await;
         let dir = self.dir_of(task);
-        let is_new = stage(&dir)? == Stage::Prepared;
+        let is_new = phase(&dir)? == Phase::Prepared;
         if is_new {
             self.run_shim(&dir).await?;
         }
         let deadline = Instant::now() + SHIM_TIMEOUT;
         loop {
-            match stage(&dir)? {
-                Stage::Absent | Stage::Prepared => return Err(ExecError::NotFound(task)),
+            match phase(&dir)? {
+                Phase::Absent | Phase::Prepared => return Err(ExecError::NotFound(task)),
                 // The command has started. If it has already exited, `wait` reports that.
-                Stage::Running(child) | Stage::Ending(child) => return Ok(started(task, &child)),
-                Stage::Exited(record) if is_new => return Ok(ran(task, &record)),
-                Stage::Exited(record) => return Err(ExecError::Exited(exit(task, record))),
-                Stage::Lost(child) => return Err(ExecError::Exited(lost(task, child))),
-                Stage::Starting if Instant::now() > deadline => {
+                Phase::Running(child) | Phase::Ending(child) => return Ok(started(task, &child)),
+                Phase::Exited(record) if is_new => return Ok(ran(task, &record)),
+                Phase::Exited(record) => return Err(ExecError::Exited(exit(task, record))),
+                Phase::Lost(child) => return Err(ExecError::Exited(lost(task, child))),
+                Phase::Starting if Instant::now() > deadline => {
                     return Err(ExecError::retry("the task's shim does not get ahead"));
                 }
                 // The shim of an earlier agent is starting the command.
-                Stage::Starting => tokio::time::sleep(LOOK_INTERVAL).await,
+                Phase::Starting => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -207,30 +210,30 @@ impl Lifecycle {
         let mut was_there = None;
         let mut unwritten_since = None;
         loop {
-            match stage(&dir)? {
-                Stage::Absent => {
+            match phase(&dir)? {
+                Phase::Absent => {
                     return was_there
                         .map(|child| lost(task, child))
                         .ok_or(ExecError::NotFound(task));
                 }
-                Stage::Exited(record) => return Ok(exit(task, record)),
-                Stage::Lost(child) => {
-                    end_left_behind(task, child.as_ref());
+                Phase::Exited(record) => return Ok(exit(task, record)),
+                Phase::Lost(child) => {
+                    kill_leftovers(task, child.as_ref());
                     return Ok(lost(task, child));
                 }
                 // Only started tasks are awaited, so the record of the start was lost in a power
                 // cut.
-                Stage::Prepared => return Ok(lost(task, None)),
-                Stage::Running(child) => was_there = Some(Some(child)),
-                Stage::Ending(child) => {
+                Phase::Prepared => return Ok(lost(task, None)),
+                Phase::Running(child) => was_there = Some(Some(child)),
+                Phase::Ending(child) => {
                     let since = *unwritten_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() > UNWRITTEN_MAX {
+                    if since.elapsed() > EXIT_RECORD_TIMEOUT {
                         return Ok(unwritten(task, &dir, &child));
                     }
                 }
-                Stage::Starting => {}
+                Phase::Starting => {}
             }
-            shim_gone(&dir).await;
+            wait_for_shim(&dir).await;
         }
     }
 
@@ -271,9 +274,9 @@ impl Lifecycle {
         let _ = killpg(pid, Signal::SIGKILL);
         let ended = async {
             // Wait for the shim too, which kills the leftover processes before it exits.
-            shim_gone(&dir).await;
-            while let Ok(Stage::Running(_)) = stage(&dir) {
-                shim_gone(&dir).await;
+            wait_for_shim(&dir).await;
+            while let Ok(Phase::Running(_)) = phase(&dir) {
+                wait_for_shim(&dir).await;
             }
         };
         if tokio::time::timeout(KILL_TIMEOUT, ended).await.is_err() {
@@ -281,36 +284,36 @@ impl Lifecycle {
                 "process {pid} does not die of SIGKILL"
             )));
         }
-        if let Ok(Stage::Lost(child)) = dir.stage() {
-            end_left_behind(task, child.as_ref());
+        if let Ok(Phase::Lost(child)) = dir.phase() {
+            kill_leftovers(task, child.as_ref());
         }
         Ok(())
     }
 
     /// Waits for any start or exit in progress, and returns the command if it is running.
     async fn running(&self, task: TaskId, dir: &TaskDir) -> Result<Option<ChildRecord>, ExecError> {
-        let gate = self.gate(task);
-        let _after_start = gate.lock().await;
+        let start_lock = self.start_lock(task);
+        let _after_start = start_lock.lock().await;
         let deadline = Instant::now() + SHIM_TIMEOUT;
         loop {
-            match stage(dir)? {
-                Stage::Running(child) => return Ok(Some(child)),
-                Stage::Ending(_) => {
+            match phase(dir)? {
+                Phase::Running(child) => return Ok(Some(child)),
+                Phase::Ending(_) => {
                     // No process remains, even if the exit code is never written.
-                    let _late = tokio::time::timeout(UNWRITTEN_MAX, shim_gone(dir)).await;
+                    let _late = tokio::time::timeout(EXIT_RECORD_TIMEOUT, wait_for_shim(dir)).await;
                     return Ok(None);
                 }
-                Stage::Starting if Instant::now() < deadline => {
-                    tokio::time::sleep(LOOK_INTERVAL).await;
+                Phase::Starting if Instant::now() < deadline => {
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Stage::Starting => {
+                Phase::Starting => {
                     return Err(ExecError::retry("the task's shim does not get ahead"));
                 }
-                Stage::Lost(child) => {
-                    end_left_behind(task, child.as_ref());
+                Phase::Lost(child) => {
+                    kill_leftovers(task, child.as_ref());
                     return Ok(None);
                 }
-                Stage::Absent | Stage::Prepared | Stage::Exited(_) => return Ok(None),
+                Phase::Absent | Phase::Prepared | Phase::Exited(_) => return Ok(None),
             }
         }
     }
@@ -333,16 +336,16 @@ impl Lifecycle {
         options: LogOptions,
     ) -> Result<LogStream, ExecError> {
         let dir = self.dir_of(task);
-        match stage(&dir)? {
-            Stage::Absent => Err(ExecError::NotFound(task)),
+        match phase(&dir)? {
+            Phase::Absent => Err(ExecError::NotFound(task)),
             _ => Ok(logs::open(dir, options)),
         }
     }
 }
 
 /// Kills the leftover processes of a command whose shim was killed.
-fn end_left_behind(task: TaskId, child: Option<&ChildRecord>) {
-    for left in child.map_or_else(Vec::new, |c| c.left_behind(task)) {
+fn kill_leftovers(task: TaskId, child: Option<&ChildRecord>) {
+    for left in child.map_or_else(Vec::new, |c| c.leftovers(task)) {
         // The process may have exited already.
         let _ = kill(Pid::from_raw(left), Signal::SIGKILL);
     }
@@ -350,7 +353,7 @@ fn end_left_behind(task: TaskId, child: Option<&ChildRecord>) {
 
 /// Creates the directory of a prepared task.
 fn write_dir(dir: &TaskDir, run: &TaskRun) -> Result<(), ExecError> {
-    if stage(dir)? != Stage::Absent {
+    if phase(dir)? != Phase::Absent {
         return Ok(());
     }
     let launch = Launch::of(run)?;
@@ -371,8 +374,8 @@ fn write_dir(dir: &TaskDir, run: &TaskRun) -> Result<(), ExecError> {
     dir.write_launch(&launch).map_err(fail)
 }
 
-fn stage(dir: &TaskDir) -> Result<Stage, ExecError> {
-    dir.stage().map_err(|error| {
+fn phase(dir: &TaskDir) -> Result<Phase, ExecError> {
+    dir.phase().map_err(|error| {
         let path = dir.path().display();
         ExecError::retry(format!("cannot read the task's directory {path}: {error}"))
     })
@@ -380,14 +383,14 @@ fn stage(dir: &TaskDir) -> Result<Stage, ExecError> {
 
 /// Waits until the shim exits or is only waiting for disk space. Without a shim, waits for one
 /// polling interval.
-async fn shim_gone(dir: &TaskDir) {
+async fn wait_for_shim(dir: &TaskDir) {
     let began = Instant::now();
     if let Ok(Some(mut alive)) = held_by_shim(dir) {
         // Nothing is ever written: this returns when the last writer is gone.
         let _ = alive.read(&mut [0; 1]).await;
     }
-    if began.elapsed() < LOOK_INTERVAL {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+    if began.elapsed() < POLL_INTERVAL {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

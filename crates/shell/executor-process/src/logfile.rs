@@ -12,7 +12,7 @@ use bytes::Bytes;
 use executor::{LogChunk, Output};
 use types::Timestamp;
 
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 
 /// The maximum data size of a record, as in Docker. Longer lines are split.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024;
@@ -48,16 +48,16 @@ impl LogWriter {
 
     pub(crate) fn write(&mut self, output: Output, at: Timestamp, data: &[u8]) -> io::Result<()> {
         if self.file_bytes >= self.file_bytes_max {
-            self.mend()?;
+            self.truncate_torn_record()?;
             self.rotate()?;
         }
-        let mut record = Vec::with_capacity(HEAD_BYTES + data.len());
+        let mut record = Vec::with_capacity(HEADER_BYTES + data.len());
         let length = u32::try_from(data.len()).map_err(io::Error::other)?;
         record.extend_from_slice(&length.to_le_bytes());
         record.extend_from_slice(&[u8::from(output == Output::Stderr), 0, 0, 0]);
         record.extend_from_slice(&at.0.to_le_bytes());
         record.extend_from_slice(data);
-        self.mend()?;
+        self.truncate_torn_record()?;
         self.is_torn = true;
         self.file.write_all(&record)?;
         self.is_torn = false;
@@ -66,7 +66,7 @@ impl LogWriter {
     }
 
     /// Truncates an incomplete record, which would corrupt all records after it.
-    fn mend(&mut self) -> io::Result<()> {
+    fn truncate_torn_record(&mut self) -> io::Result<()> {
         if self.is_torn {
             self.file.set_len(self.file_bytes)?;
             self.is_torn = false;
@@ -151,7 +151,7 @@ fn read_record(file: &mut File) -> io::Result<Option<LogChunk>> {
 }
 
 fn read_whole(file: &mut File) -> io::Result<LogChunk> {
-    let mut head = [0u8; HEAD_BYTES];
+    let mut head = [0u8; HEADER_BYTES];
     file.read_exact(&mut head)?;
     let [a, b, c, d, output, _, _, _, stamp @ ..] = head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn records_read_back_in_order_and_a_reader_goes_on_where_it_stopped() {
+    fn reads_records_in_order_and_resumes() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 64, 100).unwrap();
         let mut reader = LogReader::new(dir.path().to_owned());
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_files_are_kept_and_the_newest_output_is_among_them() {
+    fn rotation_keeps_the_newest_files() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 32, 3).unwrap();
         for i in 0..50 {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_found_no_room_does_not_spoil_those_after_it() {
+    fn a_torn_record_does_not_corrupt_later_ones() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 1 << 20, 1).unwrap();
         let write = |writer: &mut LogWriter, text: &str| {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_cut_short_is_no_record_until_it_is_whole() {
+    fn ignores_a_truncated_record() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 1 << 20, 1).unwrap();
         writer
@@ -290,7 +290,7 @@ mod tests {
         for cut in 0..bytes.len() {
             fs::write(&file, &bytes[..cut]).unwrap();
             let texts = all(&mut LogReader::new(dir.path().to_owned()));
-            let expected = usize::from(cut >= HEAD_BYTES + 5);
+            let expected = usize::from(cut >= HEADER_BYTES + 5);
             assert_eq!(texts.len(), expected, "cut at {cut}");
         }
     }

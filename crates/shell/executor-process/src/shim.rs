@@ -41,7 +41,7 @@ pub(crate) const FAILED_LINE: &str = "task-shim: failed: ";
 pub(crate) const NOT_RUN_CODE: i32 = 127;
 
 /// The interval between write attempts on a full disk.
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long leftover processes may take to exit after SIGKILL.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,13 +58,13 @@ pub fn main(dir: &Path) -> ExitCode {
     match run(&task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&format!("{FAILED_LINE}{error}"));
+            report(&format!("{FAILED_LINE}{error}"));
             ExitCode::FAILURE
         }
     }
 }
 
-fn say(line: &str) {
+fn report(line: &str) {
     // The agent may have exited.
     let _ = writeln!(io::stdout(), "{line}");
 }
@@ -74,7 +74,7 @@ fn run(task: &TaskDir) -> io::Result<()> {
     // A new session detaches the shim from the agent's terminal and its signals.
     setsid()?;
     prctl::set_child_subreaper(true)?;
-    task.begin(&ProcessRef::of(std::process::id().cast_signed())?)?;
+    task.claim(&ProcessRef::of(std::process::id().cast_signed())?)?;
     // Open for reading too: opening a FIFO for writing alone waits for a reader.
     let alive = OpenOptions::new()
         .read(true)
@@ -85,28 +85,28 @@ fn run(task: &TaskDir) -> io::Result<()> {
         launch.log_file_bytes_max,
         launch.log_files_max,
     )?;
-    let (child, verdict) = spawn_stage(log)?;
+    let (child, failure) = spawn_stage(log)?;
     let pid = Pid::from_raw(child.child.id().cast_signed());
-    if verdict.is_empty() {
+    if failure.is_empty() {
         if let Err(error) = record(task, pid) {
             // A command that cannot be found again must not run.
-            end(pid);
+            kill_all(pid);
             return Err(error);
         }
-        say(STARTED_LINE);
+        report(STARTED_LINE);
     } else {
-        say(&format!("{FAILED_LINE}{verdict}"));
+        report(&format!("{FAILED_LINE}{failure}"));
     }
     let code = wait_for(pid)?;
     sweep(pid);
     child.pumps.join();
-    let code = match verdict.is_empty() {
+    let code = match failure.is_empty() {
         true => code,
         false => NOT_RUN_CODE,
     };
     let record = ExitRecord {
         code,
-        detail: verdict,
+        detail: failure,
         at_ns: clock::now().0,
         pid: pid.as_raw(),
     };
@@ -116,7 +116,7 @@ fn run(task: &TaskDir) -> io::Result<()> {
     }
     // On a full disk, close the FIFO so that the agent does not wait too. Space may be freed only
     // by removing this task's directory, which also makes the shim exit.
-    write_patiently(|| task.write_exit(&record), move || drop(alive))
+    retry_while_disk_full(|| task.write_exit(&record), move || drop(alive))
 }
 
 /// Records the command's process. Even if it has exited, it is still in `/proc`, because it has not
@@ -127,7 +127,7 @@ fn record(task: &TaskDir, pid: Pid) -> io::Result<()> {
 }
 
 /// Kills a command and its descendants.
-fn end(pid: Pid) {
+fn kill_all(pid: Pid) {
     // The command may have exited already.
     let _ = kill(pid, Signal::SIGKILL);
     let _ = wait_for(pid);
@@ -136,18 +136,18 @@ fn end(pid: Pid) {
 
 /// Retries a write while the disk is full, because an unwritten exit code is lost. Calls `on_full`
 /// before the first retry.
-fn write_patiently(
+fn retry_while_disk_full(
     mut write: impl FnMut() -> io::Result<()>,
-    let_go: impl FnOnce(),
+    on_full: impl FnOnce(),
 ) -> io::Result<()> {
-    let mut let_go = Some(let_go);
+    let mut on_full = Some(on_full);
     loop {
         match write() {
             Err(error) if is_full(&error) => {
-                if let Some(let_go) = let_go.take() {
-                    let_go();
+                if let Some(on_full) = on_full.take() {
+                    on_full();
                 }
-                thread::sleep(ROOM_INTERVAL);
+                thread::sleep(DISK_FULL_RETRY_DELAY);
             }
             done => return done,
         }
@@ -177,9 +177,9 @@ fn spawn_stage(log: LogWriter) -> io::Result<(Running, String)> {
         .stderr(Stdio::piped())
         .spawn()?;
     let pumps = pump::Pumps::start(child.stdout.take(), child.stderr.take(), log);
-    let mut verdict = String::new();
-    ours.read_to_string(&mut verdict)?;
-    Ok((Running { child, pumps }, verdict))
+    let mut failure = String::new();
+    ours.read_to_string(&mut failure)?;
+    Ok((Running { child, pumps }, failure))
 }
 
 /// Waits for the command to exit, and reaps orphans meanwhile.
@@ -205,7 +205,7 @@ fn sweep(command: Pid) {
     thread::spawn(move || {
         let _alive = alive;
         loop {
-            for pid in left_behind(command) {
+            for pid in leftovers(command) {
                 // The process may have exited already.
                 let _ = kill(pid, Signal::SIGKILL);
             }
@@ -219,7 +219,7 @@ fn sweep(command: Pid) {
 }
 
 /// Processes of the command's session, and orphans that became the shim's children.
-fn left_behind(command: Pid) -> Vec<Pid> {
+fn leftovers(command: Pid) -> Vec<Pid> {
     let own = std::process::id().cast_signed();
     let left = processes(|stat| stat.session == command.as_raw() || stat.parent == own);
     left.into_iter().map(Pid::from_raw).collect()

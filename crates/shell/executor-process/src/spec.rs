@@ -70,7 +70,7 @@ impl Launch {
     /// [`ExecError::Rejected`] if a host process does not support a setting.
     pub(crate) fn of(run: &TaskRun) -> Result<Self, ExecError> {
         let spec = executor::expand(run)?;
-        refuse_what_needs_a_container(run, &spec)?;
+        reject_container_settings(run, &spec)?;
         let argv: Vec<_> = spec.command.iter().chain(&spec.args).cloned().collect();
         let identity = user::resolve(&spec.user, &spec.groups)?;
         let mut env = environment(&spec, identity.as_ref())?;
@@ -111,7 +111,7 @@ impl Launch {
     }
 
     /// Applies the settings to the current process, in the shim's second stage.
-    pub(crate) fn take_on(&self) -> Result<(), String> {
+    pub(crate) fn apply(&self) -> Result<(), String> {
         let fail = |what: &str, error: io::Error| format!("cannot set {what}: {error}");
         setsid().map_err(|e| fail("the session", e.into()))?;
         for (name, soft, hard) in &self.ulimits {
@@ -182,7 +182,7 @@ fn container_needs(spec: &ContainerSpec) -> impl Iterator<Item = (&'static str, 
     .into_iter()
 }
 
-fn refuse_what_needs_a_container(run: &TaskRun, spec: &ContainerSpec) -> Result<(), ExecError> {
+fn reject_container_settings(run: &TaskRun, spec: &ContainerSpec) -> Result<(), ExecError> {
     let task = run.task.spec();
     let limits = task.resources.limits.as_ref();
     let has_ports = |ports: Option<&[_]>| ports.is_some_and(|ports: &[_]| !ports.is_empty());
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_container_is_refused_by_name() {
+    fn rejects_settings_that_need_a_container() {
         let port = |spec: &mut ServiceSpec| {
             spec.endpoint = Some(EndpointSpec {
                 ports: vec![PortConfig::default()],

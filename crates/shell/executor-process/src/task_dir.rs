@@ -110,7 +110,7 @@ impl ChildRecord {
     /// Returns the remaining processes of the command's session. The kernel may reuse the ID of an
     /// empty session, so at least one process must have the task's ID in its environment. Not all
     /// do, because some programs overwrite their environment with a title.
-    pub(crate) fn left_behind(&self, task: TaskId) -> Vec<i32> {
+    pub(crate) fn leftovers(&self, task: TaskId) -> Vec<i32> {
         let mark = format!("{TASK_ENV}={task}");
         let is_marked = |pid: &i32| {
             let env = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
@@ -140,7 +140,7 @@ pub(crate) struct ExitRecord {
 
 /// The lifecycle phase of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum Phase {
     /// The task does not exist.
     Absent,
     /// Can be started.
@@ -202,7 +202,7 @@ impl TaskDir {
     /// # Errors
     ///
     /// If another shim has ever claimed it.
-    pub(crate) fn begin(&self, shim: &ProcessRef) -> io::Result<()> {
+    pub(crate) fn claim(&self, shim: &ProcessRef) -> io::Result<()> {
         let scratch = self.scratch("begun.json");
         write_synced(&scratch, shim)?;
         let taken = fs::hard_link(&scratch, self.path.join("begun.json"));
@@ -210,35 +210,35 @@ impl TaskDir {
         taken
     }
 
-    pub(crate) fn stage(&self) -> io::Result<Stage> {
-        let stage = self.stage_once()?;
-        if !matches!(stage, Stage::Lost(_)) {
-            return Ok(stage);
+    pub(crate) fn phase(&self) -> io::Result<Phase> {
+        let phase = self.read_phase()?;
+        if !matches!(phase, Phase::Lost(_)) {
+            return Ok(phase);
         }
         // The shim may have recorded the exit and terminated between two of the reads above.
         match self.read("exit.json")? {
-            Some(exit) => Ok(Stage::Exited(exit)),
-            None => Ok(stage),
+            Some(exit) => Ok(Phase::Exited(exit)),
+            None => Ok(phase),
         }
     }
 
-    fn stage_once(&self) -> io::Result<Stage> {
+    fn read_phase(&self) -> io::Result<Phase> {
         if let Some(exit) = self.read("exit.json")? {
-            return Ok(Stage::Exited(exit));
+            return Ok(Phase::Exited(exit));
         }
         let Some(shim) = self.read::<ProcessRef>("begun.json")? else {
             let is_prepared = self.path.join("launch.json").exists();
             return Ok(if is_prepared {
-                Stage::Prepared
+                Phase::Prepared
             } else {
-                Stage::Absent
+                Phase::Absent
             });
         };
         match self.read::<ChildRecord>("child.json")? {
-            Some(child) if child.process.is_alive() => Ok(Stage::Running(child)),
-            child if !shim.is_alive() => Ok(Stage::Lost(child)),
-            Some(child) => Ok(Stage::Ending(child)),
-            None => Ok(Stage::Starting),
+            Some(child) if child.process.is_alive() => Ok(Phase::Running(child)),
+            child if !shim.is_alive() => Ok(Phase::Lost(child)),
+            Some(child) => Ok(Phase::Ending(child)),
+            None => Ok(Phase::Starting),
         }
     }
 
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_known_by_more_than_its_number() {
+    fn detects_a_reused_process_id() {
         let me = ProcessRef::of(std::process::id().cast_signed()).unwrap();
         assert!(me.is_alive());
         let earlier = ProcessRef {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_has_the_number_of_a_lost_command_by_now_is_left_alone() {
+    fn ignores_a_reused_session_id() {
         let (ours, other) = (TaskId::from_u128(1).unwrap(), TaskId::from_u128(2).unwrap());
         let mut leader = std::process::Command::new("setsid")
             .args(["sleep", "1000"])
@@ -313,33 +313,33 @@ mod tests {
         // The child becomes a session leader and then calls `exec`, during which it has no
         // environment. So keep the first matching result.
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
-        let mut left = child.left_behind(ours);
+        let mut left = child.leftovers(ours);
         while left != [pid] && std::time::Instant::now() < deadline {
             std::thread::yield_now();
-            left = child.left_behind(ours);
+            left = child.leftovers(ours);
         }
-        let found = (left, child.left_behind(other));
+        let found = (left, child.leftovers(other));
         leader.kill().unwrap();
         leader.wait().unwrap();
         assert_eq!(found, (vec![pid], vec![]));
     }
 
     #[test]
-    fn a_task_is_taken_once() {
+    fn a_task_is_claimed_once() {
         let dir = tempfile::tempdir().unwrap();
         let task = TaskDir::new(dir.path());
-        assert_eq!(task.stage().unwrap(), Stage::Absent);
+        assert_eq!(task.phase().unwrap(), Phase::Absent);
         let shim = ProcessRef::of(std::process::id().cast_signed()).unwrap();
-        task.begin(&shim).unwrap();
+        task.claim(&shim).unwrap();
         assert_eq!(
-            task.begin(&shim).unwrap_err().kind(),
+            task.claim(&shim).unwrap_err().kind(),
             io::ErrorKind::AlreadyExists
         );
-        assert_eq!(task.stage().unwrap(), Stage::Starting);
+        assert_eq!(task.phase().unwrap(), Phase::Starting);
     }
 
     #[test]
-    fn a_shim_that_died_without_a_word_leaves_a_lost_task() {
+    fn a_dead_shim_without_an_exit_record_means_a_lost_task() {
         let dir = tempfile::tempdir().unwrap();
         let task = TaskDir::new(dir.path());
         let dead = ProcessRef {
@@ -347,7 +347,7 @@ mod tests {
             start_ticks: u64::MAX,
             boot_id: String::new(),
         };
-        task.begin(&dead).unwrap();
-        assert_eq!(task.stage().unwrap(), Stage::Lost(None));
+        task.claim(&dead).unwrap();
+        assert_eq!(task.phase().unwrap(), Phase::Lost(None));
     }
 }

@@ -138,7 +138,7 @@ impl Subject for Node {
 }
 
 #[tokio::test]
-async fn it_keeps_the_rules_of_every_executor() {
+async fn passes_the_conformance_suite() {
     conformance::check(&Node::new()).await;
 }
 
@@ -290,7 +290,7 @@ async fn the_end_of_a_command_whose_shim_was_killed_is_noticed() {
 }
 
 #[tokio::test]
-async fn what_a_command_left_behind_ends_although_its_shim_was_killed() {
+async fn kills_leftover_processes_without_a_shim() {
     let node = Node::new();
     let executor = node.open();
     let (left, end) = (node.dir.path().join("left"), node.dir.path().join("end"));
@@ -328,7 +328,7 @@ async fn a_command_that_cannot_be_run_says_why() {
 }
 
 #[tokio::test]
-async fn a_command_that_cannot_be_written_down_does_not_run() {
+async fn kills_a_command_that_cannot_be_recorded() {
     let node = Node::new();
     let executor = node.open();
     let mark = node.dir.path().join("ran");
@@ -376,7 +376,7 @@ async fn a_task_that_ended_on_a_full_disk_is_known_to_have_ended_and_can_be_remo
 }
 
 #[tokio::test]
-async fn a_command_gets_nothing_that_the_agents_starter_had_open() {
+async fn a_command_inherits_no_file_descriptors() {
     let node = Node::new();
     let executor = node.open();
     let path = node.dir.path().join("lock");

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use executor::{
-    Command, CommandInput, CommandOutput, ExecError, Exit, ExitCause, Found, FoundState, LogChunk,
-    LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
+    CommandInput, CommandOutput, ExecCommand, ExecError, Exit, ExitCause, FoundState, FoundTask,
+    LogChunk, LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -175,14 +175,14 @@ impl SimEngine {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn found(&self, node: NodeId) -> Vec<Found> {
+    pub(crate) fn found(&self, node: NodeId) -> Vec<FoundTask> {
         let now = Instant::now();
         let tasks = self.lock();
         let ours = tasks
             .by_id
             .iter()
             .filter(|(_, record)| record.node == Some(node));
-        ours.map(|(id, record)| Found {
+        ours.map(|(id, record)| FoundTask {
             task_id: *id,
             state: match record.phase(*id, now) {
                 Phase::Prepared | Phase::Starting(_) => FoundState::Prepared,
@@ -222,7 +222,7 @@ impl SimEngine {
         self.begin(id)?;
         loop {
             let now = Instant::now();
-            let (phase, changed) = self.look(id, now)?;
+            let (phase, changed) = self.observe(id, now)?;
             let changed = changed.notified();
             match phase {
                 Phase::Running(started, _) => return Ok(started),
@@ -278,7 +278,7 @@ impl SimEngine {
         Ok(())
     }
 
-    fn look(&self, id: TaskId, now: Instant) -> Result<(Phase, Arc<Notify>), ExecError> {
+    fn observe(&self, id: TaskId, now: Instant) -> Result<(Phase, Arc<Notify>), ExecError> {
         let tasks = self.lock();
         let record = tasks.by_id.get(&id).ok_or(ExecError::NotFound(id))?;
         Ok((record.phase(id, now), Arc::clone(&record.changed)))
@@ -287,7 +287,7 @@ impl SimEngine {
     pub(crate) async fn wait(&self, id: TaskId) -> Result<Exit, ExecError> {
         let mut known = None;
         loop {
-            let (phase, changed) = match self.look(id, Instant::now()) {
+            let (phase, changed) = match self.observe(id, Instant::now()) {
                 Ok(seen) => seen,
                 Err(error) => return known.map(lost).ok_or(error),
             };
@@ -295,7 +295,7 @@ impl SimEngine {
             tokio::pin!(changed);
             changed.as_mut().enable();
             // The exit time may have changed before the waiter was registered, so read it again.
-            let end = match self.look(id, Instant::now()) {
+            let end = match self.observe(id, Instant::now()) {
                 Ok((Phase::Ended(exit), _)) => return Ok(exit),
                 Ok((Phase::Running(_, end), _)) => end,
                 Ok((Phase::Starting(at), _)) => Some(at),
@@ -353,24 +353,24 @@ impl SimEngine {
     pub(crate) fn command(
         &self,
         id: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> Result<RunningCommand, ExecError> {
         if self.lock().by_id.get(&id).is_none_or(|r| r.run.is_none()) {
             return Err(ExecError::NotFound(id));
         }
         let (running, mut link) = RunningCommand::channel();
         tokio::spawn(async move {
-            let code = match &command.words[..] {
+            let code = match &command.args[..] {
                 [exit, code] if exit == "exit" => code.parse().unwrap_or_default(),
                 _ => 0,
             };
-            let mut next = Some(CommandInput::Data((command.words.join(" ") + "\n").into()));
+            let mut next = Some(CommandInput::Data((command.args.join(" ") + "\n").into()));
             while let Some(CommandInput::Data(data)) = next {
-                for said in [
+                for message in [
                     CommandOutput::Data(Output::Stdout, data),
-                    CommandOutput::Taken,
+                    CommandOutput::InputAck,
                 ] {
-                    if link.output.send(Ok(said)).await.is_err() {
+                    if link.output.send(Ok(message)).await.is_err() {
                         return;
                     }
                 }
@@ -379,7 +379,7 @@ impl SimEngine {
                     false => None,
                 };
             }
-            let _nobody_reads = link.output.send(Ok(CommandOutput::Exit(code))).await;
+            let _receiver_dropped = link.output.send(Ok(CommandOutput::Exit(code))).await;
         });
         Ok(running)
     }

@@ -13,8 +13,8 @@ mod script;
 use std::sync::Arc;
 
 use executor::{
-    BoxFuture, Command, ExecError, Executor, Exit, Found, LogOptions, LogStream, RunningCommand,
-    Started, TaskRun,
+    BoxFuture, ExecCommand, ExecError, Executor, Exit, FoundTask, LogOptions, LogStream,
+    RunningCommand, Started, TaskRun,
 };
 use run_options::{EngineFacts, Offer};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
@@ -126,7 +126,7 @@ impl Executor for SimExecutor {
         Box::pin(std::future::ready(Ok(description)))
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         Box::pin(std::future::ready(Ok(self.engine.found(node))))
     }
 
@@ -186,7 +186,7 @@ impl Executor for SimExecutor {
     fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(std::future::ready(self.engine.command(task, command)))
     }

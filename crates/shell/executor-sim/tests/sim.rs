@@ -58,7 +58,7 @@ fn run(node: NodeId, labels: &[(&str, &str)]) -> TaskRun {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_keeps_the_rules_of_every_executor() {
+async fn passes_the_conformance_suite() {
     let subject = Sim {
         engine: Arc::new(SimEngine::new(SimConfig::default())),
         node: testing::node_id(),
@@ -67,7 +67,7 @@ async fn it_keeps_the_rules_of_every_executor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_takes_the_times_its_labels_say() {
+async fn labels_set_the_delays_of_a_task() {
     let executor = SimExecutor::new(SimConfig::default());
     let labels = [
         ("sim.prepare-delay-ms", "100"),
@@ -117,7 +117,7 @@ async fn the_failure_rate_follows_from_the_seed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_power_cut_ends_everything_and_says_it_was_lost() {
+async fn a_power_cut_loses_all_tasks() {
     let executor = SimExecutor::new(SimConfig::default());
     let node = testing::node_id();
     let runs: Vec<_> = (0..10_000).map(|_| run(node, &[])).collect();

@@ -7,19 +7,21 @@ use crate::error::ExecError;
 use crate::log::Output;
 
 /// The flow control window: the maximum number of input chunks that are not yet acknowledged.
+// RENAME: INPUT_CHUNKS_MAX
 pub const INPUT_PIECES_MAX: usize = 16;
 
 /// The maximum size of a chunk of a request or response. It makes the window a memory limit.
+// RENAME: CHUNK_BYTES_MAX
 pub const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The queue length in each direction. Input never fills it, and a slow reader blocks the command.
-const QUEUE_PIECES_MAX: usize = 2 * INPUT_PIECES_MAX;
+const QUEUE_CHUNKS_MAX: usize = 2 * INPUT_PIECES_MAX;
 
 /// A command to run in a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Command {
+pub struct ExecCommand {
     /// The program and its arguments.
-    pub words: Vec<String>,
+    pub args: Vec<String>,
     /// Environment variables as `KEY=VALUE`, in addition to those of the task.
     pub env: Vec<String>,
     /// The user; empty for the task's user.
@@ -56,11 +58,11 @@ pub enum CommandInput {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandOutput {
     /// The status and headers of the engine's response to a forwarded request.
-    Answer(u16, Vec<(String, String)>),
+    Response(u16, Vec<(String, String)>),
     /// A chunk of output. With a terminal, all output is standard output.
     Data(Output, Bytes),
     /// Acknowledges one chunk of input.
-    Taken,
+    InputAck,
     /// The exit code. This is the last message.
     Exit(i32),
 }
@@ -76,7 +78,7 @@ pub struct RunningCommand {
 
 /// The executor's side of a [`RunningCommand`].
 #[derive(Debug)]
-pub struct CommandLink {
+pub struct CommandChannels {
     /// Messages to the command. The command must be terminated when this closes.
     pub input: mpsc::Receiver<CommandInput>,
     /// Messages from the command.
@@ -85,13 +87,13 @@ pub struct CommandLink {
 
 impl RunningCommand {
     /// Creates the caller's side and the executor's side of a command.
-    pub fn channel() -> (Self, CommandLink) {
-        let (input, told) = mpsc::channel(QUEUE_PIECES_MAX);
-        let (said, output) = mpsc::channel(QUEUE_PIECES_MAX);
-        let link = CommandLink {
-            input: told,
-            output: said,
+    pub fn channel() -> (Self, CommandChannels) {
+        let (input, input_rx) = mpsc::channel(QUEUE_CHUNKS_MAX);
+        let (output_tx, output) = mpsc::channel(QUEUE_CHUNKS_MAX);
+        let channels = CommandChannels {
+            input: input_rx,
+            output: output_tx,
         };
-        (Self { input, output }, link)
+        (Self { input, output }, channels)
     }
 }

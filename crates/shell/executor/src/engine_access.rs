@@ -33,7 +33,7 @@ pub trait EngineAccess: Send + Sync {
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;
 
     /// Sets the client that allocates network attachments, replacing the previous one.
-    fn attach_through(&self, managers: Arc<dyn Attacher>);
+    fn set_attacher(&self, managers: Arc<dyn Attacher>);
 }
 
 /// Allocates network attachments on the managers, over one session. All calls are idempotent, and

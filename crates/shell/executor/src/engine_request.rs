@@ -3,7 +3,7 @@
 use crate::error::ExecError;
 
 /// The allowed operations on a task's container. None creates, renames or removes a container.
-const OF_CONTAINER: [(&str, &str); 4] = [
+const CONTAINER_OPERATIONS: [(&str, &str); 4] = [
     ("GET", "archive changes export json logs stats top"),
     ("HEAD", "archive"),
     ("PUT", "archive"),
@@ -14,7 +14,7 @@ const OF_CONTAINER: [(&str, &str); 4] = [
 ];
 
 /// The allowed operations on an exec instance.
-const OF_EXEC: [(&str, &str); 2] = [("GET", "json"), ("POST", "resize start")];
+const EXEC_OPERATIONS: [(&str, &str); 2] = [("GET", "json"), ("POST", "resize start")];
 
 /// Length of the id of a container.
 const ID_LEN: usize = 64;
@@ -40,12 +40,13 @@ pub struct EngineRequest {
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.
+// RENAME: check_container_request
 pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, ExecError> {
     let is_id = |id: &str| !id.is_empty() && id.bytes().all(|b| b.is_ascii_hexdigit());
     let exec = operation.strip_prefix("exec/");
     let (table, id, word) = match exec.and_then(|rest| rest.split_once('/')) {
-        Some((id, word)) if is_id(id) => (&OF_EXEC[..], Some(id), word),
-        _ => (&OF_CONTAINER[..], None, operation),
+        Some((id, word)) if is_id(id) => (&EXEC_OPERATIONS[..], Some(id), word),
+        _ => (&CONTAINER_OPERATIONS[..], None, operation),
     };
     let has = |(of, words): &(&str, &str)| *of == method && words.split(' ').any(|w| w == word);
     match table.iter().any(has) {
@@ -60,11 +61,12 @@ pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, 
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.
+// RENAME: check_node_request
 pub fn offered_by_node(method: &str, path: &str) -> Result<(), ExecError> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.:@-".contains(&b);
     let is_name = |part: &&str| !matches!(*part, "" | "." | "..") && part.bytes().all(is_plain);
     let parts: Vec<_> = path.split('/').collect();
-    let is_offered = match (method, &parts[..]) {
+    let is_allowed = match (method, &parts[..]) {
         _ if !parts.iter().all(is_name) => false,
         (_, ["exec", ..]) => offered(method, path).is_ok(),
         (_, ["containers", id, rest @ ..]) if id.len() == ID_LEN => match (method, rest) {
@@ -81,7 +83,7 @@ pub fn offered_by_node(method: &str, path: &str) -> Result<(), ExecError> {
         _ => false,
     };
     let refusal = || ExecError::Rejected(format!("{method} /{path} is not offered by other nodes"));
-    is_offered.then_some(()).ok_or_else(refusal)
+    is_allowed.then_some(()).ok_or_else(refusal)
 }
 
 #[cfg(test)]
@@ -89,9 +91,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_offers_what_standalone_containers_need_and_no_more() {
+    fn allows_only_the_node_requests_of_standalone_containers() {
         let container = format!("containers/{}", "a".repeat(ID_LEN));
-        for (method, path, is_offered) in [
+        for (method, path, is_allowed) in [
             ("DELETE", &*container, true),
             ("POST", &format!("{container}/start"), true),
             ("GET", "images/example.org:5000/a/b:1/json", true),
@@ -102,12 +104,12 @@ mod tests {
             ("DELETE", "images/%2e%2e/networks/a", false),
             ("DELETE", "volumes/a?b", false),
         ] {
-            assert_eq!(offered_by_node(method, path).is_ok(), is_offered, "{path}");
+            assert_eq!(offered_by_node(method, path).is_ok(), is_allowed, "{path}");
         }
     }
 
     #[test]
-    fn no_operation_leads_away_from_the_container() {
+    fn rejects_operations_outside_the_container() {
         assert_eq!(offered("POST", "exec"), Ok(None));
         assert_eq!(offered("POST", "exec/0a/start"), Ok(Some("0a")));
         for (method, operation) in [

@@ -21,11 +21,11 @@ macro_rules! without_engine {
             Box::pin(std::future::pending())
         }
 
-        fn take_down(&self) -> $crate::BoxFuture<'_, Result<(), $crate::ExecError>> {
+        fn tear_down(&self) -> $crate::BoxFuture<'_, Result<(), $crate::ExecError>> {
             Box::pin(std::future::ready(Ok(())))
         }
 
-        fn fetch_images_from(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
+        fn set_image_source(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
 
         fn fetch_image<'a>(
             &'a self,

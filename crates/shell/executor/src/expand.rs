@@ -8,7 +8,7 @@ use types::resources::GenericResource;
 
 use crate::error::ExecError;
 use crate::task_run::TaskRun;
-use crate::template::{expand_text, facts_of};
+use crate::template::{context_of, expand_text};
 
 /// Returns the container spec with the templates in its host name, environment and mounts expanded.
 /// `DOCKER_RESOURCE_<KIND>` is set for each kind of generic resource that the task has.
@@ -18,7 +18,7 @@ use crate::template::{expand_text, facts_of};
 /// [`ExecError::Rejected`] if the task is not a container, or a template is invalid.
 pub fn expand(run: &TaskRun) -> Result<ContainerSpec, ExecError> {
     let mut spec = run.container()?.clone();
-    let facts = facts_of(run);
+    let facts = context_of(run);
     let expand = |what: &str, text: &mut String| -> Result<(), ExecError> {
         *text = expand_text(text, &facts)
             .map_err(|error| ExecError::rejected(format!("{what} {text:?}: {error}")))?;

@@ -20,7 +20,7 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn system_labels_win_over_those_of_the_task_and_those_over_the_specs() {
+    fn system_labels_override_task_labels_which_override_spec_labels() {
         let mut task = testing::task("web", |spec| {
             spec.labels.insert("a".into(), "spec".into());
             spec.labels.insert("b".into(), "spec".into());

@@ -42,7 +42,7 @@ use types::node::NodeDescription;
 use types::{ContainerSpec, NodeId, TaskId};
 
 pub use command::{
-    Command, CommandInput, CommandLink, CommandOutput, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
+    CommandChannels, CommandInput, CommandOutput, ExecCommand, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
     RunningCommand, TerminalSize,
 };
 pub use engine_access::{Attacher, EngineAccess, EngineProxy, HttpBody};
@@ -56,7 +56,7 @@ pub use labels::{
 };
 pub use log::{LOG_QUEUE_CHUNKS_MAX, LogChunk, LogOptions, LogSender, LogStream, Output};
 pub use signal::{SignalError, parse_signal};
-pub use status::{Exit, ExitCause, Found, FoundState, ResolvedImage, Started, TaskContainer};
+pub use status::{Exit, ExitCause, FoundState, FoundTask, ResolvedImage, Started, TaskContainer};
 pub use task_run::{FileKind, NodeFacts, TaskFile, TaskObjects, TaskRun};
 pub use volumes::{Volume, VolumeStorage, VolumeUser, Volumes};
 
@@ -84,7 +84,7 @@ pub trait Executor: Send + Sync + 'static {
     ///
     /// The agent calls this once at startup. It keeps the tasks that are assigned to the node, and
     /// removes the others.
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>>;
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>>;
 
     /// Gets the image and creates the container and its files, so that [`Executor::start`] is
     /// quick.
@@ -193,7 +193,7 @@ pub trait Executor: Send + Sync + 'static {
     fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>>;
 
     /// Resolves an image reference to its current digest in the registry. Returns `None` if the
@@ -217,10 +217,10 @@ pub trait Executor: Send + Sync + 'static {
     /// # Errors
     ///
     /// If something could not be removed. Everything else is still removed.
-    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>>;
+    fn tear_down(&self) -> BoxFuture<'_, Result<(), ExecError>>;
 
     /// Sets the source of the images that the managers store.
-    fn fetch_images_from(&self, managers: Arc<dyn ImageSource>);
+    fn set_image_source(&self, managers: Arc<dyn ImageSource>);
 
     /// Pulls the image of a spec if necessary, for a task that this node is about to get.
     ///

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_numbers_and_real_time_signals_read() {
+    fn parses_names_numbers_and_real_time_signals() {
         for (text, number) in [
             ("SIGTERM", 15),
             ("term", 15),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_signal_is_refused() {
+    fn rejects_invalid_signals() {
         for text in [
             "", "0", "65", "-1", "SIGNOPE", "RTMIN+99", "RTMIN-1", "RTMAX+1", "RTMIN+",
         ] {

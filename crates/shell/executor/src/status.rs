@@ -97,7 +97,7 @@ pub enum ExitCause {
 
 /// A task that existed on the node before the agent started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct FoundTask {
     /// The task.
     pub task_id: TaskId,
     /// Its state.

@@ -206,7 +206,7 @@ fn expand_payload(
     let refuse = |why: String| ExecError::rejected(format!("{kind} {:?}: {why}", file.name));
     let text = std::str::from_utf8(file.content.expose())
         .map_err(|_| refuse("its template is not UTF-8 text".to_owned()))?;
-    let facts = template::facts_of(run);
+    let facts = template::context_of(run);
     let result = template::expand_payload(text, &facts, source)
         .map_err(|error| refuse(error.to_string()))?;
     if result.len() > bytes_max {

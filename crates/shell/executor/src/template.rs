@@ -6,7 +6,7 @@ pub use ::template::spec::{TemplateContext, TemplateError, expand_payload, expan
 use crate::task_run::{FileKind, TaskFile, TaskRun};
 
 /// Returns the `.Service`, `.Node` and `.Task` values of a task.
-pub fn facts_of(run: &TaskRun) -> TemplateContext {
+pub fn context_of(run: &TaskRun) -> TemplateContext {
     let node = run.node.id.or(run.task.node_id);
     TemplateContext::of(&run.task, node, &run.node.hostname, &run.node.platform)
 }

@@ -15,8 +15,8 @@ pub(crate) struct Call {
     pub(crate) body: Value,
 }
 
-pub(crate) enum Answer {
-    /// A status and a body; `null` is no body.
+pub(crate) enum Reply {
+    /// A status and a body. A `null` body is omitted.
     Json(u16, Value),
     /// A line for each value, until the sender is dropped.
     Stream(mpsc::UnboundedReceiver<Value>),
@@ -37,12 +37,12 @@ impl Call {
     }
 }
 
-pub(crate) fn error(status: u16, message: &str) -> Answer {
-    Answer::Json(status, json!({"message": message}))
+pub(crate) fn error(status: u16, message: &str) -> Reply {
+    Reply::Json(status, json!({"message": message}))
 }
 
-pub(crate) fn answer(model: &mut Model, call: &Call) -> Answer {
-    let ok = |body| Answer::Json(200, body);
+pub(crate) fn handle(model: &mut Model, call: &Call) -> Reply {
+    let ok = |body| Reply::Json(200, body);
     match call.line.split('/').collect::<Vec<_>>()[..] {
         ["GET " | "HEAD ", "_ping"] => ok(Value::Null),
         ["GET ", "version"] => ok(json!({"Version": "20.10.24", "ApiVersion": "1.41"})),
@@ -57,7 +57,7 @@ pub(crate) fn answer(model: &mut Model, call: &Call) -> Answer {
         ["GET ", "events"] => {
             let (sender, events) = mpsc::unbounded_channel();
             model.listeners.push(sender);
-            Answer::Stream(events)
+            Reply::Stream(events)
         }
         ["GET ", "containers", "json"] => ok(list(model, call)),
         ["POST ", "containers", "create"] => create(model, call),
@@ -67,7 +67,7 @@ pub(crate) fn answer(model: &mut Model, call: &Call) -> Answer {
     }
 }
 
-fn unsupported(call: &Call) -> Answer {
+fn unsupported(call: &Call) -> Reply {
     error(501, &format!("the fake engine has no {}", call.line))
 }
 
@@ -87,7 +87,7 @@ fn list(model: &Model, call: &Call) -> Value {
     selected.map(Container::row).collect()
 }
 
-fn name_conflict(model: &mut Model, name: &str) -> Option<Answer> {
+fn name_conflict(model: &mut Model, name: &str) -> Option<Reply> {
     let owner = &model.find(name)?.id;
     let message = format!(
         "Conflict. The container name \"/{name}\" is already in use by container \"{owner}\"."
@@ -95,7 +95,7 @@ fn name_conflict(model: &mut Model, name: &str) -> Option<Answer> {
     Some(error(409, &message))
 }
 
-fn create(model: &mut Model, call: &Call) -> Answer {
+fn create(model: &mut Model, call: &Call) -> Reply {
     let name = call.parameter("name");
     if let Some(conflict) = name_conflict(model, name) {
         return conflict;
@@ -109,21 +109,21 @@ fn create(model: &mut Model, call: &Call) -> Answer {
         labels: call.body["Labels"].as_object().cloned().unwrap_or_default(),
         ..Container::default()
     });
-    Answer::Json(201, json!({"Id": id, "Warnings": []}))
+    Reply::Json(201, json!({"Id": id, "Warnings": []}))
 }
 
-fn operate(model: &mut Model, call: &Call, reference: &str, operation: &str) -> Answer {
+fn operate(model: &mut Model, call: &Call, reference: &str, operation: &str) -> Reply {
     let conflict = name_conflict(model, call.parameter("name"));
     let Some(container) = model.find(reference) else {
         return error(404, &format!("No such container: {reference}"));
     };
     let (id, labels) = (container.id.clone(), container.labels.clone().into());
     let action = match (operation, conflict) {
-        ("json", _) => return Answer::Json(200, container.inspection()),
+        ("json", _) => return Reply::Json(200, container.inspection()),
         ("wait", _) if call.parameter("condition") == "removed" => {
             let (sender, removal) = mpsc::unbounded_channel();
             model.waiters.push((id, sender));
-            return Answer::Stream(removal);
+            return Reply::Stream(removal);
         }
         ("rename", Some(conflict)) => return conflict,
         ("rename", None) => {
@@ -144,5 +144,5 @@ fn operate(model: &mut Model, call: &Call, reference: &str, operation: &str) -> 
         _ => return unsupported(call),
     };
     model.publish("container", action, &id, &labels);
-    Answer::Json(204, Value::Null)
+    Reply::Json(204, Value::Null)
 }

@@ -98,12 +98,14 @@ impl FakeEngine {
     }
 
     /// Executes the next matching request, and closes its connection without a response.
+    // RENAME: lose_response
     pub fn lose_answer(&self, request: &'static str) {
-        self.shared.inject(request, Fault::LoseAnswer);
+        self.shared.inject(request, Fault::LoseResponse);
     }
 
     /// Executes the next matching request, and delays its response. The test can then make the
     /// response stale.
+    // RENAME: hold_response
     pub fn hold_answer(&self, request: &'static str) -> Hold {
         let ((arrived, reached), (release, released)) = (mpsc::channel(), oneshot::channel());
         self.shared.inject(request, Fault::Hold(arrived, released));

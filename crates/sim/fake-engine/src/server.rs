@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use crate::DEADLINE;
-use crate::api::{self, Answer, Call};
+use crate::api::{self, Call, Reply};
 use crate::model::Model;
 
 /// What happens to one request. The methods of [`crate::FakeEngine`] describe each.
@@ -26,7 +26,7 @@ use crate::model::Model;
 pub(crate) enum Fault {
     Refuse(u16, &'static str),
     LoseRequest,
-    LoseAnswer,
+    LoseResponse,
     /// Signals the arrival, then waits for the release.
     Hold(mpsc::Sender<()>, oneshot::Receiver<()>),
 }
@@ -97,23 +97,23 @@ async fn serve(
     request: Request<Incoming>,
 ) -> io::Result<Response<BoxBody<Bytes, Infallible>>> {
     let call = read(request).await?;
-    let carry_out = || shared.with(|model| api::answer(model, &call));
-    let answer = match shared.take_fault(&call.line) {
-        None => carry_out(),
+    let execute = || shared.with(|model| api::handle(model, &call));
+    let reply = match shared.take_fault(&call.line) {
+        None => execute(),
         Some(Fault::Refuse(status, message)) => api::error(status, message),
         Some(Fault::LoseRequest) => return Err(io::Error::other("the request is lost")),
-        Some(Fault::LoseAnswer) => {
-            carry_out();
+        Some(Fault::LoseResponse) => {
+            execute();
             return Err(io::Error::other("the answer is lost"));
         }
         Some(Fault::Hold(arrived, released)) => {
-            let answer = carry_out();
+            let reply = execute();
             let _test_may_not_wait = arrived.send(());
             let _dropped = released.await;
-            answer
+            reply
         }
     };
-    respond(answer).map_err(io::Error::other)
+    respond(reply).map_err(io::Error::other)
 }
 
 async fn read(request: Request<Incoming>) -> io::Result<Call> {
@@ -130,12 +130,12 @@ async fn read(request: Request<Incoming>) -> io::Result<Call> {
     })
 }
 
-fn respond(answer: Answer) -> http::Result<Response<BoxBody<Bytes, Infallible>>> {
+fn respond(reply: Reply) -> http::Result<Response<BoxBody<Bytes, Infallible>>> {
     let line = |value: Value| Bytes::from(format!("{value}\n"));
-    let (status, body) = match answer {
-        Answer::Json(status, Value::Null) => (status, BoxBody::default()),
-        Answer::Json(status, value) => (status, Full::new(line(value)).boxed()),
-        Answer::Stream(mut values) => {
+    let (status, body) = match reply {
+        Reply::Json(status, Value::Null) => (status, BoxBody::default()),
+        Reply::Json(status, value) => (status, Full::new(line(value)).boxed()),
+        Reply::Stream(mut values) => {
             let frame = move |value| Ok(Frame::data(line(value)));
             let frames =
                 futures_util::stream::poll_fn(move |cx| values.poll_recv(cx).map(|v| v.map(frame)));

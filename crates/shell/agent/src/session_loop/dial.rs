@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-use crate::connect::{Connect, reach};
+use crate::connect::{Connect, connect_with_timeout};
 use crate::peers::Peer;
 use crate::session::SessionError;
 
@@ -26,7 +26,7 @@ pub(super) async fn any(
     peers: Vec<Peer>,
     mut failed: impl FnMut(&str),
 ) -> Result<(Peer, Channel), SessionError> {
-    let attempt = |peer: Peer| async move { (reach(connect, &peer).await, peer) };
+    let attempt = |peer: Peer| async move { (connect_with_timeout(connect, &peer).await, peer) };
     let (mut waiting, mut attempts) = (peers.into_iter(), FuturesUnordered::new());
     let mut error = SessionError::NoManager;
     loop {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_root_is_reported_before_silence() {
+    async fn prefers_a_root_ca_mismatch_to_a_timeout() {
         let (reached, _) = round(&["refuses", "foreign", "off"]).await;
         assert_eq!(reached.unwrap_err().other_root(), Some("foreign"));
         let (reached, _) = round(&["off", "refuses"]).await;

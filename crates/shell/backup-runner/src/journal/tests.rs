@@ -40,9 +40,11 @@ impl FakeVolumes {
     }
 
     /// Cleans up as a restarted daemon does. Returns whether `db` and `spare` still exist.
-    async fn recover(&self, stored: Notes) -> Result<[bool; 2]> {
-        self.journal().note(|notes| *notes = stored).await?;
-        self.journal().tidy(LocalVolumes::Supported(self)).await?;
+    async fn recover(&self, stored: UndoRecord) -> Result<[bool; 2]> {
+        self.journal().update(|record| *record = stored).await?;
+        self.journal()
+            .clean_up(LocalVolumes::Supported(self))
+            .await?;
         Ok(["db", "spare"].map(|name| self.dir(name).exists()))
     }
 }
@@ -91,13 +93,13 @@ async fn a_restore_removes_the_unused_copy_but_never_the_previous_data() {
     for is_swapped in [false, true] {
         let volumes = FakeVolumes::new();
         let [db, spare] = ["db", "spare"].map(|name| volumes.add(name, &["file"]));
-        let notes = Notes {
+        let record = UndoRecord {
             spare: Some("spare".into()),
             restored: if is_swapped { db } else { spare },
             destination: Some(volumes.dir("db")),
-            ..Notes::default()
+            ..UndoRecord::default()
         };
-        assert_eq!(volumes.recover(notes).await, Ok([true, is_swapped]));
+        assert_eq!(volumes.recover(record).await, Ok([true, is_swapped]));
     }
 }
 
@@ -111,31 +113,31 @@ async fn a_move_removes_only_the_partial_copy_and_an_empty_volume_that_it_create
     ] {
         let volumes = FakeVolumes::new();
         let (db, spare) = (volumes.add("db", files), volumes.add("spare", &["file"]));
-        let incoming = vec![Incoming {
+        let incoming = vec![IncomingVolume {
             volume: "db".into(),
             is_new,
             spare: "spare".into(),
             inode: if is_swapped { db } else { spare },
         }];
-        let notes = Notes {
+        let record = UndoRecord {
             incoming,
-            ..Notes::default()
+            ..UndoRecord::default()
         };
-        assert_eq!(volumes.recover(notes).await, Ok(expected));
+        assert_eq!(volumes.recover(record).await, Ok(expected));
     }
 }
 
 #[tokio::test]
 async fn a_failed_resume_stays_in_the_journal_and_does_not_block_other_containers() {
     let volumes = FakeVolumes::new();
-    let notes = Notes {
+    let record = UndoRecord {
         paused: vec!["stuck".into(), "web".into()],
-        ..Notes::default()
+        ..UndoRecord::default()
     };
-    let error = volumes.recover(notes).await.unwrap_err();
+    let error = volumes.recover(record).await.unwrap_err();
     assert_eq!(error, "cannot resume a container: busy");
     assert_eq!(*volumes.resumed.lock().unwrap(), ["web"]);
-    assert_eq!(volumes.journal().notes.paused, ["stuck", "web"]);
+    assert_eq!(volumes.journal().record.paused, ["stuck", "web"]);
 }
 
 #[tokio::test]
@@ -146,6 +148,6 @@ async fn a_cluster_state_backup_is_cleaned_up_without_volume_support() {
     let volumes = LocalVolumes::Unsupported {
         executor: "process",
     };
-    journal.tidy(volumes).await.unwrap();
+    journal.clean_up(volumes).await.unwrap();
     assert!(!staging.exists());
 }

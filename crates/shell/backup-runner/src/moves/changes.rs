@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 256;
 
 /// The state of a volume before a pass.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct Scan {
     /// In seconds. Files that changed from then on may have been copied in an earlier state.
     since: i64,
     /// When it was taken, in seconds.
@@ -43,17 +43,17 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 /// Scans a volume, and writes the files that changed since an earlier scan to `list`.
-pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::Result<Survey> {
+pub(super) fn scan(root: &Path, earlier: Option<&Scan>, list: &Path) -> io::Result<Scan> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let since = i64::try_from(now.saturating_sub(SETTLE_TIME).as_secs()).unwrap_or(0);
     let mut walk = Walk {
         earlier,
-        found: Survey {
+        found: Scan {
             since,
             taken: now.as_secs(),
-            ..Survey::default()
+            ..Scan::default()
         },
         list: BufWriter::new(File::create(list)?),
     };
@@ -65,8 +65,8 @@ pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::
 }
 
 struct Walk<'a> {
-    earlier: Option<&'a Survey>,
-    found: Survey,
+    earlier: Option<&'a Scan>,
+    found: Scan,
     list: BufWriter<File>,
 }
 
@@ -150,21 +150,21 @@ mod tests {
             fs::create_dir_all(root.join(name)).unwrap();
             fs::write(root.join(name).join("f"), name).unwrap();
         }
-        let listed = |earlier: &Survey| {
-            let found = survey(&root, Some(earlier), &list).unwrap();
+        let listed = |earlier: &Scan| {
+            let found = scan(&root, Some(earlier), &list).unwrap();
             let names = fs::read_to_string(&list).unwrap();
             let mut names: Vec<_> = names.split_terminator('\0').map(str::to_owned).collect();
             names.sort();
             (names, found.fingerprint == earlier.fingerprint)
         };
-        let mut first = survey(&root, None, &list).unwrap();
+        let mut first = scan(&root, None, &list).unwrap();
         first.since = root.join("a/f").metadata().unwrap().ctime() - 5;
         assert_eq!(listed(&first).0, ["./a/f", "./b/f", "./c/f"]);
         // Simulates files that changed long ago, without making the clock appear to have gone back.
-        let first = Survey {
+        let first = Scan {
             since: i64::MAX,
             taken: 0,
-            ..survey(&root, None, &list).unwrap()
+            ..scan(&root, None, &list).unwrap()
         };
         assert_eq!(listed(&first), (vec![], true));
         for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {

@@ -15,16 +15,16 @@ use wire::swarm::v1::TransferFrame;
 use wire::swarm::v1::backups_client::BackupsClient;
 
 use crate::job::Job;
-use crate::node::RETRY_PAUSE;
+use crate::node::RETRY_DELAY;
 
 /// How long a node waits for the other before it tries again, perhaps with another leader.
-const MEETING_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 const FRAME_BYTES: usize = 256 << 10;
 const QUEUE: usize = 4;
 
 /// Opens streams, on a connection that heartbeats do not share.
-pub(super) struct Links<'a> {
+pub(super) struct Connector<'a> {
     job: &'a Job,
     channel: Option<Channel>,
 }
@@ -34,28 +34,28 @@ pub(super) struct Link {
     incoming: Streaming<TransferFrame>,
 }
 
-impl<'a> Links<'a> {
+impl<'a> Connector<'a> {
     pub(super) fn new(job: &'a Job) -> Self {
         Self { job, channel: None }
     }
 
     /// Sends a frame, if there is one, and returns the other node's first frame.
-    pub(super) async fn meet(
+    pub(super) async fn connect(
         &mut self,
         first: Option<TransferFrame>,
     ) -> Option<(Link, TransferFrame)> {
-        let met = timeout(MEETING_TIMEOUT, Box::pin(self.try_meet(first))).await;
-        if matches!(met, Ok(None)) {
-            sleep(RETRY_PAUSE).await;
+        let connected = timeout(CONNECT_TIMEOUT, Box::pin(self.try_connect(first))).await;
+        if matches!(connected, Ok(None)) {
+            sleep(RETRY_DELAY).await;
         }
-        let met = met.ok().flatten();
-        if met.is_none() {
+        let connected = connected.ok().flatten();
+        if connected.is_none() {
             self.channel = None;
         }
-        met
+        connected
     }
 
-    async fn try_meet(&mut self, first: Option<TransferFrame>) -> Option<(Link, TransferFrame)> {
+    async fn try_connect(&mut self, first: Option<TransferFrame>) -> Option<(Link, TransferFrame)> {
         if self.channel.is_none() {
             self.channel = (self.job.node.dial.0)().await;
         }
@@ -87,7 +87,7 @@ impl Link {
     }
 
     /// Connects a socket to the other node until both have closed it. Counts what is sent.
-    pub(super) async fn carry(self, socket: UnixStream, sent: &AtomicU64) {
+    pub(super) async fn relay(self, socket: UnixStream, sent: &AtomicU64) {
         let (mut reader, mut writer) = socket.into_split();
         let (outgoing, mut incoming) = (self.outgoing, self.incoming);
         let send = async move {

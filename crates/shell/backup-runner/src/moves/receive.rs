@@ -11,15 +11,15 @@ use types::container::PullOptions;
 use types::operation::{Move, Outcome, Phase};
 use wire::swarm::v1::transfer_frame::Step;
 
-use super::link::{Link, Links};
+use super::link::{Connector, Link};
 use super::rsync;
 use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
-use crate::journal::{Incoming, Journal};
+use crate::journal::{IncomingVolume, Journal};
 
 /// The interval between checks of the free disk space.
-const ROOM_PERIOD: Duration = Duration::from_millis(100);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long rsync may take to end once its socket is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,22 +66,24 @@ async fn pull_images(job: &Job) -> Result<()> {
 
 /// Creates the spare volume, and returns its directory.
 async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathBuf> {
-    let (volumes, index) = (job.node.volumes(), journal.notes.incoming.len());
+    let (volumes, index) = (job.node.volumes(), journal.record.incoming.len());
     let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
-    if journal.notes.incoming.iter().any(|one| one.spare == spare) {
+    if journal.record.incoming.iter().any(|one| one.spare == spare) {
         return Err("two volume names begin with the same 200 characters".to_owned());
     }
-    let incoming = Incoming {
+    let incoming = IncomingVolume {
         is_new: volumes.directory(volume).await?.is_none(),
         volume: volume.to_owned(),
         spare: spare.clone(),
         inode: None,
     };
     check_unused(job, volume).await?;
-    journal.note(|notes| notes.incoming.push(incoming)).await?;
+    journal
+        .update(|record| record.incoming.push(incoming))
+        .await?;
     let dir = volumes.create(&spare).await?;
-    let noted = journal.note(|notes| notes.incoming[index].inode = disk::inode(&dir));
-    noted.await.map(|()| dir)
+    let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&dir));
+    recorded.await.map(|()| dir)
 }
 
 async fn check_unused(job: &Job, volume: &str) -> Result<()> {
@@ -96,9 +98,9 @@ async fn check_unused(job: &Job, volume: &str) -> Result<()> {
 
 /// Serves the source's requests until it declares the copy final.
 async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
-    let (mut links, mut begun) = (Links::new(job), BTreeSet::new());
+    let (mut connector, mut begun) = (Connector::new(job), BTreeSet::new());
     loop {
-        let Some((mut link, request)) = links.meet(None).await else {
+        let Some((mut link, request)) = connector.connect(None).await else {
             continue;
         };
         link.confirm().await;
@@ -107,7 +109,8 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
                 let dir = spares.get(request.volume.as_str());
                 let dir = dir.ok_or("the source sent a volume that is not being moved")?;
                 if begun.insert(dir) {
-                    disk::ensure_room(dir, request.size_bytes).cannot("receive the volume")?;
+                    disk::ensure_free_space(dir, request.size_bytes)
+                        .cannot("receive the volume")?;
                 }
                 Box::pin(copy(link, work, dir)).await?;
             }
@@ -139,12 +142,12 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
     let ((mut child, socket), sent) = (rsync::receiver(work, dir)?, AtomicU64::new(0));
     let is_full = async {
         loop {
-            sleep(ROOM_PERIOD).await;
-            disk::ensure_room(dir, 0).cannot("receive the volume")?;
+            sleep(SPACE_CHECK_INTERVAL).await;
+            disk::ensure_free_space(dir, 0).cannot("receive the volume")?;
         }
     };
     let result = tokio::select! {
-        () = link.carry(socket, &sent) => Ok(()),
+        () = link.relay(socket, &sent) => Ok(()),
         full = is_full => full,
     };
     let ended = timeout(EXIT_TIMEOUT, child.wait()).await;
@@ -153,7 +156,7 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
 
 /// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
 async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
-    let (volumes, incoming) = (job.node.volumes(), &journal.notes.incoming[index]);
+    let (volumes, incoming) = (job.node.volumes(), &journal.record.incoming[index]);
     let (volume, spare) = (&incoming.volume, &incoming.spare);
     // A volume that was pruned and created again must not be mistaken for the complete copy.
     let received = volumes.directory(spare).await?;

@@ -11,14 +11,14 @@ use types::operation::{Move, Outcome, Phase};
 use wire::swarm::v1::TransferFrame;
 use wire::swarm::v1::transfer_frame::Step;
 
-use super::changes::{self, Survey};
-use super::link::{Link, Links};
+use super::changes::{self, Scan};
+use super::link::{Connector, Link};
 use super::rsync::{self, Scope};
 use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::node::RETRY_PAUSE;
+use crate::node::RETRY_DELAY;
 
 /// The maximum number of passes while tasks run. They end early after a short pass, because the
 /// final pass will then be short too.
@@ -37,7 +37,7 @@ struct Volume {
     name: String,
     dir: PathBuf,
     /// The scan from before the last successful pass.
-    copied: Option<Arc<Survey>>,
+    copied: Option<Arc<Scan>>,
 }
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ struct Progress {
 
 struct Sender<'a> {
     job: &'a Job,
-    links: Links<'a>,
+    connector: Connector<'a>,
     work: PathBuf,
     progress: &'a Progress,
     /// Whether the tasks have stopped.
@@ -65,7 +65,7 @@ pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Resul
     let progress = Progress::default();
     let mut sender = Sender {
         job,
-        links: Links::new(job),
+        connector: Connector::new(job),
         work: journal.stage(work).await?,
         progress: &progress,
         is_final: false,
@@ -104,13 +104,13 @@ impl Sender<'_> {
             let (name, dir, copied) = (name.to_owned(), self.check(name).await?, None);
             volumes.push(Volume { name, dir, copied });
         }
-        self.reach(Phase::Running).await?;
+        self.wait_for_phase(Phase::Running).await?;
         tokio::select! {
             copied = Box::pin(self.copy_live(&mut volumes)) => copied?,
             never = Box::pin(progress.report(job)) => match never {},
         }
         job.report(Phase::Stopping, &progress.outcome()).await;
-        self.reach(Phase::Swapping).await?;
+        self.wait_for_phase(Phase::Swapping).await?;
         self.is_final = true;
         for volume in &mut volumes {
             self.check(&volume.name).await?;
@@ -121,12 +121,12 @@ impl Sender<'_> {
         }
         loop {
             // The operation ends, and this job with it, once the destination has reported.
-            self.ask(step(Step::Commit)).await?.next().await;
-            sleep(RETRY_PAUSE).await;
+            self.request_step(step(Step::Commit)).await?.next().await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn reach(&self, wanted: Phase) -> Result<()> {
+    async fn wait_for_phase(&self, wanted: Phase) -> Result<()> {
         let mut phase = self.job.phase.clone();
         let is_reached = phase.wait_for(|now| *now >= wanted).await.is_ok();
         is_reached.then_some(()).ok_or_else(|| CANCELED.to_owned())
@@ -150,7 +150,7 @@ impl Sender<'_> {
 
     /// Checks that the volume did not change during the final pass. It may even have been pruned.
     async fn check_unchanged(&self, volume: &Volume) -> Result<()> {
-        let now = self.survey(&volume.dir, None).await?;
+        let now = self.scan(&volume.dir, None).await?;
         self.check(&volume.name).await?;
         match volume.copied.as_ref().map(|then| then.fingerprint) == Some(now.fingerprint) {
             true => Ok(()),
@@ -167,7 +167,13 @@ impl Sender<'_> {
             for volume in &mut *volumes {
                 self.pass(volume).await?;
             }
-            while self.ask(step(Step::Flush)).await?.next().await.is_none() {}
+            while self
+                .request_step(step(Step::Flush))
+                .await?
+                .next()
+                .await
+                .is_none()
+            {}
             if began.elapsed() < SHORT_PASS {
                 break;
             }
@@ -175,9 +181,9 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn survey(&self, dir: &Path, earlier: Option<Arc<Survey>>) -> Result<Survey> {
+    async fn scan(&self, dir: &Path, earlier: Option<Arc<Scan>>) -> Result<Scan> {
         let (dir, list) = (dir.to_owned(), self.work.join("list"));
-        let walk = move || changes::survey(&dir, earlier.as_deref(), &list);
+        let walk = move || changes::scan(&dir, earlier.as_deref(), &list);
         let walked = tokio::task::spawn_blocking(walk).await;
         walked.cannot("read the volume")?.cannot("read the volume")
     }
@@ -186,19 +192,19 @@ impl Sender<'_> {
     async fn pass(&mut self, volume: &mut Volume) -> Result<()> {
         let mut failure = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            let survey = self.survey(&volume.dir, volume.copied.clone()).await?;
+            let scan = self.scan(&volume.dir, volume.copied.clone()).await?;
             if !self.is_final {
                 // A write through a memory mapping sets the change time only if its page was clean.
                 disk::sync(&volume.dir).await?;
             }
             if volume.copied.is_none() && failure.is_empty() {
                 let total = &self.progress.total;
-                total.fetch_add(survey.file_bytes, Ordering::Relaxed);
+                total.fetch_add(scan.file_bytes, Ordering::Relaxed);
             }
-            match self.copy(volume, &survey).await? {
+            match self.copy(volume, &scan).await? {
                 Some(why) => failure = why,
                 None => {
-                    volume.copied = Some(Arc::new(survey));
+                    volume.copied = Some(Arc::new(scan));
                     return Ok(());
                 }
             }
@@ -207,14 +213,14 @@ impl Sender<'_> {
                 error = failure,
                 "cannot copy a volume"
             );
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Err(format!("cannot copy volume {:?}: {failure}", volume.name))
     }
 
     /// Runs rsync. Returns its error message if it failed.
-    async fn copy(&mut self, volume: &Volume, survey: &Survey) -> Result<Option<String>> {
-        let scopes: &[Scope] = match (&volume.copied, survey.listed) {
+    async fn copy(&mut self, volume: &Volume, scan: &Scan) -> Result<Option<String>> {
+        let scopes: &[Scope] = match (&volume.copied, scan.listed) {
             (None, _) => &[Scope::All],
             (Some(_), 0) => &[Scope::Different],
             (Some(_), _) => &[Scope::Listed, Scope::Different],
@@ -222,13 +228,13 @@ impl Sender<'_> {
         for scope in scopes {
             let request = TransferFrame {
                 volume: volume.name.clone(),
-                size_bytes: survey.disk_bytes,
+                size_bytes: scan.disk_bytes,
                 ..step(Step::Copy)
             };
-            let (link, list) = (self.ask(request).await?, self.work.join("list"));
+            let (link, list) = (self.request_step(request).await?, self.work.join("list"));
             let (child, socket) = rsync::sender((&self.work, &list), &volume.dir, *scope)?;
-            let carried = link.carry(socket, &self.progress.sent);
-            let (ended, ()) = tokio::join!(child.wait_with_output(), Box::pin(carried));
+            let relayed = link.relay(socket, &self.progress.sent);
+            let (ended, ()) = tokio::join!(child.wait_with_output(), Box::pin(relayed));
             let ended = ended.cannot("wait for rsync")?;
             let has_vanished = ended.status.code() == Some(rsync::VANISHED);
             if !ended.status.success() && (self.is_final || !has_vanished) {
@@ -240,10 +246,10 @@ impl Sender<'_> {
 
     /// Waits until the destination accepts a step. While tasks run there is no deadline: it may be
     /// pulling an image, and the leader fails the move if it is down.
-    async fn ask(&mut self, request: TransferFrame) -> Result<Link> {
+    async fn request_step(&mut self, request: TransferFrame) -> Result<Link> {
         let began = Instant::now();
         loop {
-            if let Some((link, _)) = self.links.meet(Some(request.clone())).await {
+            if let Some((link, _)) = self.connector.connect(Some(request.clone())).await {
                 return Ok(link);
             }
             if self.is_final && began.elapsed() > OUTAGE_MAX {

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_any_bytes_come_back_and_a_short_file_is_an_error() {
+    fn round_trips_any_name_and_rejects_a_truncated_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let name = OsString::from_vec((1..=255).collect());
         let mut writer = Writer::create(file.path()).unwrap();

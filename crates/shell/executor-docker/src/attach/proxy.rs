@@ -30,34 +30,34 @@ type Response = http::Response<HttpBody>;
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// The reason why the proxy could not complete a request.
-pub(super) enum Failure {
-    Silent(io::Error),
+pub(super) enum ProxyError {
+    NoResponse(io::Error),
     Refused(StatusCode, String),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for ProxyError {
     fn from(error: io::Error) -> Self {
-        Self::Silent(error)
+        Self::NoResponse(error)
     }
 }
 
-impl From<CallError> for Failure {
+impl From<CallError> for ProxyError {
     fn from(error: CallError) -> Self {
         let (CallError::Connect(error) | CallError::Http(error)) = error;
-        Self::Silent(error)
+        Self::NoResponse(error)
     }
 }
 
-fn invalid(why: impl Display) -> Failure {
-    Failure::Refused(StatusCode::BAD_REQUEST, why.to_string())
+fn invalid(why: impl Display) -> ProxyError {
+    ProxyError::Refused(StatusCode::BAD_REQUEST, why.to_string())
 }
 
-fn not_attached(name: &str, error: &ExecError) -> Failure {
+fn not_attached(name: &str, error: &ExecError) -> ProxyError {
     let status = match error.is_temporary() {
         true => StatusCode::SERVICE_UNAVAILABLE,
         false => StatusCode::FORBIDDEN,
     };
-    Failure::Refused(
+    ProxyError::Refused(
         status,
         format!("Could not attach to network {name}: {error}"),
     )
@@ -72,7 +72,7 @@ pub(crate) struct Proxy {
 
 impl EngineProxy for Proxy {
     fn send(&self, request: Request) -> BoxFuture<'_, io::Result<Response>> {
-        Box::pin(self.pass(request))
+        Box::pin(self.forward(request))
     }
 
     fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Network>, ExecError>> {
@@ -92,37 +92,39 @@ impl Proxy {
     ///
     /// # Errors
     /// If the engine does not respond.
-    pub(crate) async fn pass(&self, request: Request) -> io::Result<Response> {
+    pub(crate) async fn forward(&self, request: Request) -> io::Result<Response> {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
         let has_version = parts.first().is_some_and(|first| first.starts_with("v1."));
-        let answer = match (method.as_str(), &parts[usize::from(has_version)..]) {
+        let response = match (method.as_str(), &parts[usize::from(has_version)..]) {
             ("POST", ["containers", "create"]) => Box::pin(self.create(request)).await,
             ("POST", ["networks", name, "connect"]) => Box::pin(self.connect(name, request)).await,
             ("POST", ["networks", name, "disconnect"]) => {
                 Box::pin(self.disconnect(name, request)).await
             }
             ("GET", ["containers", "json"] | ["containers", _, "json"]) => {
-                Box::pin(self.show(request)).await
+                Box::pin(self.inspect_or_list(request)).await
             }
             ("GET", ["events"] | ["networks", ..]) if has_version => {
                 return self
-                    .unchanged(self.in_served_version(request, parts[0]))
+                    .send_unchanged(self.in_served_version(request, parts[0]))
                     .await;
             }
-            _ => return self.unchanged(request).await,
+            _ => return self.send_unchanged(request).await,
         };
-        match answer {
-            Ok(answer) => Ok(answer),
-            Err(Failure::Silent(error)) => Err(error),
-            Err(Failure::Refused(status, why)) => Ok(answer_with(status, &json!({"message": why}))),
+        match response {
+            Ok(response) => Ok(response),
+            Err(ProxyError::NoResponse(error)) => Err(error),
+            Err(ProxyError::Refused(status, why)) => {
+                Ok(json_response(status, &json!({"message": why})))
+            }
         }
     }
 
     /// The cluster serves these routes from API 1.24 on, which Traefik uses. Docker 29 does not.
     fn in_served_version(&self, mut request: Request, given: &str) -> Request {
         let (major, minor) = quirks::numbers(given.strip_prefix('v'));
-        let oldest = self.engine.release().api_min;
+        let oldest = self.engine.quirks().api_min;
         let served = format!("v{}.{}", oldest.0, oldest.1);
         if ApiVersion(major, minor) < oldest
             && let Ok(uri) = request
@@ -136,14 +138,14 @@ impl Proxy {
         request
     }
 
-    async fn unchanged(&self, request: Request) -> io::Result<Response> {
-        let answer = self.engine.address.send(request).await?;
-        Ok(answer.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+    async fn send_unchanged(&self, request: Request) -> io::Result<Response> {
+        let response = self.engine.address.send(request).await?;
+        Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
     }
 
-    async fn resend(&self, mut head: Parts, body: Bytes) -> Result<Response, Failure> {
+    async fn resend(&self, mut head: Parts, body: Bytes) -> Result<Response, ProxyError> {
         let body = sized(&mut head.headers, body);
-        Ok(self.unchanged(Request::from_parts(head, body)).await?)
+        Ok(self.send_unchanged(Request::from_parts(head, body)).await?)
     }
 
     /// Sends a request of the proxy itself. A `null` body is omitted.
@@ -152,17 +154,17 @@ impl Proxy {
         method: Method,
         path: &str,
         body: &Value,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, ProxyError> {
         path.parse::<http::Uri>().map_err(invalid)?;
         let response = self.engine.address.call(method, path, body).await?;
         if response.status().is_success() {
             return Ok(parse(response.body()));
         }
         let message = error_message(response.body()).unwrap_or_default();
-        Err(Failure::Refused(response.status(), message))
+        Err(ProxyError::Refused(response.status(), message))
     }
 
-    pub(super) async fn inspect(&self, container: &str) -> Result<Value, Failure> {
+    pub(super) async fn inspect(&self, container: &str) -> Result<Value, ProxyError> {
         let name = container.trim_start_matches('/').as_bytes();
         let name: String = form_urlencoded::byte_serialize(name).collect();
         let path = format!("/containers/{name}/json");
@@ -171,17 +173,17 @@ impl Proxy {
 
     /// Resolves a name to a cluster network. The engine's local networks take precedence, so that
     /// joining a cluster does not change what a name means.
-    async fn resolve(&self, name: &str) -> Result<Option<Network>, Failure> {
-        if !rewrite::may_be_ours(name) {
+    async fn resolve(&self, name: &str) -> Result<Option<Network>, ProxyError> {
+        if !rewrite::may_be_cluster_network(name) {
             return Ok(None);
         }
         let path = format!("/networks/{name}");
         let by_prefix = match self.call(Method::GET, &path, &Value::Null).await {
             Ok(own) if own["Name"] == name || own["Id"] == name => return Ok(None),
             Ok(_) => true,
-            Err(Failure::Refused(StatusCode::NOT_FOUND, _)) => false,
-            Err(Failure::Refused(..)) => return Ok(None),
-            Err(silent) => return Err(silent),
+            Err(ProxyError::Refused(StatusCode::NOT_FOUND, _)) => false,
+            Err(ProxyError::Refused(..)) => return Ok(None),
+            Err(no_response) => return Err(no_response),
         };
         if by_prefix && name.len() >= overlay::SHORT_ID_LEN {
             return Ok(None);
@@ -193,63 +195,66 @@ impl Proxy {
         }
     }
 
-    async fn provide(&self, network: &Network) -> Result<(), Failure> {
+    async fn ensure_created(&self, network: &Network) -> Result<(), ProxyError> {
         let name = attached_network_name(network);
         let provided = self
             .networks
-            .provide_one(&self.engine, &name, network)
+            .ensure_network(&self.engine, &name, network)
             .await;
         provided.map_err(|error| not_attached(&network.spec.annotations.name, &error))
     }
 
     /// Runs `work` to completion even if the client disconnects, and prevents the removal of
     /// networks meanwhile.
-    async fn holding<F>(&self, work: impl FnOnce(Self) -> F) -> Result<Response, Failure>
+    async fn with_networks_held<F>(
+        &self,
+        work: impl FnOnce(Self) -> F,
+    ) -> Result<Response, ProxyError>
     where
-        F: Future<Output = Result<Response, Failure>> + Send + 'static,
+        F: Future<Output = Result<Response, ProxyError>> + Send + 'static,
     {
         let (networks, work) = (self.networks.clone(), work(self.clone()));
         let done = tokio::spawn(async move {
             let held = networks.hold().await;
-            let answer = work.await;
+            let response = work.await;
             drop(held);
-            if !answer
+            if !response
                 .as_ref()
-                .is_ok_and(|answer| answer.status().is_success())
+                .is_ok_and(|response| response.status().is_success())
             {
                 networks.released.notify_one();
             }
-            answer
+            response
         });
         done.await.map_err(io::Error::other)?
     }
 
-    async fn create(&self, request: Request) -> Result<Response, Failure> {
+    async fn create(&self, request: Request) -> Result<Response, ProxyError> {
         let (head, bytes) = read(request).await?;
         let mut body = parse(&bytes);
         let mut ours: Vec<(Network, Value)> = Vec::new();
-        for name in rewrite::named(&body) {
+        for name in rewrite::network_names(&body) {
             if let Some(network) = self.resolve(&name).await? {
-                let asked = rewrite::take_endpoint(&mut body, &name, &network);
-                rewrite::address(&asked).map_err(invalid)?;
+                let requested = rewrite::take_endpoint(&mut body, &name, &network);
+                rewrite::address(&requested).map_err(invalid)?;
                 // A network may appear twice, by ID and by name.
                 match ours.iter_mut().find(|(known, _)| known.id == network.id) {
-                    Some((_, settings)) => *settings = asked,
-                    None => ours.push((network, asked)),
+                    Some((_, settings)) => *settings = requested,
+                    None => ours.push((network, requested)),
                 }
             }
         }
         let Some((first, _)) = ours.first() else {
             return self.resend(head, bytes).await;
         };
-        rewrite::ask_for_names(&mut body, first, &dataplane::name_servers());
+        rewrite::add_cluster_dns(&mut body, first, &dataplane::name_servers());
         let names = ours.iter().map(|(n, _)| n.spec.annotations.name.as_str());
-        rewrite::search_networks(
+        rewrite::add_search_domains(
             &mut body,
             &names.collect::<Vec<_>>(),
-            &crate::dns_search::of_node(),
+            &crate::dns_search::node_resolv_conf(),
         );
-        self.holding(|this| async move { this.create_on(head, body, &ours).await })
+        self.with_networks_held(|this| async move { this.create_on(head, body, &ours).await })
             .await
     }
 
@@ -258,37 +263,37 @@ impl Proxy {
         head: Parts,
         mut body: Value,
         ours: &[(Network, Value)],
-    ) -> Result<Response, Failure> {
+    ) -> Result<Response, ProxyError> {
         // In the cluster view, the client may have negotiated its API version with a newer engine.
         let later = match self.engine.api() < API_SEVERAL_ENDPOINTS {
             true => rewrite::keep_one_endpoint(&mut body),
             false => Vec::new(),
         };
         for (network, _) in ours {
-            self.provide(network).await?;
+            self.ensure_created(network).await?;
         }
-        let answer = self.resend(head, body.to_string().into()).await?;
-        if !answer.status().is_success() {
-            return Ok(answer);
+        let response = self.resend(head, body.to_string().into()).await?;
+        if !response.status().is_success() {
+            return Ok(response);
         }
-        let made = parse(&answer.into_body().collect().await?.to_bytes());
-        let id = text(&made["Id"]);
-        if let Err(failure) = self.connect_anew(id, ours, &later).await {
+        let created = parse(&response.into_body().collect().await?.to_bytes());
+        let id = text(&created["Id"]);
+        if let Err(failure) = self.reconnect_with_id(id, ours, &later).await {
             let path = format!("/containers/{id}?v=1");
-            let _or_its_start_says_why = self.call(Method::DELETE, &path, &Value::Null).await;
+            let _best_effort = self.call(Method::DELETE, &path, &Value::Null).await;
             return Err(failure);
         }
-        Ok(answer_with(StatusCode::CREATED, &made))
+        Ok(json_response(StatusCode::CREATED, &created))
     }
 
     /// Reconnects a new container with its ID in each endpoint's options, because the engine does
     /// not pass the ID to the driver.
-    async fn connect_anew(
+    async fn reconnect_with_id(
         &self,
         id: &str,
         ours: &[(Network, Value)],
         others: &[(String, Value)],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ProxyError> {
         for (name, settings) in others {
             let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
             let body = json!({"Container": id, "EndpointConfig": settings});
@@ -296,16 +301,16 @@ impl Proxy {
                 .await?;
         }
         let container = self.inspect(id).await?;
-        for (network, asked) in ours {
+        for (network, requested) in ours {
             let name = attached_network_name(network);
             if rewrite::endpoints(&container).any(|(on, _)| *on == name) {
                 let path = format!("/networks/{name}/disconnect");
                 self.call(Method::POST, &path, &json!({"Container": id}))
                     .await?;
             }
-            let made = &container["NetworkSettings"]["Networks"][&name];
-            let asked = rewrite::with_engine_options(asked, made);
-            self.connect_to(&container, network, &asked).await?;
+            let created = &container["NetworkSettings"]["Networks"][&name];
+            let requested = rewrite::with_engine_options(requested, created);
+            self.connect_to(&container, network, &requested).await?;
         }
         Ok(())
     }
@@ -314,14 +319,14 @@ impl Proxy {
         &self,
         container: &Value,
         network: &Network,
-        asked: &Value,
-    ) -> Result<(), Failure> {
-        let body = rewrite::connection(container, network, asked).map_err(invalid)?;
+        requested: &Value,
+    ) -> Result<(), ProxyError> {
+        let body = rewrite::connect_body(container, network, requested).map_err(invalid)?;
         let path = format!("/networks/{}/connect", attached_network_name(network));
         self.call(Method::POST, &path, &body).await.map(drop)
     }
 
-    async fn connect(&self, name: &str, request: Request) -> Result<Response, Failure> {
+    async fn connect(&self, name: &str, request: Request) -> Result<Response, ProxyError> {
         let (head, bytes) = read(request).await?;
         let Some(network) = self.resolve(name).await? else {
             return self.resend(head, bytes).await;
@@ -332,11 +337,11 @@ impl Proxy {
             let why = "the container is a task; use `docker service update --network-add`";
             return Err(not_attached(name, &ExecError::rejected(why)));
         }
-        self.holding(|this| async move {
-            this.provide(&network).await?;
+        self.with_networks_held(|this| async move {
+            this.ensure_created(&network).await?;
             this.connect_to(&container, &network, &body["EndpointConfig"])
                 .await?;
-            resolv::amend(&this, text(&container["Id"])).await;
+            resolv::update(&this, text(&container["Id"])).await;
             Ok(Response::default())
         })
         .await
@@ -344,7 +349,7 @@ impl Proxy {
 
     /// Disconnects a container without asking a manager: the container lists its networks,
     /// including removed ones.
-    async fn disconnect(&self, name: &str, request: Request) -> Result<Response, Failure> {
+    async fn disconnect(&self, name: &str, request: Request) -> Result<Response, ProxyError> {
         let (head, bytes) = read(request).await?;
         let body = parse(&bytes);
         let container = self
@@ -352,22 +357,23 @@ impl Proxy {
             .await
             .unwrap_or_default();
         let is_own = container["NetworkSettings"]["Networks"][name].is_object();
-        let found = rewrite::endpoints(&container).find(|(on, _)| rewrite::means(name, on));
-        let Some((of_engine, _)) = found.filter(|_| !is_own) else {
+        let found =
+            rewrite::endpoints(&container).find(|(on, _)| rewrite::matches_network(name, on));
+        let Some((engine_name, _)) = found.filter(|_| !is_own) else {
             return self.resend(head, bytes).await;
         };
-        let path = format!("/networks/{of_engine}/disconnect");
+        let path = format!("/networks/{engine_name}/disconnect");
         self.call(Method::POST, &path, &body).await?;
-        resolv::amend(self, text(&container["Id"])).await;
+        resolv::update(self, text(&container["Id"])).await;
         Ok(Response::default())
     }
 
-    async fn task_networks(&self) -> Result<TaskNetworks, Failure> {
+    async fn task_networks(&self) -> Result<TaskNetworks, ProxyError> {
         let all = self.call(Method::GET, "/networks", &Value::Null).await?;
         Ok(TaskNetworks::of(&all))
     }
 
-    async fn show(&self, mut request: Request) -> Result<Response, Failure> {
+    async fn inspect_or_list(&self, mut request: Request) -> Result<Response, ProxyError> {
         let by_network = |query: &&str| rewrite::filter(query, &TaskNetworks::default()).is_some();
         let given = query_of(&request).to_owned();
         if let Some(query) = Some(given.as_str()).filter(by_network) {
@@ -380,7 +386,7 @@ impl Proxy {
                 }
             }
         }
-        let (mut head, body) = self.unchanged(request).await?.into_parts();
+        let (mut head, body) = self.send_unchanged(request).await?.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
         let has_tasks = TaskNetworks::may_apply(&bytes);
         if head.status.is_success() && (has_tasks || rewrite::may_differ(&bytes)) {
@@ -389,8 +395,8 @@ impl Proxy {
                 false => TaskNetworks::default(),
             };
             let show = |container: &mut Value| {
-                rewrite::show(container);
-                of_tasks.show(container);
+                rewrite::restore_client_view(container);
+                of_tasks.restore_client_view(container);
             };
             let mut shown = parse(&bytes);
             match &mut shown {
@@ -406,7 +412,7 @@ impl Proxy {
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-async fn read(request: Request) -> Result<(Parts, Bytes), Failure> {
+async fn read(request: Request) -> Result<(Parts, Bytes), ProxyError> {
     let (head, body) = request.into_parts();
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
     let body = body.map_err(|why| invalid(format!("the body cannot be read: {why}")))?;
@@ -426,7 +432,7 @@ fn sized(headers: &mut HeaderMap, bytes: Bytes) -> HttpBody {
         .boxed_unsync()
 }
 
-fn answer_with(status: StatusCode, value: &Value) -> Response {
+fn json_response(status: StatusCode, value: &Value) -> Response {
     let (mut head, ()) = http::Response::new(()).into_parts();
     head.status = status;
     head.headers.insert(CONTENT_TYPE, JSON);

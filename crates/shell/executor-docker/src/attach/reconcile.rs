@@ -17,65 +17,69 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::proxy::Failure;
+use super::proxy::ProxyError;
 use super::rewrite::{self, LABEL_SERVERS, text};
-use super::{Attachments, Proxy, Word, endpoints_of, id_of, name_of, resolv, stranded};
+use super::{Attachments, EndpointEvent, Proxy, endpoints_of, id_of, name_of, resolv, stranded};
 use crate::engine::Engine;
-use crate::events::reach_back;
+use crate::events::since_parameter;
 use crate::networks::Networks;
 
 /// The delay after the engine or the managers failed to respond.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The interval of the periodic reconciliation, while the records or the engine have attachments.
-const LOOK_PERIOD: Duration = Duration::from_secs(60);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The names of containers, by their endpoints.
 type Names = BTreeMap<String, String>;
 
 /// Watches the records and the engine until it is dropped.
-pub(crate) async fn follow(networks: Arc<Networks>, engine: Engine) {
-    if let Some(told) = networks.told() {
-        follow_told(networks, engine, told).await;
+pub(crate) async fn run(networks: Arc<Networks>, engine: Engine) {
+    if let Some(state) = networks.subscribe() {
+        run_with(networks, engine, state).await;
     }
 }
 
 /// Like [`run`], with the records from `state`.
-pub(super) async fn follow_told(
+pub(super) async fn run_with(
     networks: Arc<Networks>,
     engine: Engine,
-    told: watch::Receiver<Option<Attached>>,
+    state: watch::Receiver<Option<Attached>>,
 ) {
     let proxy = Proxy::new(&engine, &networks);
     let events = async {
         loop {
-            listen(&proxy, &networks).await;
-            sleep(RETRY_PAUSE).await;
+            watch_events(&proxy, &networks).await;
+            sleep(RETRY_DELAY).await;
         }
     };
     let attachments = &networks.attachments;
     let restarts = stranded::restart(&proxy, attachments);
-    tokio::join!(events, restarts, compare(&proxy, attachments, told));
+    tokio::join!(
+        events,
+        restarts,
+        reconcile_on_change(&proxy, attachments, state)
+    );
 }
 
 /// Follows one stream of the engine's events to its end.
-async fn listen(proxy: &Proxy, networks: &Networks) {
+async fn watch_events(proxy: &Proxy, networks: &Networks) {
     let kinds = vec!["start", "rename", "destroy", "connect", "disconnect"];
     let options = EventsOptionsBuilder::default()
-        .since(&reach_back())
+        .since(&since_parameter())
         .filters(&HashMap::from([("event", kinds)]));
     // Catch up on missed events: a starting engine starts containers before it serves streams.
-    if resolv::amend_all(proxy).await.is_err() {
+    if resolv::update_all(proxy).await.is_err() {
         return;
     }
-    networks.attachments.doubt.notify_one();
+    networks.attachments.needs_reconcile.notify_one();
     let mut events = Box::pin(proxy.engine.docker().events(Some(options.build())));
     while let Some(Ok(event)) = events.next().await {
-        react(proxy, networks, event).await;
+        handle_event(proxy, networks, event).await;
     }
 }
 
-async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
+async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     let actor = event.actor.unwrap_or_default();
     let about = actor.attributes.unwrap_or_default();
     let is_ours = about
@@ -83,10 +87,10 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
         .is_some_and(|name| read_attached_network_name(name).is_some());
     let moved = match event.action.as_deref().unwrap_or_default() {
         _ if about.contains_key(LABEL_TASK) => None,
-        "rename" => return networks.attachments.doubt.notify_one(),
+        "rename" => return networks.attachments.needs_reconcile.notify_one(),
         "destroy" => {
             // The container may have exited before this process knew its endpoints.
-            networks.attachments.doubt.notify_one();
+            networks.attachments.needs_reconcile.notify_one();
             return networks.released.notify_one();
         }
         "start" if about.contains_key(LABEL_SERVERS) => actor.id.as_ref(),
@@ -98,10 +102,10 @@ async fn react(proxy: &Proxy, networks: &Networks, event: EventMessage) {
         _ => None,
     };
     if let Some(container) = moved {
-        resolv::amend(proxy, container).await;
+        resolv::update(proxy, container).await;
         // The inspection waited for the start to finish. That start may have recorded an outdated
         // name.
-        networks.attachments.doubt.notify_one();
+        networks.attachments.needs_reconcile.notify_one();
     }
 }
 
@@ -115,28 +119,28 @@ fn recorded(attached: &Attached) -> Names {
         .collect()
 }
 
-async fn compare(
+async fn reconcile_on_change(
     proxy: &Proxy,
     attachments: &Attachments,
-    mut told: watch::Receiver<Option<Attached>>,
+    mut state: watch::Receiver<Option<Attached>>,
 ) {
     let (mut compared, mut again) = (None, None);
     loop {
-        let names = told.borrow_and_update().as_ref().map(recorded);
+        let names = state.borrow_and_update().as_ref().map(recorded);
         if let Some(names) = names.filter(|names| compared.as_ref() != Some(names)) {
             let pause = match reconcile(proxy, attachments, &names).await {
-                Ok(count) => (count > 0).then_some(LOOK_PERIOD),
+                Ok(count) => (count > 0).then_some(RECONCILE_INTERVAL),
                 Err(error) => {
                     tracing::debug!(%error, "attached containers are looked at again");
-                    Some(RETRY_PAUSE)
+                    Some(RETRY_DELAY)
                 }
             };
             again = pause.map(|pause| Instant::now() + pause);
             compared = Some(names);
         }
         tokio::select! {
-            changed = told.changed() => if changed.is_err() { return },
-            () = attachments.doubt.notified() => compared = None,
+            changed = state.changed() => if changed.is_err() { return },
+            () = attachments.needs_reconcile.notified() => compared = None,
             () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {
                 compared = None;
             }
@@ -161,15 +165,15 @@ async fn reconcile(
         .docker()
         .list_containers(None::<ListContainersOptions>)
         .await;
-    let rows = rows.map_err(|error| engine.unclear("cannot list containers", &error))?;
+    let rows = rows.map_err(|error| engine.query_error("cannot list containers", &error))?;
     let running = rows
         .iter()
         .flat_map(|row| endpoints_of(row).map(move |id| (id, row)));
     let running: BTreeMap<_, _> = running.collect();
     for endpoint in recorded.keys() {
-        let word = attachments.last_word(endpoint);
-        if word.map_or(!running.contains_key(endpoint), |word| {
-            word == Word::Deleted
+        let event = attachments.last_event(endpoint);
+        if event.map_or(!running.contains_key(endpoint), |event| {
+            event == EndpointEvent::Deleted
         }) {
             attachments.detach(endpoint).await?;
         }
@@ -179,7 +183,7 @@ async fn reconcile(
     for (endpoint, row) in &running {
         if !is_recorded(recorded, endpoint, row) {
             match unless_removed(proxy.inspect(id_of(row)).await) {
-                Ok(Some(container)) => restate(attachments, &container, endpoint).await?,
+                Ok(Some(container)) => register(attachments, &container, endpoint).await?,
                 other => all = all.and(other.map(drop)),
             }
         }
@@ -188,12 +192,12 @@ async fn reconcile(
 }
 
 /// Returns `None` if the container was removed. Any other failure must be retried.
-fn unless_removed(inspected: Result<Value, Failure>) -> Result<Option<Value>, ExecError> {
+fn unless_removed(inspected: Result<Value, ProxyError>) -> Result<Option<Value>, ExecError> {
     let why = match inspected {
         Ok(container) => return Ok(Some(container)),
-        Err(Failure::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
-        Err(Failure::Refused(_, why)) => why,
-        Err(Failure::Silent(error)) => error.to_string(),
+        Err(ProxyError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(None),
+        Err(ProxyError::Refused(_, why)) => why,
+        Err(ProxyError::NoResponse(error)) => error.to_string(),
     };
     Err(ExecError::retry(format!(
         "cannot inspect a container: {why}"
@@ -201,7 +205,7 @@ fn unless_removed(inspected: Result<Value, Failure>) -> Result<Option<Value>, Ex
 }
 
 /// Registers an endpoint of an inspected container with the managers, with its current address.
-async fn restate(
+async fn register(
     attachments: &Attachments,
     container: &Value,
     endpoint: &str,
@@ -209,11 +213,11 @@ async fn restate(
     let name = text(&container["Name"]).trim_start_matches('/');
     let found = rewrite::endpoints(container).find(|(_, e)| e["EndpointID"] == endpoint);
     let wanted = found.and_then(|(_, settings)| {
-        let mut wish = rewrite::wish(settings)?;
-        wish.address = Some(text(&settings["IPAddress"]).parse().ok()?);
-        wish.attachment(endpoint, Some(name))
+        let mut request = rewrite::attachment_request(settings)?;
+        request.address = Some(text(&settings["IPAddress"]).parse().ok()?);
+        request.attachment(endpoint, Some(name))
     });
-    let is_gone = attachments.last_word(endpoint) == Some(Word::Deleted);
+    let is_gone = attachments.last_event(endpoint) == Some(EndpointEvent::Deleted);
     let Some(wanted) = wanted.filter(|_| !is_gone) else {
         return Ok(());
     };
@@ -230,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_that_is_listed_under_two_names_is_looked_at() {
+    fn a_container_listed_under_two_names_is_inspected() {
         let recorded = Names::from([("known".to_owned(), "far".to_owned())]);
         let agrees = |endpoint, names: &[&str]| {
             let row = ContainerSummary {
@@ -249,10 +253,10 @@ mod tests {
 
     #[test]
     fn an_inspection_that_failed_is_tried_again_unless_the_container_is_gone() {
-        let refused = |status| unless_removed(Err(Failure::Refused(status, String::new())));
+        let refused = |status| unless_removed(Err(ProxyError::Refused(status, String::new())));
         assert_eq!(refused(StatusCode::NOT_FOUND).unwrap(), None);
-        let silent = unless_removed(Err(std::io::Error::other("hung up").into()));
-        for failed in [refused(StatusCode::INTERNAL_SERVER_ERROR), silent] {
+        let no_response = unless_removed(Err(std::io::Error::other("hung up").into()));
+        for failed in [refused(StatusCode::INTERNAL_SERVER_ERROR), no_response] {
             assert!(failed.unwrap_err().is_temporary());
         }
     }

@@ -12,15 +12,16 @@ use super::rewrite::{self, LABEL_SERVERS, text, texts};
 use super::{Proxy, endpoints_of, id_of};
 
 /// The address of the engine's embedded DNS server.
-const OF_ENGINE: &str = "127.0.0.11";
+const EMBEDDED_DNS: &str = "127.0.0.11";
 
 /// The maximum number of bytes to read, because the container can write to the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Returns the DNS servers that an inspected container should use, in order.
 fn servers(container: &Value) -> Vec<String> {
-    let wishes = rewrite::endpoints(container).filter_map(|(_, endpoint)| rewrite::wish(endpoint));
-    let mut servers: Vec<_> = wishes.map(|wish| wish.resolver).collect();
+    let requests = rewrite::endpoints(container)
+        .filter_map(|(_, endpoint)| rewrite::attachment_request(endpoint));
+    let mut servers: Vec<_> = requests.map(|request| request.resolver).collect();
     match rewrite::added_servers(container).first() {
         Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
         // The engine would wait for a server that is now unreachable.
@@ -30,16 +31,16 @@ fn servers(container: &Value) -> Vec<String> {
         }
         None => servers.truncate(1),
     }
-    servers.push(OF_ENGINE.to_owned());
+    servers.push(EMBEDDED_DNS.to_owned());
     servers
 }
 
 /// Returns the file with these servers, or `None` if it is up to date or does not list the embedded
 /// server.
-fn amended(file: &str, servers: &[String]) -> Option<String> {
+fn with_servers(file: &str, servers: &[String]) -> Option<String> {
     let server = |line: &str| Some(line.strip_prefix("nameserver")?.trim().to_owned());
     let had: Vec<_> = file.lines().filter_map(server).collect();
-    let before = had.iter().position(|server| server == OF_ENGINE)?;
+    let before = had.iter().position(|server| server == EMBEDDED_DNS)?;
     if had[..=before] == *servers {
         return None;
     }
@@ -55,11 +56,11 @@ fn write(path: &str, servers: &[String]) -> io::Result<()> {
     File::open(path)?
         .take(FILE_BYTES_MAX)
         .read_to_string(&mut file)?;
-    amended(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
+    with_servers(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
 }
 
 /// Points a container at the DNS server of a network that it is connected to.
-pub(super) async fn amend(proxy: &Proxy, id: &str) {
+pub(super) async fn update(proxy: &Proxy, id: &str) {
     let Ok(container) = proxy.inspect(id).await else {
         return;
     };
@@ -74,7 +75,7 @@ pub(super) async fn amend(proxy: &Proxy, id: &str) {
 }
 
 /// Updates all running containers that are on a cluster network or were created on one.
-pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
+pub(super) async fn update_all(proxy: &Proxy) -> Result<(), Error> {
     let docker = proxy.engine.docker();
     for row in docker
         .list_containers(None::<ListContainersOptions>)
@@ -82,7 +83,7 @@ pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
     {
         let mut labels = row.labels.iter();
         if labels.any(|l| l.contains_key(LABEL_SERVERS)) || endpoints_of(&row).next().is_some() {
-            amend(proxy, id_of(&row)).await;
+            update(proxy, id_of(&row)).await;
         }
     }
     Ok(())
@@ -96,24 +97,25 @@ mod tests {
     use crate::attach::rewrite::tests::network;
 
     #[test]
-    fn a_container_asks_on_a_network_that_it_is_on() {
+    fn uses_the_dns_server_of_a_connected_network() {
         let (front, back) = (network("front", "10.9.0.1"), network("back", "10.8.0.1"));
         let asks = |made_on: Option<_>, now_on: Option<_>| {
             let mut body = json!({});
             if let Some(network) = made_on {
-                rewrite::ask_for_names(&mut body, network, &[[192, 0, 2, 1].into()]);
+                rewrite::add_cluster_dns(&mut body, network, &[[192, 0, 2, 1].into()]);
             }
             let mut container =
                 json!({"Config": {"Labels": body["Labels"]}, "HostConfig": body["HostConfig"]});
             if let Some(network) = now_on {
-                let mut asked = rewrite::connection(&container, network, &Value::Null).unwrap();
+                let mut requested =
+                    rewrite::connect_body(&container, network, &Value::Null).unwrap();
                 let name = overlay::attached_network_name(network);
-                container["NetworkSettings"]["Networks"][name] = asked["EndpointConfig"].take();
+                container["NetworkSettings"]["Networks"][name] = requested["EndpointConfig"].take();
             }
             servers(&container).join(" ")
         };
-        assert_eq!(asks(Some(&front), Some(&front)), OF_ENGINE);
-        assert_eq!(asks(None, None), OF_ENGINE);
+        assert_eq!(asks(Some(&front), Some(&front)), EMBEDDED_DNS);
+        assert_eq!(asks(None, None), EMBEDDED_DNS);
         assert_eq!(asks(None, Some(&back)), "10.8.0.1 127.0.0.11");
         assert_eq!(
             asks(Some(&front), Some(&back)),
@@ -125,11 +127,11 @@ mod tests {
     #[test]
     fn only_the_servers_before_the_engines_are_replaced() {
         let file = "nameserver 127.0.0.11\nnameserver fd00::1\noptions ndots:0\n";
-        let servers = ["10.8.0.1", OF_ENGINE].map(str::to_owned);
-        let with = amended(file, &servers).unwrap();
+        let servers = ["10.8.0.1", EMBEDDED_DNS].map(str::to_owned);
+        let with = with_servers(file, &servers).unwrap();
         assert_eq!(with, format!("nameserver 10.8.0.1\n{file}"));
-        assert_eq!(amended(&with, &servers), None);
-        assert_eq!(amended(&with, &servers[1..]).unwrap(), file);
-        assert_eq!(amended("nameserver 192.0.2.1\n", &servers), None);
+        assert_eq!(with_servers(&with, &servers), None);
+        assert_eq!(with_servers(&with, &servers[1..]).unwrap(), file);
+        assert_eq!(with_servers("nameserver 192.0.2.1\n", &servers), None);
     }
 }

@@ -12,7 +12,7 @@ use types::Network;
 use types::network::NODE_NETWORKS;
 use types::network_status::SYSCTLS_OPTION;
 
-use super::Wish;
+use super::AttachmentRequest;
 use super::task_networks::TaskNetworks;
 
 /// The container label that lists the DNS servers which the proxy added, the cluster's first.
@@ -45,20 +45,20 @@ fn remove(parent: Option<&mut Value>, key: &str) -> Option<Value> {
 }
 
 /// Whether a name can refer to a cluster network.
-pub(super) fn may_be_ours(name: &str) -> bool {
+pub(super) fn may_be_cluster_network(name: &str) -> bool {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     !["", "default"].contains(&name) && !NODE_NETWORKS.contains(&name) && name.bytes().all(is_plain)
 }
 
 /// The networks that the body of `containers/create` names, the container's main one first.
-pub(super) fn named(body: &Value) -> Vec<String> {
+pub(super) fn network_names(body: &Value) -> Vec<String> {
     let mode = body.pointer(MODE).map_or("", text);
     let others = body.pointer(ENDPOINTS).and_then(Value::as_object);
     let others = others.into_iter().flat_map(Map::keys).map(String::as_str);
     let all = [mode]
         .into_iter()
         .chain(others.filter(|name| *name != mode));
-    all.filter(|name| may_be_ours(name))
+    all.filter(|name| may_be_cluster_network(name))
         .map(str::to_owned)
         .collect()
 }
@@ -67,20 +67,20 @@ pub(super) fn named(body: &Value) -> Vec<String> {
 /// Removes and returns the endpoint settings, which can be applied only once the container has an
 /// ID.
 pub(super) fn take_endpoint(body: &mut Value, name: &str, network: &Network) -> Value {
-    let of_engine = attached_network_name(network);
+    let engine_name = attached_network_name(network);
     if let Some(mode) = body.pointer_mut(MODE).filter(|mode| *mode == name) {
-        *mode = of_engine.as_str().into();
+        *mode = engine_name.as_str().into();
     }
-    let asked = remove(body.pointer_mut(ENDPOINTS), name);
-    if let (Some(_), Some(endpoints)) = (&asked, body.pointer_mut(ENDPOINTS)) {
-        endpoints[of_engine] = json!({});
+    let requested = remove(body.pointer_mut(ENDPOINTS), name);
+    if let (Some(_), Some(endpoints)) = (&requested, body.pointer_mut(ENDPOINTS)) {
+        endpoints[engine_name] = json!({});
     }
-    asked.unwrap_or_default()
+    requested.unwrap_or_default()
 }
 
 /// Adds the cluster's DNS server to a new container. The container's own servers follow, or else
 /// those of the node, as they would without a cluster.
-pub(super) fn ask_for_names(body: &mut Value, network: &Network, of_node: &[IpAddr]) {
+pub(super) fn add_cluster_dns(body: &mut Value, network: &Network, of_node: &[IpAddr]) {
     let own = body.pointer(DNS).map(texts).unwrap_or_default();
     let of_node = of_node
         .iter()
@@ -93,7 +93,7 @@ pub(super) fn ask_for_names(body: &mut Value, network: &Network, of_node: &[IpAd
 }
 
 /// Adds the [search domains](crate::dns_search) that a new container on these networks needs.
-pub(super) fn search_networks(body: &mut Value, networks: &[&str], of_node: &str) {
+pub(super) fn add_search_domains(body: &mut Value, networks: &[&str], of_node: &str) {
     let host = object(body, "HostConfig");
     let given = |key| host.get(key).map(texts).unwrap_or_default();
     let (own, options) = (given("DnsSearch"), given("DnsOptions"));
@@ -125,16 +125,16 @@ pub(super) fn keep_one_endpoint(body: &mut Value) -> Vec<(String, Value)> {
 
 /// Returns the requested endpoint settings, with the driver options that the engine derived from
 /// the container's sysctls.
-pub(super) fn with_engine_options(asked: &Value, made: &Value) -> Value {
-    let mut asked = Some(asked.clone())
+pub(super) fn with_engine_options(requested: &Value, created: &Value) -> Value {
+    let mut requested = Some(requested.clone())
         .filter(Value::is_object)
         .unwrap_or_else(|| json!({}));
-    if let Some(moved) = made["DriverOpts"][SYSCTLS_OPTION].as_str() {
-        let own = text(&asked["DriverOpts"][SYSCTLS_OPTION]);
+    if let Some(moved) = created["DriverOpts"][SYSCTLS_OPTION].as_str() {
+        let own = text(&requested["DriverOpts"][SYSCTLS_OPTION]);
         let all = [own, moved].join(",").trim_matches(',').to_owned();
-        object(&mut asked, "DriverOpts")[SYSCTLS_OPTION] = all.into();
+        object(&mut requested, "DriverOpts")[SYSCTLS_OPTION] = all.into();
     }
-    asked
+    requested
 }
 
 fn resolver(network: &Network) -> String {
@@ -158,13 +158,13 @@ pub(super) fn added_servers(container: &Value) -> Vec<&str> {
 ///
 /// # Errors
 /// If the settings request something that cluster networks do not support.
-pub(super) fn address(asked: &Value) -> Result<Option<std::net::Ipv4Addr>, String> {
-    let ipam = &asked["IPAMConfig"];
+pub(super) fn address(requested: &Value) -> Result<Option<std::net::Ipv4Addr>, String> {
+    let ipam = &requested["IPAMConfig"];
     if !text(&ipam["IPv6Address"]).is_empty() || !texts(&ipam["LinkLocalIPs"]).is_empty() {
         return Err("on networks of the cluster a container has one IPv4 address".to_owned());
     }
     // Tools that clone a container pass the MAC address that it was assigned.
-    let mac = text(&asked["MacAddress"]);
+    let mac = text(&requested["MacAddress"]);
     if !mac.is_empty() && !mac.starts_with(dataplane::MAC_PREFIX) {
         return Err(dataplane::NO_OWN_MAC.to_owned());
     }
@@ -181,10 +181,10 @@ pub(super) fn address(asked: &Value) -> Result<Option<std::net::Ipv4Addr>, Strin
 ///
 /// # Errors
 /// As [`address`].
-pub(super) fn connection(
+pub(super) fn connect_body(
     container: &Value,
     network: &Network,
-    asked: &Value,
+    requested: &Value,
 ) -> Result<Value, String> {
     let (id, hostname) = (
         text(&container["Id"]),
@@ -192,18 +192,18 @@ pub(super) fn connection(
     );
     let added = added_servers(container).len();
     let is_short_id = hostname.len() == overlay::SHORT_ID_LEN && id.starts_with(hostname);
-    let wish = Wish {
+    let request = AttachmentRequest {
         network: network.id.to_string(),
         container: id.to_owned(),
         name: text(&container["Name"]).trim_start_matches('/').to_owned(),
-        aliases: texts(&asked["Aliases"]),
-        address: address(asked)?,
+        aliases: texts(&requested["Aliases"]),
+        address: address(requested)?,
         hostname: if is_short_id { "" } else { hostname }.to_owned(),
         has_nameservers: added == 0 || texts(&container["HostConfig"]["Dns"]).len() > added,
         resolver: resolver(network),
     };
-    let mut settings = json!({"Links": asked["Links"], "DriverOpts": asked["DriverOpts"]});
-    object(&mut settings, "DriverOpts")[ATTACHMENT_OPTION] = json!(wish).to_string().into();
+    let mut settings = json!({"Links": requested["Links"], "DriverOpts": requested["DriverOpts"]});
+    object(&mut settings, "DriverOpts")[ATTACHMENT_OPTION] = json!(request).to_string().into();
     Ok(json!({"Container": id, "EndpointConfig": settings}))
 }
 
@@ -216,17 +216,17 @@ pub(super) fn endpoints(container: &Value) -> impl Iterator<Item = (&String, &Va
 }
 
 /// Returns the attachment request that is stored in an endpoint.
-pub(super) fn wish(endpoint: &Value) -> Option<Wish> {
+pub(super) fn attachment_request(endpoint: &Value) -> Option<AttachmentRequest> {
     serde_json::from_str(endpoint["DriverOpts"][ATTACHMENT_OPTION].as_str()?).ok()
 }
 
 /// Whether `wanted`, a name, ID or ID prefix, refers to the network with this name in the engine.
-pub(super) fn means(wanted: &str, of_engine: &str) -> bool {
-    let is_it = |(name, id): (&str, types::NetworkId)| {
+pub(super) fn matches_network(wanted: &str, engine_name: &str) -> bool {
+    let is_match = |(name, id): (&str, types::NetworkId)| {
         name == wanted
             || (wanted.len() >= overlay::SHORT_ID_LEN && id.to_string().starts_with(wanted))
     };
-    read_attached_network_name(of_engine).is_some_and(is_it)
+    read_attached_network_name(engine_name).is_some_and(is_match)
 }
 
 /// Whether [`restore_client_view`] may change this JSON. Most lists need not be parsed.
@@ -237,7 +237,7 @@ pub(super) fn may_differ(json: &[u8]) -> bool {
 
 /// Undoes the proxy's changes in an inspection or a list row, so that the client sees what it
 /// requested.
-pub(super) fn show(container: &mut Value) {
+pub(super) fn restore_client_view(container: &mut Value) {
     let added = added_servers(container).len();
     if let Some(Value::Array(servers)) = container.pointer_mut(DNS) {
         servers.drain(..added);
@@ -255,16 +255,16 @@ pub(super) fn show(container: &mut Value) {
     let Some(Value::Object(networks)) = container.pointer_mut(NETWORKS) else {
         return;
     };
-    for (of_engine, (name, id)) in ours
+    for (engine_name, (name, id)) in ours
         .iter()
         .filter_map(|n| Some((n, read_attached_network_name(n)?)))
     {
         // The engine may have a network of that name itself.
         if !networks.contains_key(name)
-            && let Some(mut endpoint) = networks.shift_remove(of_engine).filter(Value::is_object)
+            && let Some(mut endpoint) = networks.shift_remove(engine_name).filter(Value::is_object)
         {
             endpoint["NetworkID"] = id.to_string().into();
-            show_wish(&mut endpoint, is_new);
+            restore_endpoint_view(&mut endpoint, is_new);
             networks.insert(name.to_owned(), endpoint);
         }
     }
@@ -275,15 +275,17 @@ pub(super) fn show(container: &mut Value) {
 /// The proxy's `connect` gives a new container its short ID as an alias, which is hidden here.
 /// Compose would conclude that it has already connected the container, and `compose run` would keep
 /// the service's alias.
-fn show_wish(endpoint: &mut Value, is_new: bool) {
-    let Some(wish) = wish(endpoint) else { return };
+fn restore_endpoint_view(endpoint: &mut Value, is_new: bool) {
+    let Some(request) = attachment_request(endpoint) else {
+        return;
+    };
     remove(endpoint.get_mut("DriverOpts"), ATTACHMENT_OPTION);
-    let mut aliases = wish.aliases;
-    let mut of_engine = texts(&endpoint["Aliases"]);
-    of_engine.retain(|alias| !is_new && !aliases.contains(alias));
-    aliases.extend(of_engine);
+    let mut aliases = request.aliases;
+    let mut engine_name = texts(&endpoint["Aliases"]);
+    engine_name.retain(|alias| !is_new && !aliases.contains(alias));
+    aliases.extend(engine_name);
     endpoint["Aliases"] = aliases.into();
-    if let Some(address) = wish.address {
+    if let Some(address) = request.address {
         endpoint["IPAMConfig"] = json!({"IPv4Address": address});
     }
 }
@@ -301,7 +303,7 @@ pub(super) fn filter(query: &str, known: &TaskNetworks) -> Option<String> {
         Value::Object(set) => set.keys().cloned().collect(),
         list => texts(list),
     };
-    for name in wanted.iter().flat_map(|wanted| known.meant(wanted)) {
+    for name in wanted.iter().flat_map(|wanted| known.matching(wanted)) {
         match networks {
             Value::Object(set) => _ = set.insert(name.to_owned(), true.into()),
             Value::Array(list) => list.push(name.into()),
@@ -344,31 +346,34 @@ pub(super) mod tests {
     #[test]
     fn a_client_is_shown_what_it_asked_for_and_the_engine_has_no_alias() {
         let front = network("front", "10.9.0.1");
-        let asked = json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.9.0.7"}});
+        let requested = json!({"Aliases": ["db"], "IPAMConfig": {"IPv4Address": "10.9.0.7"}});
         let host = json!({"NetworkMode": "front", "Dns": ["192.0.2.53"]});
-        let mut body =
-            json!({"HostConfig": host, "NetworkingConfig": {"EndpointsConfig": {"front": asked}}});
-        assert_eq!(named(&body), ["front"]);
-        assert_eq!(take_endpoint(&mut body, "front", &front), asked);
-        ask_for_names(&mut body, &front, &[[192, 0, 2, 1].into()]);
+        let networking = json!({"EndpointsConfig": {"front": requested}});
+        let mut body = json!({"HostConfig": host, "NetworkingConfig": networking});
+        assert_eq!(network_names(&body), ["front"]);
+        assert_eq!(take_endpoint(&mut body, "front", &front), requested);
+        add_cluster_dns(&mut body, &front, &[[192, 0, 2, 1].into()]);
         assert_eq!(body["HostConfig"]["Dns"], json!(["10.9.0.1", "192.0.2.53"]));
         let config = json!({"Labels": body["Labels"]});
-        let mut made = json!({"Id": "c1", "Config": config, "HostConfig": body["HostConfig"]});
-        let mut settings = connection(&made, &front, &asked).unwrap()["EndpointConfig"].take();
-        assert!(settings["Aliases"].is_null() && wish(&settings).unwrap().has_nameservers);
+        let mut created = json!({"Id": "c1", "Config": config, "HostConfig": body["HostConfig"]});
+        let mut settings =
+            connect_body(&created, &front, &requested).unwrap()["EndpointConfig"].take();
+        assert!(
+            settings["Aliases"].is_null() && attachment_request(&settings).unwrap().has_nameservers
+        );
         settings["Aliases"] = json!(["c1"]);
-        made["State"]["Status"] = "created".into();
-        made["NetworkSettings"]["Networks"][attached_network_name(&front)] = settings;
-        assert!(may_differ(made.to_string().as_bytes()));
-        show(&mut made);
-        assert_eq!(made["HostConfig"], host);
-        assert_eq!(made["Config"]["Labels"], json!({}));
-        let shown = &made["NetworkSettings"]["Networks"]["front"];
+        created["State"]["Status"] = "created".into();
+        created["NetworkSettings"]["Networks"][attached_network_name(&front)] = settings;
+        assert!(may_differ(created.to_string().as_bytes()));
+        restore_client_view(&mut created);
+        assert_eq!(created["HostConfig"], host);
+        assert_eq!(created["Config"]["Labels"], json!({}));
+        let shown = &created["NetworkSettings"]["Networks"]["front"];
         assert_eq!(shown["NetworkID"], front.id.to_string());
         assert!(
             ["Aliases", "IPAMConfig"]
                 .iter()
-                .all(|key| shown[key] == asked[key])
+                .all(|key| shown[key] == requested[key])
         );
     }
 
@@ -376,13 +381,13 @@ pub(super) mod tests {
     fn bodies_of_any_shape_name_no_network_or_are_rewritten() {
         let front = network("front", "10.9.0.1");
         for odd in [json!(7), json!([]), json!("front"), Value::Null] {
-            assert_eq!(named(&odd), [""; 0]);
+            assert_eq!(network_names(&odd), [""; 0]);
             let endpoints = json!({"EndpointsConfig": {"front": odd}});
             let mut body = json!({"HostConfig": odd, "Labels": odd, "NetworkingConfig": endpoints});
-            let asked = take_endpoint(&mut body, "front", &front);
-            ask_for_names(&mut body, &front, &[]);
-            connection(&json!({}), &front, &asked).unwrap();
-            connection(&json!({}), &front, &json!({"DriverOpts": odd})).unwrap();
+            let requested = take_endpoint(&mut body, "front", &front);
+            add_cluster_dns(&mut body, &front, &[]);
+            connect_body(&json!({}), &front, &requested).unwrap();
+            connect_body(&json!({}), &front, &json!({"DriverOpts": odd})).unwrap();
         }
         assert!(address(&json!({"IPAMConfig": {"IPv4Address": "ten"}})).is_err());
     }

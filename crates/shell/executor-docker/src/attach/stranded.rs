@@ -11,12 +11,12 @@ use overlay::read_attached_network_name;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::proxy::Failure;
+use super::proxy::ProxyError;
 use super::rewrite::text;
 use super::{Attachments, Proxy, id_of, resolv};
 
 /// The delay before each attempt, which also lets the engine record the failure.
-const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Lists the containers on cluster networks, with the names of those networks in the engine.
 async fn attached(proxy: &Proxy) -> Option<Vec<(ContainerSummary, Vec<String>)>> {
@@ -49,7 +49,7 @@ fn is_stranded(container: &Value) -> bool {
 pub(super) async fn restart(proxy: &Proxy, attachments: &Attachments) {
     loop {
         attachments.stranded.notified().await;
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         if !start_all(proxy).await {
             attachments.stranded.notify_one();
         }
@@ -74,7 +74,7 @@ async fn start_all(proxy: &Proxy) -> bool {
 /// Starts a container if it is stranded. Returns `false` if it needs another attempt. The engine
 /// records a failed start in the container's state.
 async fn start(proxy: &Proxy, id: &str) -> bool {
-    let answer = match proxy.inspect(id).await {
+    let response = match proxy.inspect(id).await {
         Ok(container) if !is_stranded(&container) => return true,
         Ok(container) if container["State"]["Restarting"] == true => return false,
         Ok(_) => {
@@ -83,7 +83,7 @@ async fn start(proxy: &Proxy, id: &str) -> bool {
         }
         failed => failed,
     };
-    !matches!(answer, Err(Failure::Silent(_)))
+    !matches!(response, Err(ProxyError::NoResponse(_)))
 }
 
 /// Disconnects all containers from cluster networks when the node leaves. They keep running.
@@ -95,9 +95,9 @@ pub(crate) async fn disconnect_all(proxy: &Proxy) {
                 format!("/networks/{network}/disconnect"),
                 json!({"Container": id}),
             );
-            let _or_the_network_stays = proxy.call(Method::POST, &path, &body).await;
+            let _best_effort = proxy.call(Method::POST, &path, &body).await;
         }
-        resolv::amend(proxy, id).await;
+        resolv::update(proxy, id).await;
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_has_a_restart_policy_and_failed_for_want_of_us_is_started() {
+    fn stranded_means_a_restart_policy_and_a_driver_failure() {
         let stranded = |policy: &str, error: &str| {
             let host = json!({"RestartPolicy": {"Name": policy}});
             is_stranded(&json!({"HostConfig": host, "State": {"Error": error}}))

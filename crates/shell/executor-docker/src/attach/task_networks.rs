@@ -18,10 +18,10 @@ impl TaskNetworks {
     /// Builds the map from the engine's list of networks.
     pub(super) fn of(list: &Value) -> Self {
         let known = |network: &Value| {
-            let (of_engine, id) = (text(&network["Name"]), &network["Labels"][LABEL_NETWORK_ID]);
+            let (engine_name, id) = (text(&network["Name"]), &network["Labels"][LABEL_NETWORK_ID]);
             let id = id.as_str()?;
-            let (name, _) = of_engine.split_once(&format!(".{id:.SHORT_ID_LEN$}"))?;
-            Some((of_engine.to_owned(), (name.to_owned(), id.to_owned())))
+            let (name, _) = engine_name.split_once(&format!(".{id:.SHORT_ID_LEN$}"))?;
+            Some((engine_name.to_owned(), (name.to_owned(), id.to_owned())))
         };
         Self(
             list.as_array()
@@ -38,16 +38,18 @@ impl TaskNetworks {
     }
 
     /// Returns the engine's names for the networks that match a name, ID or ID prefix.
-    pub(super) fn meant(&self, wanted: &str) -> Vec<&str> {
-        let is_meant = |(name, id): &(String, String)| {
+    pub(super) fn matching(&self, wanted: &str) -> Vec<&str> {
+        let is_match = |(name, id): &(String, String)| {
             name == wanted || (wanted.len() >= SHORT_ID_LEN && id.starts_with(wanted))
         };
-        let meant = self.0.iter().filter(|(_, known)| is_meant(known));
-        meant.map(|(of_engine, _)| of_engine.as_str()).collect()
+        let matching = self.0.iter().filter(|(_, known)| is_match(known));
+        matching
+            .map(|(engine_name, _)| engine_name.as_str())
+            .collect()
     }
 
     /// Renames the networks in an inspection or a list row.
-    pub(super) fn show(&self, container: &mut Value) {
+    pub(super) fn restore_client_view(&self, container: &mut Value) {
         if let Some(mode) = container.pointer_mut("/HostConfig/NetworkMode")
             && let Some((name, _)) = self.0.get(text(mode))
         {
@@ -57,10 +59,10 @@ impl TaskNetworks {
         else {
             return;
         };
-        for (of_engine, (name, id)) in &self.0 {
+        for (engine_name, (name, id)) in &self.0 {
             // The engine may have a network of that name itself.
             if !networks.contains_key(name)
-                && let Some(Value::Object(mut endpoint)) = networks.shift_remove(of_engine)
+                && let Some(Value::Object(mut endpoint)) = networks.shift_remove(engine_name)
             {
                 endpoint.insert("NetworkID".into(), id.as_str().into());
                 if let Some(Value::Object(options)) = endpoint.get_mut("DriverOpts") {
@@ -81,18 +83,18 @@ mod tests {
 
     #[test]
     fn a_network_with_dots_in_its_name_and_a_service_of_its_own_is_renamed() {
-        let (id, of_engine) = ("b4itwrchxitj0123456789abc", "my.net.b4itwrchxitj.web");
+        let (id, engine_name) = ("b4itwrchxitj0123456789abc", "my.net.b4itwrchxitj.web");
         let networks = TaskNetworks::of(&json!([
             {"Name": "bridge", "Labels": null},
-            {"Name": of_engine, "Labels": {LABEL_NETWORK_ID: id}},
+            {"Name": engine_name, "Labels": {LABEL_NETWORK_ID: id}},
         ]));
         for wanted in ["my.net", id, &id[..SHORT_ID_LEN]] {
-            assert_eq!(networks.meant(wanted), [of_engine]);
+            assert_eq!(networks.matching(wanted), [engine_name]);
         }
-        assert!(networks.meant("my").is_empty());
+        assert!(networks.matching("my").is_empty());
         let endpoint = json!({"NetworkID": "385b", "DriverOpts": {TASK_OPTION: "t"}});
-        let mut container = json!({"NetworkSettings": {"Networks": {of_engine: endpoint}}});
-        networks.show(&mut container);
+        let mut container = json!({"NetworkSettings": {"Networks": {engine_name: endpoint}}});
+        networks.restore_client_view(&mut container);
         let expected = json!({"my.net": {"NetworkID": id, "DriverOpts": {}}});
         assert_eq!(container["NetworkSettings"]["Networks"], expected);
     }

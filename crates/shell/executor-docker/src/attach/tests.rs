@@ -12,8 +12,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use types::{Attachment, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
-use super::Wish;
-use super::reconcile::follow_told;
+use super::AttachmentRequest;
+use super::reconcile::run_with;
 use crate::engine::Engine;
 use crate::networks::Networks;
 
@@ -35,14 +35,14 @@ fn network() -> Arc<Network> {
 
 /// The endpoint option of container `cN`, which was created under that name.
 fn option(n: u8) -> String {
-    let wish = Wish {
+    let request = AttachmentRequest {
         network: network().id.to_string(),
         container: format!("c{n}"),
         name: format!("c{n}"),
         resolver: RESOLVER.to_owned(),
-        ..Wish::default()
+        ..AttachmentRequest::default()
     };
-    json!(wish).to_string()
+    json!(request).to_string()
 }
 
 /// The running container `cN`, with the endpoint `eN` on the network.
@@ -69,7 +69,7 @@ fn container(n: u8) -> Container {
 struct Managers {
     /// Endpoints with the names of their containers.
     records: Mutex<Vec<(String, String)>>,
-    told: watch::Sender<Option<Attached>>,
+    state: watch::Sender<Option<Attached>>,
     calls: mpsc::Sender<String>,
 }
 
@@ -107,7 +107,7 @@ impl Managers {
             entries: (10..).zip(&*records).map(entry).collect(),
             gone: Vec::new(),
         });
-        self.told.send_replace(Some(attached));
+        self.state.send_replace(Some(attached));
     }
 }
 
@@ -157,10 +157,10 @@ impl Node {
         let (sender, calls) = mpsc::channel();
         let managers = Arc::new(Managers {
             records: Mutex::default(),
-            told: watch::Sender::new(Some(Attached::new(NodeId::MIN))),
+            state: watch::Sender::new(Some(Attached::new(NodeId::MIN))),
             calls: sender,
         });
-        networks.attachments.ask_through(managers.clone());
+        networks.attachments.set_attacher(managers.clone());
         Self {
             runtime,
             engine,
@@ -172,9 +172,9 @@ impl Node {
     }
 
     fn follow(&self) {
-        let (networks, told) = (self.networks.clone(), self.managers.told.subscribe());
+        let (networks, state) = (self.networks.clone(), self.managers.state.subscribe());
         self.runtime
-            .spawn(follow_told(networks, self.client.clone(), told));
+            .spawn(run_with(networks, self.client.clone(), state));
         self.engine
             .wait_until("a stream of events", Model::has_listeners);
     }
@@ -286,7 +286,7 @@ fn stranded(status: &'static str) -> Container {
 }
 
 #[test]
-fn a_failed_restart_is_made_up_for_once_the_engine_has_given_up() {
+fn retries_a_failed_restart_after_the_engine_gives_up() {
     let node = Node::new(vec![stranded("restarting")]);
     let inspection = node.engine.hold_answer("GET /containers/c1/json");
     node.follow();
@@ -298,7 +298,7 @@ fn a_failed_restart_is_made_up_for_once_the_engine_has_given_up() {
 }
 
 #[test]
-fn a_failed_restart_is_made_up_for_although_requests_are_lost() {
+fn retries_a_failed_restart_despite_lost_requests() {
     let node = Node::new(vec![stranded("exited")]);
     node.engine.lose_request("GET /containers/c1/json");
     node.engine.lose_request("POST /containers/c1/start");
@@ -308,7 +308,7 @@ fn a_failed_restart_is_made_up_for_although_requests_are_lost() {
 }
 
 #[test]
-fn a_container_that_starts_while_no_events_are_heard_gets_its_name_server() {
+fn updates_dns_of_a_container_whose_start_event_was_missed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("c1/resolv.conf");
     std::fs::create_dir(dir.path().join("c1")).unwrap();

@@ -13,7 +13,7 @@ use crate::logins;
 
 /// How long a pull may take before the managers are asked for a copy. A registry that drops packets
 /// fails much later, and would delay a failover by that time.
-const PULL_PATIENCE: Duration = Duration::from_secs(10);
+const SLOW_PULL_THRESHOLD: Duration = Duration::from_secs(10);
 
 impl Images {
     /// Loads a stored image, or pulls another one. The node's credentials come before those of the
@@ -62,7 +62,7 @@ impl Images {
             }
         };
         let later = async {
-            tokio::time::sleep(PULL_PATIENCE).await;
+            tokio::time::sleep(SLOW_PULL_THRESHOLD).await;
             self.copy_of(&spec.image).await
         };
         let (copy, reason) = tokio::select! {

@@ -13,13 +13,13 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use types::{TaskId, Timestamp};
 
-use super::{KILL_TIME_MAX, Lifecycle, RECHECK_INTERVAL};
+use super::{KILL_TIMEOUT, Lifecycle, RECHECK_INTERVAL};
 use crate::engine::{is_conflict, is_not_found};
 use crate::inspect::{self, Phase, task_of};
 use crate::time;
 
 /// How long after the exit the engine's `stop` event may arrive.
-const STOP_EVENT_TIME_MAX: Duration = Duration::from_secs(3);
+const STOP_EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The minimum interval between checks for restarted containers.
 const LIST_PAUSE: Duration = Duration::from_millis(500);
@@ -27,30 +27,34 @@ const LIST_PAUSE: Duration = Duration::from_millis(500);
 impl Lifecycle {
     /// Records that a container is about to be stopped as unhealthy, because its health check may
     /// pass again before it exits.
-    pub(super) async fn note_unhealthy(&self, task: TaskId) -> Result<(), ExecError> {
+    pub(super) async fn record_unhealthy(&self, task: TaskId) -> Result<(), ExecError> {
         let entry = self.tasks.entry(task);
         let inspect = self.inspect(&entry.container().unwrap_or_default()).await?;
         let output = inspect.and_then(|inspect| inspect::failed_check(&inspect.state?));
         let output = output.unwrap_or_default();
-        if let Err(error) = self.files.note_unhealthy(task, &output) {
+        if let Err(error) = self.files.record_unhealthy(task, &output) {
             tracing::debug!(%task, %error, "only this process knows why the task is stopped");
         }
-        entry.seen().unhealthy = Some(output);
+        entry.observed().unhealthy = Some(output);
         Ok(())
     }
 
     /// Refines the cause of an exit with what this process has observed.
-    pub(super) async fn explained(&self, task: TaskId, mut exit: Exit) -> Result<Exit, ExecError> {
-        let seen = self.tasks.entry(task).seen().clone();
-        if let Some(output) = seen.unhealthy.or_else(|| self.files.unhealthy(task)) {
+    pub(super) async fn with_exit_cause(
+        &self,
+        task: TaskId,
+        mut exit: Exit,
+    ) -> Result<Exit, ExecError> {
+        let observed = self.tasks.entry(task).observed().clone();
+        if let Some(output) = observed.unhealthy.or_else(|| self.files.unhealthy(task)) {
             (exit.cause, exit.detail) = (ExitCause::Unhealthy, output);
         }
         if exit.cause != ExitCause::Ended {
             return Ok(exit);
         }
-        if !seen.is_watched && exit.at.is_set() && exit.at < self.last_restart().await? {
+        if !observed.is_watched && exit.at.is_set() && exit.at < self.last_restart().await? {
             exit.cause = ExitCause::Interrupted;
-        } else if exit.code == 0 && seen.is_signalled && self.was_stopped(task, exit.at).await {
+        } else if exit.code == 0 && observed.is_signalled && self.was_stopped(task, exit.at).await {
             exit.cause = ExitCause::Stopped;
         }
         Ok(exit)
@@ -59,9 +63,9 @@ impl Lifecycle {
     /// Whether the signal before an exit was part of a stop. The event follows the exit.
     async fn was_stopped(&self, task: TaskId, ended: Timestamp) -> bool {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
-        let told = nudges.wait_for(|_| entry.seen().stopped_at >= Some(ended));
-        timeout(STOP_EVENT_TIME_MAX, told).await.is_ok()
+        let mut changes = entry.subscribe();
+        let stop_event = changes.wait_for(|_| entry.observed().stopped_at >= Some(ended));
+        timeout(STOP_EVENT_TIMEOUT, stop_event).await.is_ok()
     }
 
     /// Returns the time of the last restart that stopped all containers: that of the engine, which
@@ -79,17 +83,19 @@ impl Lifecycle {
         {
             Ok(bridge) => Ok(time::parse(&bridge.created.unwrap_or_default())),
             Err(error) if is_not_found(&error) => Ok(boot),
-            Err(error) => Err(self.engine.unclear("cannot look at the network", &error)),
+            Err(error) => Err(self
+                .engine
+                .query_error("cannot look at the network", &error)),
         }
     }
 
     /// Marks a task as terminated. `changes` has the notifications since its exit was observed.
-    pub(super) fn close(&self, task: TaskId, nudges: &watch::Receiver<u64>) {
-        self.tasks.entry(task).seen().is_over = true;
-        if nudges.has_changed().unwrap_or_default() {
+    pub(super) fn mark_terminated(&self, task: TaskId, changes: &watch::Receiver<u64>) {
+        self.tasks.entry(task).observed().is_terminated = true;
+        if changes.has_changed().unwrap_or_default() {
             self.tasks.revived.notify_one();
         }
-        self.networks.runs(task, None);
+        self.networks.set_process(task, None);
         self.clear_files(task);
     }
 
@@ -117,7 +123,7 @@ impl Lifecycle {
         let revived = containers.iter().filter(|row| self.is_revived(row));
         let mut is_done = true;
         for id in revived.filter_map(|row| row.id.as_deref()) {
-            match timeout(KILL_TIME_MAX, self.send_kill(id)).await {
+            match timeout(KILL_TIMEOUT, self.send_kill(id)).await {
                 Ok(Ok(())) => tracing::warn!(
                     container = id,
                     "killed a container whose task had ended; restart tasks with \
@@ -143,8 +149,8 @@ impl Lifecycle {
             .and_then(|l| l.get(LABEL_TASK_NAME));
         let mut names = container.names.iter().flatten();
         let has_name = names.any(|own| own.strip_prefix('/') == name.map(String::as_str));
-        let is_over = entry.seen().is_over;
-        is_over
+        let is_terminated = entry.observed().is_terminated;
+        is_terminated
             && (has_name || entry.container() == container.id)
             && matches!(Phase::listed(container), Phase::Running(_))
     }

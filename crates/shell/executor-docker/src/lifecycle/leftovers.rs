@@ -26,7 +26,7 @@ impl Lifecycle {
              anonymous volumes"
         );
         self.tasks.forget(task);
-        self.networks.runs(task, None);
+        self.networks.set_process(task, None);
         self.files.forget(task).map_err(|error| {
             ExecError::retry(format!("cannot remove secret and config files: {error}"))
         })

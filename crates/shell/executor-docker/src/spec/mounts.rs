@@ -112,7 +112,7 @@ fn creates_source(mount: &Mount) -> bool {
 fn tmpfs_text(mount: &Mount) -> String {
     let mut parts = Vec::new();
     if let Some(tmpfs) = &mount.tmpfs {
-        parts.push(tmpfs_words(&tmpfs.options));
+        parts.push(tmpfs_option_list(&tmpfs.options));
         if tmpfs.size_bytes > 0 {
             parts.push(format!("size={}", tmpfs.size_bytes));
         }
@@ -128,7 +128,7 @@ fn tmpfs_text(mount: &Mount) -> String {
 
 /// Converts the tmpfs options of a service spec to those of a container. The spec has either JSON
 /// lists (moby's `convertMount`) or the same text.
-fn tmpfs_words(text: &str) -> String {
+fn tmpfs_option_list(text: &str) -> String {
     let listed = serde_json::from_str::<Vec<Vec<String>>>(text);
     let joined = |list: Vec<Vec<String>>| {
         let options = list.iter().map(|words| words.join("="));

@@ -121,8 +121,9 @@ fn sysctls<'a>(run: &'a TaskRun, network: &Network) -> Option<&'a String> {
     wanted.driver_attachment_opts.get(SYSCTLS_OPTION)
 }
 
-/// Adds the [search domains](crate::dns_search) that a task needs on a node with this `resolv.conf`.
-pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_node: &str) {
+/// Adds the [search domains](crate::dns_search) that a task needs, given the node's
+/// `resolv.conf`.
+pub(crate) fn add_search_domains(body: &mut ContainerCreateBody, run: &TaskRun, of_node: &str) {
     let Some(host) = &mut body.host_config else {
         return;
     };
@@ -137,7 +138,7 @@ pub(crate) fn search_networks(body: &mut ContainerCreateBody, run: &TaskRun, of_
 }
 
 /// Puts the DNS server of a container's first network before its own servers.
-pub(super) fn ask_for_names(host: &mut HostConfig, endpoints: &[Endpoint]) {
+pub(super) fn add_cluster_dns(host: &mut HostConfig, endpoints: &[Endpoint]) {
     let subnet = endpoints
         .first()
         .and_then(|endpoint| endpoint.network.subnet());

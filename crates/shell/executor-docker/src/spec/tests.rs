@@ -472,7 +472,7 @@ fn log_driver() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused_with_the_reason() {
+fn rejects_unsupported_settings() {
     let bind = |change: fn(&mut BindOptions)| {
         let mut options = BindOptions::default();
         change(&mut options);

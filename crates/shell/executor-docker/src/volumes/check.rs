@@ -37,7 +37,7 @@ async fn check_one(engine: &Engine, name: &str, volume: &VolumeOptions) -> Resul
         Ok(found) => found,
         Err(error) if is_not_found(&error) && must_exist => return Err(missing(name, volume)),
         Err(error) if is_not_found(&error) => return Ok(()),
-        Err(error) => return Err(engine.unclear("cannot inspect the volume", &error)),
+        Err(error) => return Err(engine.query_error("cannot inspect the volume", &error)),
     };
     // Plugins need not report their options, so only those of the local driver are compared.
     let declared = declared.filter(|_| found.driver == LOCAL_DRIVER);

@@ -237,14 +237,14 @@ mod tests {
     fn an_archive_that_escapes_or_is_cut_short_leaves_nothing() {
         let (root, data) = volume();
         let outside = root.path().to_str().unwrap();
-        let (file, link) = (EntryType::Regular, EntryType::Symlink);
+        let (file, channels) = (EntryType::Regular, EntryType::Symlink);
         let mut archives = vec![
             tar(&[("data/../../../escaped", file, "x")]),
             tar(&[("other", file, "x")]),
-            tar(&[("data", link, outside)]),
-            tar(&[("data/l", link, outside), ("data/l/escaped", file, "x")]),
+            tar(&[("data", channels, outside)]),
+            tar(&[("data/l", channels, outside), ("data/l/escaped", file, "x")]),
             tar(&[
-                ("data/l", link, outside),
+                ("data/l", channels, outside),
                 ("data/l", EntryType::Directory, ""),
             ]),
             tar(&[("data/h", EntryType::Link, "/etc/passwd")]),

@@ -27,7 +27,7 @@ use executor::{
 use executor_docker::{ConnectError, DockerConfig, DockerExecutor, EngineAddress, PullPolicy};
 use futures_util::future::{FutureExt, join_all};
 use registry::Registry;
-use stub::{FakeEngine, HANGS_UP, refusal};
+use stub::{HANGS_UP, StubEngine, refusal};
 use support::{Relay, TestNode, docker, engine_is_there, output, shell};
 use types::container::{
     FileTarget, Healthcheck, Mount, MountKind, PullOptions, TmpfsOptions, Ulimit, VolumeOptions,
@@ -79,7 +79,7 @@ impl Subject for Docker {
 }
 
 #[tokio::test]
-async fn it_keeps_the_rules_of_every_executor() {
+async fn passes_the_conformance_suite() {
     if engine_is_there() {
         conformance::check(&Docker(TestNode::new())).await;
     }
@@ -190,7 +190,7 @@ async fn a_task_with_a_health_check_starts_when_it_is_healthy_and_ends_when_it_i
 }
 
 #[tokio::test]
-async fn a_healthy_task_may_be_paused_and_may_end_well() {
+async fn a_paused_or_finished_task_is_not_unhealthy() {
     if !engine_is_there() {
         return;
     }
@@ -314,7 +314,7 @@ async fn a_port_left_to_the_engine_is_reported_with_its_number() {
 }
 
 #[tokio::test]
-async fn failures_are_told_in_one_sentence() {
+async fn errors_name_their_cause() {
     if !engine_is_there() {
         return;
     }
@@ -371,7 +371,7 @@ async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
 }
 
 #[tokio::test]
-async fn a_name_taken_by_a_stranger_is_refused_and_the_stranger_left_alone() {
+async fn a_name_conflict_is_rejected_and_keeps_the_other_container() {
     if !engine_is_there() {
         return;
     }
@@ -388,7 +388,7 @@ async fn a_name_taken_by_a_stranger_is_refused_and_the_stranger_left_alone() {
 }
 
 #[tokio::test]
-async fn a_container_removed_behind_our_back_is_lost() {
+async fn an_externally_removed_container_is_lost() {
     if !engine_is_there() {
         return;
     }
@@ -437,7 +437,7 @@ async fn many_starts_at_once_all_succeed() {
 }
 
 #[tokio::test]
-async fn an_end_while_the_engine_was_out_of_reach_is_seen_when_it_is_back() {
+async fn detects_an_exit_during_an_engine_outage() {
     if !engine_is_there() {
         return;
     }
@@ -479,12 +479,12 @@ const INSPECT: &str = "GET /containers/c1/json";
 const PULL: &str = "POST /images/create";
 
 /// Returns an engine that lost the layer of a container in a power cut.
-fn broken(state: &str, status: &str, task: TaskId) -> FakeEngine {
+fn broken(state: &str, status: &str, task: TaskId) -> StubEngine {
     let list = format!(
         r#"[{{"Id":"c1","State":"{state}","Status":"{status}",
              "Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#
     );
-    FakeEngine::open(move |call| match call {
+    StubEngine::open(move |call| match call {
         "GET /containers/json" => Some((200, list.clone())),
         INSPECT => {
             let why = r#"{"message":"RWLayer of container c1 is unexpectedly nil"}"#;
@@ -497,7 +497,7 @@ fn broken(state: &str, status: &str, task: TaskId) -> FakeEngine {
 }
 
 #[tokio::test]
-async fn a_container_that_cannot_be_inspected_is_found_told_and_removed() {
+async fn adopts_and_removes_a_container_that_cannot_be_inspected() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
     let engine = broken("exited", "Exited (255) 2 hours ago", task);
     let executor = engine.executor(&node).await;
@@ -528,9 +528,9 @@ async fn an_error_of_the_engine_does_not_end_a_task_that_runs() {
 async fn the_kill_of_an_ended_tasks_container_is_repeated_soon_if_it_fails() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
     let state = Arc::new(std::sync::Mutex::new("exited"));
-    let told = state.clone();
-    let engine = FakeEngine::open(move |call| {
-        let state = told.lock().unwrap();
+    let shared = state.clone();
+    let engine = StubEngine::open(move |call| {
+        let state = shared.lock().unwrap();
         let row = format!(
             r#"[{{"Id":"c1","State":"{state}","Status":"Exited (0) 2 hours ago",
                  "Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#
@@ -558,7 +558,7 @@ async fn the_kill_of_an_ended_tasks_container_is_repeated_soon_if_it_fails() {
 #[tokio::test]
 async fn an_engine_that_is_slow_to_list_its_images_can_be_described() {
     let node = TestNode::new();
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
         "GET /plugins" => Some((500, r#"{"message":"no plugins here"}"#.to_owned())),
         _ => None,
@@ -600,7 +600,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
     plugins[1]["Config"]["Env"] = vec![variable].into();
     let plugins = plugins.to_string();
     let node = TestNode::new();
-    let engine = FakeEngine::open(move |call| match call {
+    let engine = StubEngine::open(move |call| match call {
         "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
         "GET /images/json" => Some((200, "[]".to_owned())),
         "GET /plugins" => Some((200, plugins.clone())),
@@ -646,9 +646,9 @@ async fn skip(time: Duration) {
 }
 
 #[tokio::test]
-async fn an_engine_that_was_upgraded_is_known_as_what_it_is() {
+async fn renegotiates_after_an_engine_upgrade() {
     let node = TestNode::new();
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "GET /info" => Some((200, r#"{"Name":"n1"}"#.to_owned())),
         "GET /images/json" | "GET /plugins" => Some((200, "[]".to_owned())),
         // Ends at once, as when the engine restarts.
@@ -680,9 +680,9 @@ async fn an_engine_that_was_upgraded_is_known_as_what_it_is() {
 }
 
 #[tokio::test]
-async fn a_task_outlives_the_moment_in_which_the_engine_is_another_version() {
+async fn an_api_version_mismatch_is_temporary() {
     let node = TestNode::new();
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "POST /containers/create" => Some(refusal("1.41")),
         _ => None,
     });
@@ -696,7 +696,7 @@ async fn a_task_outlives_the_moment_in_which_the_engine_is_another_version() {
 async fn starts_that_hang_do_not_hold_up_others() {
     const HANGING: usize = 8;
     let (node, count) = (TestNode::new(), AtomicUsize::new(0));
-    let engine = FakeEngine::open(move |call| match call {
+    let engine = StubEngine::open(move |call| match call {
         "POST /containers/create" => {
             created(&format!("c{}", count.fetch_add(1, Ordering::Relaxed)))
         }
@@ -722,10 +722,10 @@ async fn starts_that_hang_do_not_hold_up_others() {
 }
 
 #[tokio::test]
-async fn a_volume_of_another_driver_is_told_in_the_engines_words() {
+async fn distinguishes_volume_conflicts_from_name_conflicts() {
     let node = TestNode::new();
     let conflict = |why: &'static str| {
-        FakeEngine::open(move |call| match call {
+        StubEngine::open(move |call| match call {
             "POST /containers/create" => Some((409, format!(r#"{{"message":"{why}"}}"#))),
             "GET /containers/json" => Some((200, "[]".to_owned())),
             _ if call.ends_with("/json") => Some((404, r#"{"message":"nothing"}"#.to_owned())),
@@ -736,15 +736,15 @@ async fn a_volume_of_another_driver_is_told_in_the_engines_words() {
     let executor = volume.executor(&node).await;
     let error = within(executor.prepare(&node.run(|_| {}))).await;
     let error = error.unwrap_err();
-    let is_told = error.to_string().contains("volume name must be unique");
-    assert!(is_told && !error.is_temporary(), "{error}");
+    let is_reported = error.to_string().contains("volume name must be unique");
+    assert!(is_reported && !error.is_temporary(), "{error}");
 
     let name = conflict("Conflict. The container name is already in use by container c1");
     let executor = name.executor(&node).await;
     let error = within(executor.prepare(&node.run(|_| {}))).await;
     let error = error.unwrap_err();
-    let is_told = error.to_string().contains("is being removed");
-    assert!(is_told && error.is_temporary(), "{error}");
+    let is_reported = error.to_string().contains("is being removed");
+    assert!(is_reported && error.is_temporary(), "{error}");
 }
 
 const START: &str = "POST /containers/c1/start";
@@ -753,11 +753,11 @@ const KILL: &str = "POST /containers/c1/kill";
 const RUNNING: &str = r#"{"Id":"c1","State":{"Status":"running"}}"#;
 
 /// Returns an engine with a container whose state never changes.
-fn immortal(task: TaskId, inspect: &str, kill: Option<(u16, String)>) -> FakeEngine {
+fn unkillable(task: TaskId, inspect: &str, kill: Option<(u16, String)>) -> StubEngine {
     let inspect = inspect.to_owned();
     let list =
         format!(r#"[{{"Id":"c1","State":"running","Labels":{{"{LABEL_TASK_ID}":"{task}"}}}}]"#);
-    FakeEngine::open(move |call| match call {
+    StubEngine::open(move |call| match call {
         "GET /containers/json" => Some((200, list.clone())),
         INSPECT => Some((200, inspect.clone())),
         KILL => kill.clone(),
@@ -768,7 +768,7 @@ fn immortal(task: TaskId, inspect: &str, kill: Option<(u16, String)>) -> FakeEng
 #[tokio::test]
 async fn a_stop_comes_after_a_start_that_was_abandoned_at_once() {
     let node = TestNode::new();
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "POST /containers/create" => created("c1"),
         START | STOP => Some((204, String::new())),
         INSPECT => {
@@ -789,9 +789,9 @@ async fn a_stop_comes_after_a_start_that_was_abandoned_at_once() {
 }
 
 #[tokio::test]
-async fn a_container_that_is_pruned_as_it_starts_is_made_again() {
+async fn recreates_a_container_that_is_pruned_as_it_starts() {
     let (node, count) = (TestNode::new(), AtomicUsize::new(1));
-    let engine = FakeEngine::open(move |call| match call {
+    let engine = StubEngine::open(move |call| match call {
         "POST /containers/create" => {
             created(&format!("c{}", count.fetch_add(1, Ordering::Relaxed)))
         }
@@ -817,40 +817,40 @@ async fn a_container_that_is_pruned_as_it_starts_is_made_again() {
 #[tokio::test]
 async fn a_stop_is_not_given_up_within_a_long_grace_period() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
-    let engine = immortal(task, RUNNING, None);
+    let engine = unkillable(task, RUNNING, None);
     let executor = engine.executor(&node).await;
     let stop = tokio::spawn(async move { executor.stop(task).await });
     within(engine.until(STOP, 1)).await;
     skip(Duration::from_secs(3600)).await;
-    let given_up = tokio::time::timeout(Duration::from_millis(300), engine.until_given_up(STOP));
-    assert!(given_up.await.is_err(), "the engine would kill it");
+    let canceled = tokio::time::timeout(Duration::from_millis(300), engine.until_canceled(STOP));
+    assert!(canceled.await.is_err(), "the engine would kill it");
     // Verify that the stub does detect a canceled call.
     stop.abort();
-    within(engine.until_given_up(STOP)).await;
+    within(engine.until_canceled(STOP)).await;
 }
 
 #[tokio::test]
-async fn a_container_that_does_not_die_is_told() {
+async fn reports_an_unkillable_container() {
     // Docker 20.10 does not answer then, newer ones do.
     for answer in [None, Some((204, String::new()))] {
         let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
-        let engine = immortal(task, RUNNING, answer);
+        let engine = unkillable(task, RUNNING, answer);
         let executor = engine.executor(&node).await;
         let kill = tokio::spawn(async move { executor.kill(task).await });
         within(engine.until(KILL, 1)).await;
         skip(Duration::from_secs(11)).await;
         let error = within(kill).await.unwrap().unwrap_err();
-        let is_told = error.to_string().contains("c1 does not die of SIGKILL");
-        assert!(is_told && error.is_temporary(), "{error}");
+        let is_reported = error.to_string().contains("c1 does not die of SIGKILL");
+        assert!(is_reported && error.is_temporary(), "{error}");
     }
 }
 
 #[tokio::test]
-async fn an_unhealthy_container_that_does_not_die_is_no_task_that_runs() {
+async fn an_unkillable_unhealthy_container_fails_its_task() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
     let unhealthy = r#"{"Id":"c1","Config":{"StopTimeout":2},"State":{"Status":"running",
                         "Health":{"Status":"unhealthy","FailingStreak":3}}}"#;
-    let engine = immortal(task, unhealthy, None);
+    let engine = unkillable(task, unhealthy, None);
     let executor = engine.executor(&node).await;
     let wait = tokio::spawn(async move { executor.wait(task).await });
     within(engine.until(STOP, 1)).await;
@@ -858,15 +858,15 @@ async fn an_unhealthy_container_that_does_not_die_is_no_task_that_runs() {
     within(engine.until(KILL, 1)).await;
     skip(Duration::from_secs(11)).await;
     let error = within(wait).await.unwrap().unwrap_err();
-    let is_told = error.to_string().contains("its health check failed");
-    assert!(is_told && !error.is_temporary(), "{error}");
+    let is_reported = error.to_string().contains("its health check failed");
+    assert!(is_reported && !error.is_temporary(), "{error}");
 }
 
 #[tokio::test]
 async fn a_started_container_that_the_engine_lists_as_created_is_lost() {
     let (node, task) = (TestNode::new(), TaskId::random(&mut testing::entropy()));
     let created = r#"{"Id":"c1","State":{"Status":"created"}}"#;
-    let engine = immortal(task, created, None);
+    let engine = unkillable(task, created, None);
     let executor = engine.executor(&node).await;
     let exit = within(executor.wait(task)).await.unwrap();
     assert_eq!(exit.cause, ExitCause::Lost, "{exit}");
@@ -879,7 +879,7 @@ async fn a_container_that_ends_before_it_is_healthy_has_not_started() {
     let with_health = |health: &str| {
         let state = format!(r#"{{"Status":"exited","ExitCode":3{health}}}"#);
         let inspect = format!(r#"{{"Id":"c1","State":{state}}}"#);
-        FakeEngine::open(move |call| match call {
+        StubEngine::open(move |call| match call {
             "POST /containers/create" => created("c1"),
             START => Some((204, String::new())),
             INSPECT => Some((200, inspect.clone())),
@@ -904,7 +904,7 @@ async fn a_container_that_ends_before_it_is_healthy_has_not_started() {
 
 #[tokio::test]
 async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_names() {
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "GET /distribution/host:5000/app/json"
         | "GET /distribution/host:5000/app:latest@sha256:00/json" => Some((
             200,
@@ -942,8 +942,8 @@ async fn a_tag_is_resolved_to_the_digest_and_the_platforms_that_the_registry_nam
 }
 
 #[tokio::test]
-async fn a_pull_that_breaks_off_is_no_verdict() {
-    let engine = FakeEngine::open(|call| match call {
+async fn an_interrupted_pull_is_temporary() {
+    let engine = StubEngine::open(|call| match call {
         "POST /images/create" => Some((HANGS_UP, String::new())),
         _ => Some((404, r#"{"message": "no such image"}"#.to_owned())),
     });
@@ -980,7 +980,7 @@ async fn a_pinned_image_is_pulled_and_run_when_its_tag_is_gone() {
 #[tokio::test]
 async fn tasks_that_want_an_image_at_once_share_one_pull() {
     let node = TestNode::new();
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         PULL => Some((500, r#"{"message":"the registry is away"}"#.to_owned())),
         "POST /containers/create" => created("c1"),
         _ => None,
@@ -1006,7 +1006,7 @@ async fn tasks_that_want_an_image_at_once_share_one_pull() {
 async fn an_image_for_another_architecture_is_pulled_and_used_if_that_fails() {
     for (architecture, pulls) in [("amd64", 0), ("386", 0), ("arm64", 1)] {
         let node = TestNode::new();
-        let engine = FakeEngine::open(move |call| match call {
+        let engine = StubEngine::open(move |call| match call {
             "GET /info" => Some((200, r#"{"Architecture":"x86_64"}"#.into())),
             "GET /events" => None,
             PULL => Some((500, r#"{"message":"the registry is away"}"#.to_owned())),
@@ -1022,7 +1022,7 @@ async fn an_image_for_another_architecture_is_pulled_and_used_if_that_fails() {
 }
 
 #[tokio::test]
-async fn an_engine_that_is_not_there_gives_one_clear_sentence() {
+async fn reports_an_unreachable_engine() {
     for address in ["unix:///no/such/docker.sock", "tcp://127.0.0.1:1"] {
         let config = DockerConfig {
             address: address.parse::<EngineAddress>().unwrap(),

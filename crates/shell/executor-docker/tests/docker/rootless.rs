@@ -5,12 +5,12 @@ use types::SecretBytes;
 use types::container::FileTarget;
 use types::network_status::TROUBLE_LABEL;
 
-use crate::stub::FakeEngine;
+use crate::stub::StubEngine;
 use crate::support::TestNode;
 
 #[tokio::test]
 async fn a_rootless_engine_gets_neither_networks_nor_files_of_root_and_says_why() {
-    let engine = FakeEngine::open(|call| match call {
+    let engine = StubEngine::open(|call| match call {
         "GET /info" => Some((200, r#"{"SecurityOptions":["name=rootless"]}"#.into())),
         "GET /events" => None,
         _ => Some((200, "[]".into())),

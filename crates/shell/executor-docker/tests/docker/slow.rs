@@ -9,7 +9,7 @@ use executor::{Executor, ExitCause};
 use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
 
 use crate::registry::Registry;
-use crate::stub::{FakeEngine, HANGS_UP};
+use crate::stub::{HANGS_UP, StubEngine};
 use crate::support::{Relay, TestNode, docker, engine_is_there, root_file_system, shell};
 use crate::{skip, within};
 
@@ -20,7 +20,7 @@ async fn an_engine_whose_info_hangs_is_described_for_as_long_as_it_answers_pings
         Arc::new(AtomicBool::new(false)),
     );
     let state = (hangs.clone(), is_dead.clone());
-    let engine = FakeEngine::open(move |call| match call {
+    let engine = StubEngine::open(move |call| match call {
         "GET /info" if !state.0.load(SeqCst) => Some((200, r#"{"Name":"n1"}"#.to_owned())),
         "GET /_ping" if state.1.load(SeqCst) => Some((HANGS_UP, String::new())),
         "GET /_ping" => Some((200, "OK".to_owned())),
@@ -40,7 +40,7 @@ async fn an_engine_whose_info_hangs_is_described_for_as_long_as_it_answers_pings
 }
 
 #[tokio::test]
-async fn a_process_that_ends_is_noticed_without_the_engine_only_while_that_is_away() {
+async fn vanished_completes_only_during_an_engine_outage() {
     if !engine_is_there() {
         return;
     }

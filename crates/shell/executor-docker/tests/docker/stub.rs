@@ -14,25 +14,25 @@ use tokio::task::JoinSet;
 use crate::support::{TestNode, head, serve_each};
 
 /// Status and body for a call like `GET /containers/json`; `None` leaves it without an answer.
-type Answer = dyn Fn(&str) -> Option<(u16, String)> + Send + Sync;
+type Handler = dyn Fn(&str) -> Option<(u16, String)> + Send + Sync;
 
 /// A pseudo status that closes the connection without a response.
 pub(crate) const HANGS_UP: u16 = 0;
 
 /// The suffix of a recorded call that the client canceled.
-const GIVEN_UP: &str = " given up";
+const CANCELED: &str = " given up";
 
 /// Serves on a socket of its own until it is dropped.
-pub(crate) struct FakeEngine {
+pub(crate) struct StubEngine {
     dir: tempfile::TempDir,
-    mind: Arc<Mind>,
+    state: Arc<State>,
     // Dropped with the engine, and with it every connection.
     _server: JoinSet<()>,
 }
 
 /// The state that all connections share.
-struct Mind {
-    answer: Box<Answer>,
+struct State {
+    answer: Box<Handler>,
     calls: watch::Sender<Vec<String>>,
     /// The registry credentials that were received.
     logins: Mutex<Vec<String>>,
@@ -40,13 +40,13 @@ struct Mind {
     api_minor: AtomicUsize,
 }
 
-impl FakeEngine {
+impl StubEngine {
     pub(crate) fn open(
         answer: impl Fn(&str) -> Option<(u16, String)> + Send + Sync + 'static,
     ) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(dir.path().join("engine.sock")).unwrap();
-        let mind = Arc::new(Mind {
+        let state = Arc::new(State {
             answer: Box::new(answer),
             calls: watch::Sender::default(),
             logins: Mutex::default(),
@@ -54,11 +54,11 @@ impl FakeEngine {
         });
         let accept =
             move |cx: &mut Context<'_>| listener.poll_accept(cx).map_ok(|(stream, _)| stream);
-        let shared = Arc::clone(&mind);
+        let shared = Arc::clone(&state);
         let server = serve_each(accept, move |stream| serve(stream, Arc::clone(&shared)));
         Self {
             dir,
-            mind,
+            state,
             _server: server,
         }
     }
@@ -80,12 +80,12 @@ impl FakeEngine {
 
     /// Changes the API version.
     pub(crate) fn upgrade(&self, api_minor: usize) {
-        self.mind.api_minor.store(api_minor, Ordering::Relaxed);
+        self.state.api_minor.store(api_minor, Ordering::Relaxed);
     }
 
     /// Returns how often a call was received.
     pub(crate) fn count(&self, call: &str) -> usize {
-        self.mind
+        self.state
             .calls
             .borrow()
             .iter()
@@ -95,59 +95,59 @@ impl FakeEngine {
 
     /// Returns the registry credentials that were received.
     pub(crate) fn logins(&self) -> Vec<String> {
-        self.mind.logins.lock().unwrap().clone()
+        self.state.logins.lock().unwrap().clone()
     }
 
     /// Returns all calls in order.
     pub(crate) fn calls(&self) -> Vec<String> {
-        self.mind.calls.borrow().clone()
+        self.state.calls.borrow().clone()
     }
 
     /// Waits until a call has been received `count` times.
     pub(crate) async fn until(&self, call: &str, count: usize) {
-        let mut calls = self.mind.calls.subscribe();
+        let mut calls = self.state.calls.subscribe();
         let often = |calls: &Vec<String>| calls.iter().filter(|c| *c == call).count() >= count;
         calls.wait_for(often).await.unwrap();
     }
 
     /// Waits until the client cancels a call.
-    pub(crate) async fn until_given_up(&self, call: &str) {
-        self.until(&format!("{call}{GIVEN_UP}"), 1).await;
+    pub(crate) async fn until_canceled(&self, call: &str) {
+        self.until(&format!("{call}{CANCELED}"), 1).await;
     }
 }
 
 /// Serves one request on a connection.
-async fn serve(stream: UnixStream, mind: Arc<Mind>) {
+async fn serve(stream: UnixStream, state: Arc<State>) {
     let mut stream = BufReader::new(stream);
     let Some(head) = head(&mut stream).await else {
         return;
     };
     let login = |line: &str| Some(line.strip_prefix("x-registry-auth: ")?.to_owned());
     let logins = head.lines().filter_map(login);
-    mind.logins.lock().unwrap().extend(logins);
+    state.logins.lock().unwrap().extend(logins);
     // `GET /v1.41/containers/json?all=true HTTP/1.1`
     let mut words = head.split([' ', '?']);
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
-    let spoken = format!("1.{}", mind.api_minor.load(Ordering::Relaxed));
+    let supported = format!("1.{}", state.api_minor.load(Ordering::Relaxed));
     let (version, path) = match path
         .strip_prefix("/v")
         .and_then(|rest| rest.split_once('/'))
     {
         Some((version, rest)) if version.contains('.') => (version, format!("/{rest}")),
-        _ => (spoken.as_str(), path.to_owned()),
+        _ => (supported.as_str(), path.to_owned()),
     };
     let call = format!("{method} {path}");
     let answer = match call.as_str() {
-        "GET /version" => Some((200, format!(r#"{{"ApiVersion":"{spoken}"}}"#))),
-        _ if version != spoken => Some(refusal(version)),
-        _ => (mind.answer)(&call),
+        "GET /version" => Some((200, format!(r#"{{"ApiVersion":"{supported}"}}"#))),
+        _ if version != supported => Some(refusal(version)),
+        _ => (state.answer)(&call),
     };
-    mind.calls.send_modify(|calls| calls.push(call.clone()));
+    state.calls.send_modify(|calls| calls.push(call.clone()));
     let Some((status, body)) = answer else {
         // Both an error and the end of the stream mean that the client has disconnected.
         let _ = stream.read_to_end(&mut Vec::new()).await;
-        let given_up = format!("{call}{GIVEN_UP}");
-        return mind.calls.send_modify(|calls| calls.push(given_up));
+        let canceled = format!("{call}{CANCELED}");
+        return state.calls.send_modify(|calls| calls.push(canceled));
     };
     if status == HANGS_UP {
         return;

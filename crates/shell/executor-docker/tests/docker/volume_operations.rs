@@ -7,7 +7,7 @@ use executor::{Executor, VolumeStorage, VolumeUser, Volumes};
 use executor_docker::PatientDocker;
 use types::container::{Mount, MountKind};
 
-use crate::stub::{FakeEngine, HANGS_UP};
+use crate::stub::{HANGS_UP, StubEngine};
 use crate::support::{TestNode, TestVolume, docker, engine_is_there, shell};
 use crate::{skip, within};
 
@@ -139,7 +139,7 @@ async fn engine_failures_are_errors_and_never_empty_results() {
             format!("{unusable}the Docker Engine at unix:"),
         ),
     ] {
-        let engine = FakeEngine::open(move |_| Some((status, body.to_owned())));
+        let engine = StubEngine::open(move |_| Some((status, body.to_owned())));
         let executor = engine.executor(&TestNode::new()).await;
         for error in errors(executor.volumes().unwrap()).await {
             assert!(error.starts_with(&expected), "{error}");
@@ -149,7 +149,7 @@ async fn engine_failures_are_errors_and_never_empty_results() {
 
 #[tokio::test]
 async fn a_lazy_executor_supports_volumes_before_its_engine_starts() {
-    let stopped = FakeEngine::open(|_| None).config(&TestNode::new());
+    let stopped = StubEngine::open(|_| None).config(&TestNode::new());
     let executor = PatientDocker::new(stopped, Arc::default());
     for error in errors(executor.volumes().unwrap()).await {
         let expected = "cannot use the Docker Engine: waiting for Docker: ";
@@ -159,7 +159,7 @@ async fn a_lazy_executor_supports_volumes_before_its_engine_starts() {
 
 #[tokio::test]
 async fn resume_fails_if_the_container_stays_paused() {
-    let engine = FakeEngine::open(|call| match call.rsplit('/').next() {
+    let engine = StubEngine::open(|call| match call.rsplit('/').next() {
         Some("unpause") => Some((500, r#"{"message":"stuck"}"#.into())),
         Some("json") => Some((200, r#"{"State":{"Paused":true}}"#.into())),
         _ => None,
@@ -174,7 +174,7 @@ async fn resume_fails_if_the_container_stays_paused() {
 
 #[tokio::test]
 async fn invalid_volume_names_do_not_reach_the_engine() {
-    let engine = FakeEngine::open(|_| Some((204, String::new())));
+    let engine = StubEngine::open(|_| Some((204, String::new())));
     let executor = engine.executor(&TestNode::new()).await;
     for name in ["", "..", "a/b", "a?force=1"] {
         let removed = executor.volumes().unwrap().remove(name).await;
@@ -185,7 +185,7 @@ async fn invalid_volume_names_do_not_reach_the_engine() {
 
 #[tokio::test]
 async fn a_request_times_out_after_a_minute() {
-    let engine = FakeEngine::open(|_| None);
+    let engine = StubEngine::open(|_| None);
     let executor = engine.executor(&TestNode::new()).await;
     let inspect = tokio::spawn(async move { executor.volumes().unwrap().inspect("data").await });
     within(engine.until("GET /volumes/data", 1)).await;

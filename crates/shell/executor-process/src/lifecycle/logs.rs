@@ -6,7 +6,7 @@ use std::time::Duration;
 use executor::{ExecError, LogChunk, LogOptions, LogStream};
 
 use crate::logfile::LogReader;
-use crate::task_dir::{Stage, TaskDir};
+use crate::task_dir::{Phase, TaskDir};
 
 /// The number of chunks that are read in one batch.
 const BATCH_CHUNKS: usize = 64;
@@ -104,8 +104,8 @@ impl Cursor {
 
 fn has_ended(dir: &TaskDir) -> io::Result<bool> {
     Ok(matches!(
-        dir.stage()?,
-        Stage::Exited(_) | Stage::Lost(_) | Stage::Absent
+        dir.phase()?,
+        Phase::Exited(_) | Phase::Lost(_) | Phase::Absent
     ))
 }
 

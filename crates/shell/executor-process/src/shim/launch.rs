@@ -16,7 +16,7 @@ use crate::task_dir::TaskDir;
 pub(super) fn main(task: &TaskDir) -> ExitCode {
     let reason = match take_channel() {
         Ok(channel) => {
-            let reason = become_command(task);
+            let reason = exec_command(task);
             // There is nowhere else to report the failure.
             let _ = fs::File::from(channel).write_all(reason.as_bytes());
             return ExitCode::FAILURE;
@@ -36,12 +36,12 @@ fn take_channel() -> io::Result<OwnedFd> {
 }
 
 /// Executes the command. Returns only on failure, with the reason.
-fn become_command(task: &TaskDir) -> String {
+fn exec_command(task: &TaskDir) -> String {
     let launch = match read_launch(task) {
         Ok(launch) => launch,
         Err(error) => return error.to_string(),
     };
-    if let Err(reason) = launch.take_on() {
+    if let Err(reason) = launch.apply() {
         return reason;
     }
     let Some((name, arguments)) = launch.argv.split_first() else {

@@ -31,10 +31,10 @@ impl Pumps {
         let log = Arc::new(Mutex::new(log));
         let (alive, done) = channel();
         if let Some(stdout) = stdout {
-            carry(stdout, Output::Stdout, Arc::clone(&log), alive.clone());
+            spawn_pump(stdout, Output::Stdout, Arc::clone(&log), alive.clone());
         }
         if let Some(stderr) = stderr {
-            carry(stderr, Output::Stderr, log, alive);
+            spawn_pump(stderr, Output::Stderr, log, alive);
         }
         Self { done }
     }
@@ -46,7 +46,7 @@ impl Pumps {
     }
 }
 
-fn carry(
+fn spawn_pump(
     source: impl Read + Send + 'static,
     output: Output,
     log: Arc<Mutex<LogWriter>>,
