@@ -1,4 +1,5 @@
-//! Labels of nodes, by host name. Those of a machine that has not joined wait for it.
+//! Imports node labels by host name. The labels of a machine that has not joined are stored until
+//! it does.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +17,12 @@ use crate::source::text;
 const LEVEL_TOO_LOW: &str =
     "labels wait for a node from feature level 2 on; import again when it has joined";
 
-/// Adds the labels that are missing and prints a line for each node. Gives the number refused.
+/// Adds the missing labels and prints a line for each node. Returns the number of refusals.
 pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -> Result<usize> {
     let status = call("read the status", client.cluster().status(StatusRequest {})).await?;
     let wanted = by_hostname(nodes);
     let mut refused = 0;
-    let mut tell = |hostname: &str, when: &str, added: Result<bool, String>| {
+    let mut print_result = |hostname: &str, when: &str, added: Result<bool, String>| {
         let it = format!("labels of node {hostname}");
         refused += usize::from(added.is_err());
         out::print(&out::escape::line(&match added {
@@ -38,20 +39,20 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     let absent: Vec<_> = absent.collect();
     let waiting = match status.feature_level {
         level::WAITING_LABELS.. => {
-            refusal(afresh(async || keep_for_later(client, &absent, is_dry_run).await).await)?
+            refusal(afresh(async || store_pending_labels(client, &absent, is_dry_run).await).await)?
         }
         _ => Err(LEVEL_TOO_LOW.to_owned()),
     };
     for (at, (hostname, _)) in absent.iter().enumerate() {
         let added = waiting.as_ref().map(|added| added[at]);
-        tell(hostname, ", for when it joins", added.map_err(Clone::clone))?;
+        print_result(hostname, ", for when it joins", added.map_err(Clone::clone))?;
     }
-    // Listed again: a node that joined meanwhile came too early for what waits.
+    // List again: a node that joined meanwhile did not get the labels that were just stored.
     let joined = list::nodes(client, Vec::new()).await?;
     for (hostname, labels) in &wanted {
         if let Some(node) = find(&joined, hostname) {
             let added = afresh(async || label(client, &node.id, labels, is_dry_run).await);
-            tell(hostname, "", refusal(added.await)?)?;
+            print_result(hostname, "", refusal(added.await)?)?;
         }
     }
     Ok(refused)
@@ -71,7 +72,8 @@ pub(crate) fn by_hostname(nodes: &[Value]) -> BTreeMap<String, Labels> {
     all
 }
 
-/// The first node of that name that is not down, or else the first. A later one only claims it.
+/// Returns the oldest node with this host name, preferring nodes that are not down. A newer node
+/// may have claimed the name falsely.
 fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
     let rank = |node: &&api::Node| {
         let is_down = node
@@ -87,15 +89,15 @@ fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
         .min_by_key(rank)
 }
 
-/// Tells a refusal, which concerns one object, from silence, which ends the import.
-fn refusal<T>(answer: Result<T>) -> Result<Result<T, String>> {
-    match answer {
+/// Separates a refusal, which affects one object, from a transient error, which ends the import.
+fn refusal<T>(response: Result<T>) -> Result<Result<T, String>> {
+    match response {
         Err(error) if error.is_passing() => Err(error),
-        answer => Ok(answer.map_err(|error| error.to_string())),
+        response => Ok(response.map_err(|error| error.to_string())),
     }
 }
 
-/// Says whether one was missing.
+/// Returns whether a label was added.
 fn add_missing(labels: &mut Labels, wanted: impl IntoIterator<Item = (String, String)>) -> bool {
     let before = labels.len();
     for (key, value) in wanted {
@@ -120,8 +122,8 @@ async fn label(client: &Client, id: &str, wanted: &Labels, is_dry_run: bool) -> 
     Ok(is_added)
 }
 
-/// Says for each node whether a label was missing.
-async fn keep_for_later(
+/// Stores the labels of nodes that have not joined. Returns for each whether a label was added.
+async fn store_pending_labels(
     client: &Client,
     nodes: &[(&String, &Labels)],
     is_dry_run: bool,

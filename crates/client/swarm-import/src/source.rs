@@ -1,26 +1,19 @@
-//! The swarm that is imported, as a manager's Engine API shows it.
+//! Reads the source swarm through the Engine API of one of its managers.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use engine_client::{CallError, EngineAddress, error_message};
+use http::Method;
 use manager_client::error::{CliError, Result};
 use serde_json::Value;
-use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// Longer than dockerd waits for a leader (20 s), so that its own sentence is shown.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
-
-/// All configs come in one answer, with their data.
-const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// Longer than dockerd waits for a leader (20 s), so that its own error message is shown.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Marks the service that is run in the swarm to read secrets.
 const HELPER_LABEL: &str = "swarmctl.import";
@@ -29,10 +22,10 @@ const HELPER_LABEL: &str = "swarmctl.import";
 #[derive(Debug, Default)]
 pub(crate) struct Swarm {
     pub(crate) id: String,
-    /// The manager that answers.
+    /// The manager that serves the requests.
     pub(crate) node_id: String,
     pub(crate) nodes: Vec<Value>,
-    /// With the swarm's stand-ins for `host` and `bridge`, if services use them.
+    /// Includes the swarm's predefined `host` and `bridge` networks, if services use them.
     pub(crate) networks: Vec<Value>,
     pub(crate) secrets: Vec<Value>,
     pub(crate) configs: Vec<Value>,
@@ -42,9 +35,9 @@ pub(crate) struct Swarm {
     pub(crate) helpers: Vec<Value>,
 }
 
-pub(crate) struct Source(PathBuf);
+pub(crate) struct Source(EngineAddress);
 
-/// Reads the value of `--from`.
+/// Parses the value of `--from`.
 pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
     match text.strip_prefix("unix://").unwrap_or(text) {
         path if path.starts_with('/') => Ok(path.into()),
@@ -52,13 +45,13 @@ pub(crate) fn socket(text: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// A text of Docker's JSON; empty if there is none.
+/// Returns a JSON string, or an empty string for any other value.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The items of a list of Docker's JSON, which may be `null`.
-pub(crate) fn each(value: &Value) -> &[Value] {
+/// Returns the items of a JSON array, which may be `null`.
+pub(crate) fn elements(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
@@ -69,7 +62,7 @@ pub(crate) fn helper_labels() -> Value {
 
 impl Source {
     pub(crate) fn new(socket: PathBuf) -> Self {
-        Self(socket)
+        Self(EngineAddress::Unix(socket))
     }
 
     pub(crate) async fn read(&self) -> Result<Swarm> {
@@ -80,7 +73,8 @@ impl Source {
                 "the engine at {self} is not a manager of a swarm; name one with --from"
             )));
         }
-        // Services first: what they refer to cannot be removed, so the other lists have it.
+        // List services first: objects that they use cannot be removed, so the later lists include
+        // them.
         let mut services = self.list("/services").await?;
         services.sort_by(|a, b| text(&a["CreatedAt"]).cmp(text(&b["CreatedAt"])));
         let is_helper = |service: &mut Value| service["Spec"]["Labels"] == helper_labels();
@@ -97,16 +91,19 @@ impl Source {
         })
     }
 
-    /// The list lacks the stand-ins for `host` and `bridge`, which specs name by id.
+    /// Lists the networks, and adds the predefined `host` and `bridge`, which specs refer to by ID.
     async fn networks(&self, services: &[Value]) -> Result<Vec<Value>> {
         let mut networks = self.list("/networks").await?;
         networks.retain(|network| network["Scope"] == "swarm");
         let specs = services.iter().map(|service| &service["Spec"]);
         let lists = specs.flat_map(|spec| [&spec["TaskTemplate"]["Networks"], &spec["Networks"]]);
-        let targets: BTreeSet<_> = lists.flat_map(each).map(|a| text(&a["Target"])).collect();
+        let targets: BTreeSet<_> = lists
+            .flat_map(elements)
+            .map(|a| text(&a["Target"]))
+            .collect();
         for target in targets {
             if !networks.iter().any(|network| network["Id"] == target) {
-                // Without it the service is refused, and the others are not.
+                // If the network is missing, only the services that use it are refused.
                 let found = self.get(&format!("/networks/{target}?scope=swarm")).await;
                 networks.extend(found.ok());
             }
@@ -114,7 +111,7 @@ impl Source {
         Ok(networks)
     }
 
-    /// The tasks that pass one filter.
+    /// Lists the tasks that match one filter.
     pub(crate) async fn tasks(&self, key: &str, value: &str) -> Result<Vec<Value>> {
         let filters = serde_json::json!({key: [value]}).to_string();
         let filters: String = form_urlencoded::byte_serialize(filters.as_bytes()).collect();
@@ -134,46 +131,27 @@ impl Source {
     }
 
     pub(crate) async fn json(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
-        let answer = self.bytes(method, path, body).await?;
-        serde_json::from_slice(&answer).map_err(|_| self.failed(path, "the response is not JSON"))
+        let response = self.bytes(method, path, body).await?;
+        serde_json::from_slice(&response).map_err(|_| self.failed(path, "the response is not JSON"))
     }
 
-    /// The body of the answer, if that is a success.
+    /// Returns the body of a successful response. Paths have no API version, so the engine returns
+    /// all fields that it knows.
     pub(crate) async fn bytes(&self, method: Method, path: &str, body: &Value) -> Result<Bytes> {
-        let late = format!("no answer within {} seconds", ANSWER_MAX.as_secs());
-        let answer = timeout(ANSWER_MAX, self.exchange(method, path, body)).await;
-        let answer = answer.map_err(|_| self.failed(path, late))?;
-        let (status, bytes) = answer.map_err(|error| self.failed(path, error))?;
-        if status.is_success() {
-            return Ok(bytes);
+        let late = format!("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs());
+        let response = match timeout(RESPONSE_TIMEOUT, self.0.call(method, path, body)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(CallError::Connect(error))) => return Err(self.failed(path, unreachable(error))),
+            Ok(Err(error)) => return Err(self.failed(path, error)),
+            Err(_) => return Err(self.failed(path, late)),
+        };
+        if response.status().is_success() {
+            return Ok(response.into_body());
         }
-        let refusal: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        Err(match refusal["message"].as_str() {
+        Err(match error_message(response.body()) {
             Some(why) => self.failed(path, why),
-            None => self.failed(path, status),
+            None => self.failed(path, response.status()),
         })
-    }
-
-    /// Paths have no version, so the engine shows all the fields that it has.
-    async fn exchange(
-        &self,
-        method: Method,
-        path: &str,
-        body: &Value,
-    ) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
-        let body = body.is_object().then(|| body.to_string());
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, "docker")
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(Bytes::from(body.unwrap_or_default())))?;
-        let stream = TokioIo::new(UnixStream::connect(&self.0).await.map_err(unreachable)?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
-        Ok((head.status, body.to_bytes()))
     }
 
     fn failed(&self, path: &str, why: impl fmt::Display) -> CliError {
@@ -182,7 +160,7 @@ impl Source {
     }
 }
 
-/// Why a socket cannot be opened, with what to do.
+/// Describes a connection error, with advice.
 fn unreachable(error: std::io::Error) -> String {
     let remedy = match error.kind() {
         std::io::ErrorKind::PermissionDenied => "run this as root or in the group docker",
@@ -196,6 +174,6 @@ fn unreachable(error: std::io::Error) -> String {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unix://{}", self.0.display())
+        self.0.fmt(f)
     }
 }

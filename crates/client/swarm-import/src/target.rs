@@ -1,4 +1,4 @@
-//! The cluster that is imported into: what it has, and making what it lacks.
+//! The target cluster: finds the objects that exist, and creates the missing ones.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::plan::{Item, Kind, Plan, Verdict};
 
 pub(crate) struct Target<'a> {
     client: &'a Client,
-    /// Of all that it has, by name.
+    /// The IDs of all existing objects, by kind and name.
     ids: BTreeMap<(Kind, String), String>,
     networks: Vec<api::Network>,
     services: Vec<api::Service>,
@@ -44,8 +44,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// What is here stands for the swarm's object of that name, also for one that is refused: so
-    /// users supply what cannot be imported.
+    /// Marks the items whose name exists in the cluster. This includes refused items, so that users
+    /// can create by hand what cannot be imported.
     pub(crate) async fn mark_present(&self, plan: &mut Plan) -> Result<()> {
         for item in &mut plan.items {
             if let Some(id) = self.ids.get(&item.key()) {
@@ -53,35 +53,37 @@ impl<'a> Target<'a> {
                 item.verdict = Verdict::Present { differs };
             }
         }
-        plan.settle();
+        plan.propagate_refusals();
         Ok(())
     }
 
     async fn differs(&self, item: &Item, id: &str) -> Result<bool> {
         Ok(match &item.change {
             Some(Change::Service(spec)) => {
-                let here = self.services.iter().find(|service| service.id == id);
-                here.and_then(|here| meaning(here.spec.clone()?)) != meaning(self.with_ids(spec))
+                let existing = self.services.iter().find(|service| service.id == id);
+                existing.and_then(|existing| normalized(existing.spec.clone()?))
+                    != normalized(self.with_ids(spec))
             }
             Some(Change::Network(spec)) => {
-                let here = self.networks.iter().find(|network| network.id == id);
-                here.and_then(|here| here.spec.as_ref()) != Some(spec)
+                let existing = self.networks.iter().find(|network| network.id == id);
+                existing.and_then(|existing| existing.spec.as_ref()) != Some(spec)
             }
             Some(Change::Config(spec)) => {
                 let config_id = id.to_owned();
                 let mut control = self.client.control();
-                let answer = control.get_config(api::GetConfigRequest { config_id });
-                let here = call(&format!("read config {}", item.name), answer).await?;
-                here.config.and_then(|here| here.spec).as_ref() != Some(spec)
+                let response = control.get_config(api::GetConfigRequest { config_id });
+                let existing = call(&format!("read config {}", item.name), response).await?;
+                existing.config.and_then(|existing| existing.spec).as_ref() != Some(spec)
             }
-            // Its value is not read only to be compared.
+            // The value of a secret is not read just for a comparison.
             Some(Change::Secret(_)) => false,
             _ => true,
         })
     }
 
-    /// Makes an item if it is wanted. A refusal concerns it alone; silence ends the import.
-    pub(crate) async fn make(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
+    /// Creates an item if it is wanted. A refusal affects only this item and its dependents; a
+    /// transient error ends the import.
+    pub(crate) async fn create_item(&mut self, plan: &mut Plan, at: usize) -> Result<()> {
         let item = &mut plan.items[at];
         let Some(change) = item.change.as_ref().filter(|_| item.is_wanted()) else {
             return Ok(());
@@ -92,7 +94,7 @@ impl<'a> Target<'a> {
             Err(error) if error.is_passing() => return Err(error),
             Err(error) => {
                 item.verdict = Verdict::Refused(error.to_string());
-                plan.settle();
+                plan.propagate_refusals();
             }
         }
         Ok(())
@@ -102,27 +104,40 @@ impl<'a> Target<'a> {
         let mut control = self.client.control();
         Ok(match change.clone() {
             Change::Network(spec) => {
-                let made = control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
-                call(attempt, made).await?.network.map(|made| made.id)
+                let created =
+                    control.create_network(api::CreateNetworkRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .network
+                    .map(|created| created.id)
             }
             Change::Secret(spec) => {
-                let made = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
-                call(attempt, made).await?.secret.map(|made| made.id)
+                let created = control.create_secret(api::CreateSecretRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .secret
+                    .map(|created| created.id)
             }
             Change::Config(spec) => {
-                let made = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
-                call(attempt, made).await?.config.map(|made| made.id)
+                let created = control.create_config(api::CreateConfigRequest { spec: Some(spec) });
+                call(attempt, created)
+                    .await?
+                    .config
+                    .map(|created| created.id)
             }
             Change::Service(spec) => {
                 let spec = Some(self.with_ids(&spec));
-                let made = control.create_service(api::CreateServiceRequest { spec });
-                call(attempt, made).await?.service.map(|made| made.id)
+                let created = control.create_service(api::CreateServiceRequest { spec });
+                call(attempt, created)
+                    .await?
+                    .service
+                    .map(|created| created.id)
             }
             Change::RemoveServiceId(_) => None,
         })
     }
 
-    /// With the ids that this cluster has for its names, as `docker stack deploy` stores them.
+    /// Replaces names with this cluster's IDs, as `docker stack deploy` does.
     fn with_ids(&self, spec: &api::ServiceSpec) -> api::ServiceSpec {
         let id = |kind, name: &String| self.ids.get(&(kind, name.clone())).cloned();
         let mut spec = spec.clone();
@@ -144,8 +159,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A spec as managers store it, but for the credentials, which the swarm does not show.
-fn meaning(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
+/// Returns a spec as managers store it, without the credentials, which the swarm does not return.
+fn normalized(mut spec: api::ServiceSpec) -> Option<types::ServiceSpec> {
     container_mut(spec.task.as_mut()?).ok()?.pull_options = None;
     control::service::spec(Some(spec)).ok()
 }

@@ -1,4 +1,4 @@
-//! Worker commands as executor calls, and executor answers as the worker's words.
+//! Runs the worker's commands as executor calls, and converts their results.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,32 +13,32 @@ use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
 use crate::drain;
+use crate::ingress::{self, Traffic};
 use crate::networks::NetworkSink;
-use crate::traffic::{self, Traffic};
 
 /// How long a task may finish its requests if it got its routes after it had started. The worker
 /// allows for a drain only by the task's own spec, so this must be less than `STOP_SLACK`.
 const LATE_ROUTE_DRAIN: Duration = Duration::from_secs(20);
 
-/// What a command needs to know of its task's spec.
+/// The parts of a task's spec that commands depend on.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Terms {
-    /// How long it may take to stop.
+pub(crate) struct CommandSettings {
+    /// The stop grace period.
     grace: Option<Duration>,
-    /// How long it may finish its requests before that.
+    /// How long the task may finish its requests before the stop signal.
     drain: Option<Duration>,
     /// Whether other nodes may send it connections.
     is_balanced: bool,
-    /// Whether to report its end without waiting for an absent engine to tell the exit code.
+    /// Whether to report the exit without its code while the engine is unreachable.
     ends_early: bool,
 }
 
-impl Terms {
+impl CommandSettings {
     pub(crate) fn of(task: &Task) -> Self {
         let has_ports = task.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
         let drain = task.service_spec.options.drain();
         let gets_requests = has_ports || drain.is_some() || !task.networks.is_empty();
-        // A task that ends early is replaced, so it must not be one that is to run only once.
+        // A task whose exit is reported early is replaced, so it must be safe to run again.
         let restart = task.spec().restart.as_ref().map(|policy| policy.condition);
         let runs_once = task.job_iteration.is_some() || restart == Some(RestartCondition::None);
         Self {
@@ -50,7 +50,7 @@ impl Terms {
     }
 }
 
-/// What all commands of an agent need.
+/// Runs the commands of an agent.
 #[derive(Clone)]
 pub(crate) struct CommandRunner {
     pub(crate) executor: Arc<dyn Executor>,
@@ -67,31 +67,36 @@ pub(crate) struct CommandRunner {
 }
 
 impl CommandRunner {
-    /// Carries out a command. A panic of the executor is a failure of this command only.
+    /// Runs a command. A panic in the executor fails only this command.
     pub(crate) async fn execute(
         &mut self,
         task: TaskId,
         command: Command,
-        terms: Terms,
+        settings: CommandSettings,
     ) -> CommandOutcome {
-        let work = AssertUnwindSafe(self.call(task, command, terms)).catch_unwind();
+        let work = AssertUnwindSafe(self.call(task, command, settings)).catch_unwind();
         work.await.unwrap_or_else(|_| {
             let text = format!("executor {} failed by a bug", self.executor.name());
             CommandOutcome::Failed(Failure::Retry(text))
         })
     }
 
-    async fn call(&mut self, task: TaskId, command: Command, terms: Terms) -> CommandOutcome {
+    async fn call(
+        &mut self,
+        task: TaskId,
+        command: Command,
+        settings: CommandSettings,
+    ) -> CommandOutcome {
         let result = match command {
             Command::Prepare(run) => self.prepare(run).await,
             Command::Start(run) => self.start(run).await,
-            Command::Wait if terms.ends_early => tokio::select! {
+            Command::Wait if settings.ends_early => tokio::select! {
                 biased;
                 exit = self.executor.wait(task) => exit.map(ended),
                 exit = self.executor.vanished(task) => Ok(ended(exit)),
             },
             Command::Wait => self.executor.wait(task).await.map(ended),
-            Command::Stop => self.stop(task, terms).await,
+            Command::Stop => self.stop(task, settings).await,
             Command::Kill => self
                 .executor
                 .kill(task)
@@ -114,7 +119,7 @@ impl CommandRunner {
     async fn prepare(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
         match self.executor.prepare(&run).await {
-            // It ran and ended before the agent died; starting says how.
+            // The task ran and exited before the agent restarted. `start` reports the exit.
             Ok(()) | Err(ExecError::Exited(_)) => Ok(CommandOutcome::Prepared),
             Err(error) => Err(error),
         }
@@ -124,7 +129,7 @@ impl CommandRunner {
         let run = self.resolve(run).await?;
         let started = self.executor.start(&run).await?;
         if let Some(traffic) = &self.traffic {
-            traffic::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
+            ingress::ready(&**traffic, &*self.executor, &run.task, &started.container).await?;
         }
         Ok(CommandOutcome::Started(Started {
             container: started.container,
@@ -132,25 +137,29 @@ impl CommandRunner {
         }))
     }
 
-    async fn stop(&self, task: TaskId, terms: Terms) -> Result<CommandOutcome, ExecError> {
+    async fn stop(
+        &self,
+        task: TaskId,
+        settings: CommandSettings,
+    ) -> Result<CommandOutcome, ExecError> {
         tokio::join!(
-            self.drain_routes(task, terms),
-            self.drain_networks(task, terms)
+            self.drain_routes(task, settings),
+            self.drain_networks(task, settings)
         );
-        self.executor.stop_within(task, terms.grace).await?;
+        self.executor.stop_within(task, settings.grace).await?;
         Ok(CommandOutcome::Stopped)
     }
 
-    async fn drain_networks(&self, task: TaskId, terms: Terms) {
-        let has_plane = self.networks.as_ref().is_some_and(|n| n.told().is_some());
-        if has_plane && terms.is_balanced {
+    async fn drain_networks(&self, task: TaskId, settings: CommandSettings) {
+        let has_plane = self.networks.as_ref().is_some_and(|n| n.state().is_some());
+        if has_plane && settings.is_balanced {
             drain::wait(&self.session, task).await;
         }
     }
 
-    async fn drain_routes(&self, task: TaskId, terms: Terms) {
+    async fn drain_routes(&self, task: TaskId, settings: CommandSettings) {
         if let Some(traffic) = &self.traffic {
-            let limit = terms.drain.unwrap_or(LATE_ROUTE_DRAIN);
+            let limit = settings.drain.unwrap_or(LATE_ROUTE_DRAIN);
             if tokio::time::timeout(limit, traffic.drain(task))
                 .await
                 .is_err()
@@ -160,7 +169,8 @@ impl CommandRunner {
         }
     }
 
-    /// Templates name facts of the node, so it must have been described.
+    /// Resolves the task's secrets and configs. Waits for the node description, which templates
+    /// use.
     async fn resolve(&mut self, run: Run) -> Result<TaskRun, ExecError> {
         let facts = self.facts.wait_for(Option::is_some).await;
         let facts = facts.ok().and_then(|f| f.clone());
@@ -169,7 +179,7 @@ impl CommandRunner {
     }
 }
 
-/// What one task may read.
+/// The secrets and configs that one task may read.
 struct Objects<'a>(&'a Run);
 
 impl TaskObjects for Objects<'_> {
@@ -232,12 +242,12 @@ mod tests {
             }));
             task
         };
-        assert!(Terms::of(&task(RestartCondition::Any)).ends_early);
-        assert!(Terms::of(&task(RestartCondition::OnFailure)).ends_early);
-        assert!(!Terms::of(&task(RestartCondition::None)).ends_early);
+        assert!(CommandSettings::of(&task(RestartCondition::Any)).ends_early);
+        assert!(CommandSettings::of(&task(RestartCondition::OnFailure)).ends_early);
+        assert!(!CommandSettings::of(&task(RestartCondition::None)).ends_early);
         let mut job = task(RestartCondition::OnFailure);
         job.job_iteration = Some(1);
-        assert!(!Terms::of(&job).ends_early);
-        assert!(!Terms::of(&executor::testing::task("cron", |_| {})).ends_early);
+        assert!(!CommandSettings::of(&job).ends_early);
+        assert!(!CommandSettings::of(&executor::testing::task("cron", |_| {})).ends_early);
     }
 }

@@ -1,11 +1,11 @@
-//! Sends the output of tasks to managers that ask for it.
+//! Publishes task logs to the managers' log broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{ExecError, Executor, LogChunk, LogOptions, Output};
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_stream::StreamExt;
@@ -13,75 +13,32 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::transport::Channel;
-use transport::STALLING_CALLS_MAX;
 use types::{NodeId, Task, TaskId, TaskState, Timestamp};
 use wire::api::{self, log_broker_client::LogBrokerClient};
 use wire::convert::timestamp;
 
-use crate::connect::{Connect, ConnectError, reach};
-use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_PAUSE, SUBSCRIPTIONS_MAX};
-use crate::owner::Message;
-use crate::peers::Peer;
-use crate::reopen::anew;
+use crate::event_loop::Message;
+use crate::limits::{LOG_BATCH_MAX, LOG_QUEUE_MAX, LOG_RETRY_DELAY, SUBSCRIPTIONS_MAX};
+use crate::reopen::keep_open;
+use crate::stream_pool::StreamPool;
 
 /// Serves the log subscriptions of one session.
 #[derive(Clone)]
-pub(crate) struct Publisher {
+pub(crate) struct LogPublisher {
     pub(crate) node: NodeId,
     pub(crate) executor: Arc<dyn Executor>,
-    pub(crate) owner: mpsc::Sender<Message>,
+    pub(crate) event_loop: mpsc::Sender<Message>,
     pub(crate) tasks_changed: watch::Receiver<()>,
-    /// Subscriptions come over the connection of the session.
+    /// The session's connection, which receives the subscriptions.
     pub(crate) session: Channel,
-    /// What they ask for leaves over this one.
-    pub(crate) lane: Arc<OwnConnection>,
+    /// The connections for the log records.
+    pub(crate) streams: Arc<StreamPool>,
 }
 
-/// Connections for output alone, opened when somebody asks for some. Readers who stop reading fill
-/// one, and neither heartbeats nor other readers must wait behind them.
-pub(crate) struct OwnConnection {
-    connect: Arc<dyn Connect>,
-    /// `None` for this node's own manager.
-    peer: Option<Peer>,
-    /// The newest, and how many calls it was used for. Older ones end with their last call.
-    channel: Mutex<Option<(Channel, u32)>>,
-}
-
-impl OwnConnection {
-    /// To the manager that has the session.
-    pub(crate) fn new(connect: Arc<dyn Connect>, peer: Option<Peer>) -> Self {
-        let channel = Mutex::default();
-        Self {
-            connect,
-            peer,
-            channel,
-        }
-    }
-
-    async fn open(&self) -> Result<Channel, ConnectError> {
-        match &self.peer {
-            Some(peer) => reach(self.connect.as_ref(), peer).await,
-            None => (self.connect.local()).ok_or_else(|| "this node has no manager".into()),
-        }
-    }
-
-    /// The connection for one call.
-    pub(crate) async fn channel(&self) -> Result<Channel, tonic::Status> {
-        let mut newest = self.channel.lock().await;
-        let unavailable = |error: ConnectError| tonic::Status::unavailable(error.to_string());
-        let (channel, calls) = match newest.take() {
-            Some((channel, calls)) if calls < STALLING_CALLS_MAX => (channel, calls),
-            _ => (self.open().await.map_err(unavailable)?, 0),
-        };
-        *newest = Some((channel.clone(), calls + 1));
-        Ok(channel)
-    }
-}
-
-impl Publisher {
+impl LogPublisher {
     /// Listens for subscriptions. Never ends.
     pub(crate) async fn run(self) {
-        anew("log subscriptions", || self.listen()).await;
+        keep_open("log subscriptions", || self.listen()).await;
     }
 
     async fn listen(&self) -> Result<(), tonic::Status> {
@@ -91,8 +48,8 @@ impl Publisher {
         // Dropping the set ends all publishing of this stream.
         let mut work = JoinSet::new();
         let mut open: BTreeMap<String, CancellationToken> = BTreeMap::new();
-        let places = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
-        // Also read while no place is free: what frees one is said here.
+        let permits = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
+        // Keep reading while no permit is free, because a close message frees one.
         loop {
             let message = tokio::select! {
                 message = stream.message() => match message? {
@@ -100,7 +57,8 @@ impl Publisher {
                     None => return Ok(()),
                 },
                 Some(Ok(served)) = work.join_next() => {
-                    // The manager asks a node that listens anew for what it has not seen.
+                    // On an error, listen again: the manager then resends the unserved
+                    // subscriptions.
                     served?;
                     continue;
                 }
@@ -114,21 +72,21 @@ impl Publisher {
             open.retain(|_, end| !end.is_cancelled());
             let end = CancellationToken::new();
             open.insert(message.id.clone(), end.clone());
-            work.spawn(self.clone().serve(message, end, places.clone()));
+            work.spawn(self.clone().serve(message, end, permits.clone()));
         }
     }
 
-    /// Publishes once there is a place, until the subscription is closed. Fails if the manager
-    /// cannot be reached, not if it refuses.
+    /// Waits for a permit, and publishes until the subscription is closed. Fails if the manager is
+    /// unreachable, but not if it rejects the logs.
     async fn serve(
         self,
         subscription: api::SubscriptionMessage,
         end: CancellationToken,
-        places: Arc<Semaphore>,
+        permits: Arc<Semaphore>,
     ) -> Result<(), tonic::Status> {
         let id = subscription.id.clone();
         let publish = async {
-            let _place = places.acquire().await;
+            let _permit = permits.acquire().await;
             self.publish(subscription).await
         };
         let result = tokio::select! {
@@ -137,7 +95,7 @@ impl Publisher {
         };
         end.cancel();
         match result {
-            Err(status) if is_cut_off(&status) => Err(status),
+            Err(status) if is_transport_error(&status) => Err(status),
             Err(status) => {
                 let reason = status.message();
                 tracing::debug!(subscription = id, reason, "published logs were refused");
@@ -147,7 +105,7 @@ impl Publisher {
         }
     }
 
-    /// One stream of records for one subscription, closed when there is no more to come.
+    /// Sends the records of one subscription, followed by a close message.
     async fn publish(&self, subscription: api::SubscriptionMessage) -> Result<(), tonic::Status> {
         let (records, queue) = mpsc::channel(LOG_QUEUE_MAX);
         let id = subscription.id.clone();
@@ -156,13 +114,14 @@ impl Publisher {
             messages,
             close,
         };
-        // The first line may take long to find: the manager is told at once that it is looked for.
+        // Finding the first line may be slow, so acknowledge the subscription with an empty
+        // message.
         let (begins, closing) = (message(Vec::new(), false), message(Vec::new(), true));
         let batches = ReceiverStream::new(batched(queue)).map(move |lines| message(lines, false));
         let stream = tokio_stream::once(begins)
             .chain(batches)
             .chain(tokio_stream::once(closing));
-        let mut client = LogBrokerClient::new(self.lane.channel().await?);
+        let mut client = LogBrokerClient::new(self.streams.channel().await?);
         let (sent, ()) = tokio::join!(
             client.publish_logs(stream),
             self.collect(subscription, records)
@@ -170,7 +129,8 @@ impl Publisher {
         sent.map(drop)
     }
 
-    /// Reads from every task that matches; following, also from those that come later.
+    /// Reads the logs of all matching tasks. With `follow`, this includes tasks that are assigned
+    /// later.
     async fn collect(
         &self,
         subscription: api::SubscriptionMessage,
@@ -183,12 +143,12 @@ impl Publisher {
         let mut readers = JoinSet::new();
         loop {
             changes.mark_unchanged();
-            for (task, _) in tasks(&self.owner).await {
+            for (task, _) in tasks(&self.event_loop).await {
                 if matches(&selector, &task, self.node) && seen.insert(task.id) {
                     let reader = Reader {
                         executor: self.executor.clone(),
                         node: self.node,
-                        owner: self.owner.clone(),
+                        event_loop: self.event_loop.clone(),
                         task,
                         options: options.clone(),
                         records: records.clone(),
@@ -213,45 +173,45 @@ impl Publisher {
     }
 }
 
-/// The tasks of this node, and how far each is.
-async fn tasks(owner: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
+/// Returns the tasks of this node with their states.
+async fn tasks(event_loop: &mpsc::Sender<Message>) -> Vec<(Arc<Task>, TaskState)> {
     let (answer, tasks) = oneshot::channel();
-    // Without an owner the agent is stopping, and there are no tasks to read from.
-    let _gone = owner.send(Message::Tasks(answer)).await;
+    // If the event loop has exited, the agent is stopping and there is nothing to read.
+    let _gone = event_loop.send(Message::Tasks(answer)).await;
     tasks.await.unwrap_or_default()
 }
 
-/// Whether a call failed on its way. What a manager answers itself has no source.
-fn is_cut_off(status: &tonic::Status) -> bool {
+/// Whether a call failed in transport. A status that the manager sent has no source.
+fn is_transport_error(status: &tonic::Status) -> bool {
     status.code() == Code::Unavailable || std::error::Error::source(status).is_some()
 }
 
-/// Reads one task.
+/// Reads the logs of one task.
 struct Reader {
     executor: Arc<dyn Executor>,
     node: NodeId,
-    owner: mpsc::Sender<Message>,
+    event_loop: mpsc::Sender<Message>,
     task: Arc<Task>,
-    /// What is still wanted.
+    /// Selects the records that have not been sent yet.
     options: LogOptions,
     records: mpsc::Sender<api::LogMessage>,
 }
 
 impl Reader {
-    /// Reads to the end. A follower goes on where it was when an engine that was away is back.
+    /// Reads to the end. With `follow`, resumes at the same position after an engine outage.
     async fn run(mut self) {
         while let Err(error) = self.read().await {
             if !self.options.follow || self.is_over(&error).await {
-                return say(self.task.id, &error);
+                return log_read_error(self.task.id, &error);
             }
             tokio::select! {
-                () = sleep(LOG_RETRY_PAUSE) => {}
+                () = sleep(LOG_RETRY_DELAY) => {}
                 () = self.records.closed() => return,
             }
         }
     }
 
-    /// Reads until there is no more, or something goes wrong. What was read is not wanted again.
+    /// Reads until the end or an error, and advances `options` past each record.
     async fn read(&mut self) -> Result<(), ExecError> {
         let options = self.options.clone();
         let mut stream = self.executor.logs(self.task.id, options).await?;
@@ -267,13 +227,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether there will be nothing to read any more after this error.
+    /// Whether no more logs can be read after this error.
     async fn is_over(&self, error: &ExecError) -> bool {
         if !matches!(error, ExecError::NotFound(_)) {
             return !error.is_temporary();
         }
-        // Followed before it was prepared, or after all of it was removed.
-        let tasks = tasks(&self.owner).await;
+        // The task is not prepared yet, or has been removed.
+        let tasks = tasks(&self.event_loop).await;
         let own = tasks.iter().find(|(task, _)| task.id == self.task.id);
         own.is_none_or(|(_, state)| state.is_terminal())
     }
@@ -298,12 +258,12 @@ impl Reader {
     }
 }
 
-fn say(task: TaskId, error: &ExecError) {
+fn log_read_error(task: TaskId, error: &ExecError) {
     let error = error as &dyn std::error::Error;
     tracing::info!(%task, error, "the output of a task cannot be read");
 }
 
-/// Gathers what is there, so that a message carries many records when there are many.
+/// Batches the queued items, without waiting for more.
 fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Vec<T>> {
     let (batches, ready) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -320,7 +280,7 @@ fn batched<T: Send + 'static>(mut queue: mpsc::Receiver<T>) -> mpsc::Receiver<Ve
     ready
 }
 
-/// Whether a subscription asks for a task: by itself, by its service or by its node.
+/// Whether a selector matches a task by its ID, service or node.
 fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
     let service = task.service_id.map(|id| id.to_string());
     let (id, node) = (task.id.to_string(), node.to_string());
@@ -329,21 +289,21 @@ fn matches(selector: &api::LogSelector, task: &Task, node: NodeId) -> bool {
         || selector.node_ids.contains(&node)
 }
 
-fn log_options(asked: &api::LogSubscriptionOptions) -> LogOptions {
+fn log_options(requested: &api::LogSubscriptionOptions) -> LogOptions {
     let wants = |stream: api::LogStream| {
-        asked.streams.is_empty() || asked.streams.contains(&i32::from(stream))
+        requested.streams.is_empty() || requested.streams.contains(&i32::from(stream))
     };
-    // Below zero: -1 - n asks for the last n records. Above zero is read as plain n.
-    let tail = match asked.tail {
+    // Both `-1 - n` and a positive `n` request the last `n` records.
+    let tail = match requested.tail {
         0 => None,
         n if n < 0 => Some(n.unsigned_abs() - 1),
         n => Some(n.unsigned_abs()),
     };
-    let since = asked.since.map_or(Timestamp::ZERO, |t| {
+    let since = requested.since.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)
     });
     LogOptions {
-        follow: asked.follow,
+        follow: requested.follow,
         tail,
         since,
         stdout: wants(api::LogStream::Stdout),
@@ -356,19 +316,19 @@ mod tests {
     use std::future::{pending, ready};
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use executor::{BoxFuture, Exit, Found, LogStream, Started, TaskRun};
+    use executor::{BoxFuture, Exit, FoundTask, LogStream, Started, TaskRun};
     use types::node::NodeDescription;
 
     use super::*;
 
-    /// An executor that has so many lines of a task and nothing else. What is read first breaks off
-    /// after a line. Without lines there is nothing of the task.
-    struct Tape {
+    /// An executor that only serves `lines` log lines. The first read fails after one line. With no
+    /// lines, the task does not exist.
+    struct LogStub {
         lines: u64,
         broke_off: AtomicBool,
     }
 
-    impl Tape {
+    impl LogStub {
         fn play(&self, task: TaskId, since: Timestamp) -> Result<LogStream, ExecError> {
             if self.lines == 0 {
                 return Err(ExecError::NotFound(task));
@@ -391,7 +351,7 @@ mod tests {
         }
     }
 
-    impl Executor for Tape {
+    impl Executor for LogStub {
         executor::without_engine!();
 
         fn name(&self) -> &'static str {
@@ -406,7 +366,7 @@ mod tests {
             Box::pin(pending())
         }
 
-        fn adopt(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+        fn adopt(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
             Box::pin(pending())
         }
 
@@ -455,7 +415,7 @@ mod tests {
         fn command(
             &self,
             _: TaskId,
-            _: executor::Command,
+            _: executor::ExecCommand,
         ) -> BoxFuture<'_, Result<executor::RunningCommand, ExecError>> {
             Box::pin(pending())
         }
@@ -469,18 +429,18 @@ mod tests {
         }
     }
 
-    /// Follows a task that wrote so many lines and is in this state.
+    /// Returns a reader that follows a task with this many lines and this state.
     fn follower(lines: u64, state: TaskState) -> (Reader, mpsc::Receiver<api::LogMessage>) {
         let task = Arc::new(executor::testing::task("web", |_| {}));
         let (records, written) = mpsc::channel(LOG_QUEUE_MAX);
-        let (owner, mut asked) = mpsc::channel(1);
+        let (event_loop, mut requested) = mpsc::channel(1);
         let reader = Reader {
-            executor: Arc::new(Tape {
+            executor: Arc::new(LogStub {
                 lines,
                 broke_off: AtomicBool::new(false),
             }),
             node: executor::testing::node_id(),
-            owner,
+            event_loop,
             task: task.clone(),
             options: LogOptions {
                 follow: true,
@@ -489,7 +449,7 @@ mod tests {
             records,
         };
         tokio::spawn(async move {
-            while let Some(Message::Tasks(answer)) = asked.recv().await {
+            while let Some(Message::Tasks(answer)) = requested.recv().await {
                 let _gone = answer.send(vec![(task.clone(), state)]);
             }
         });
@@ -497,7 +457,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_goes_on_where_the_output_broke_off() {
+    async fn resumes_followed_logs_after_an_error() {
         let (reader, mut written) = follower(3, TaskState::Running);
         reader.run().await;
         let mut lines = Vec::new();
@@ -508,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn output_is_awaited_only_of_a_task_that_may_still_write_some() {
+    async fn waits_for_logs_only_until_the_task_is_terminal() {
         for (state, may_write) in [(TaskState::Preparing, true), (TaskState::Rejected, false)] {
             let (reader, _written) = follower(0, state);
             let read = tokio::time::timeout(Duration::from_secs(60), reader.run()).await;

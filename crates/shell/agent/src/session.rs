@@ -1,28 +1,25 @@
-//! One session with one manager: a heartbeat, assignments, news about the node, and reports.
+//! One session with one manager: heartbeats, assignments, session messages and status reports.
 //!
-//! All loops of a session are futures of one task. The first one that ends ends the session.
+//! All loops of a session run in one tokio task. The session ends when any of them does.
 
 use std::time::Duration;
 
-use executor::{ExecError, Executor};
+use executor::Executor;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
-use types::NodeId;
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
+use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription};
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
-use crate::known::Known;
-use crate::limits::{
-    ADOPT_TIMEOUT, CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_PAUSE, MESSAGE_BYTES_MAX,
-};
-use crate::owner::{Message, Outgoing};
+use crate::description::DescriptionCache;
+use crate::event_loop::{Message, Outgoing};
+use crate::limits::{CALL_TIMEOUT, DESCRIBE_PERIOD, EXECUTOR_RETRY_DELAY, MESSAGE_BYTES_MAX};
 use crate::peers::Peer;
 
-/// Why there is no session (any more).
+/// The reason why a session ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
     /// No manager is known.
@@ -33,7 +30,7 @@ pub enum SessionError {
     Connect {
         /// Address.
         addr: String,
-        /// Why.
+        /// The cause.
         source: ConnectError,
     },
     /// The manager refused a call or ended a stream.
@@ -41,7 +38,7 @@ pub enum SessionError {
     Refused {
         /// Call.
         call: &'static str,
-        /// What it said.
+        /// The manager's response.
         status: Box<Status>,
     },
     /// The manager did not answer in time.
@@ -76,8 +73,9 @@ impl SessionError {
         }
     }
 
-    /// Whether a manager says that this node was removed from the cluster. It stays so: the ids of
-    /// removed nodes are never used again.
+    /// Whether the node was removed from the cluster. This is permanent, because node IDs are never
+    /// reused.
+    // RENAME: is_node_removed
     pub fn says_removed(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
@@ -87,7 +85,8 @@ impl SessionError {
         }
     }
 
-    /// The address of a manager that answered and does not share this node's root.
+    /// Returns the manager's address if it has a different root CA from this node.
+    // RENAME: root_ca_mismatch
     pub fn other_root(&self) -> Option<&str> {
         let Self::Connect { addr, source } = self else {
             return None;
@@ -96,7 +95,8 @@ impl SessionError {
         cause.is_other_root().then_some(addr)
     }
 
-    /// The words of a manager who says that another machine runs as this node.
+    /// Returns the manager's message if another machine is using this node's identity.
+    // RENAME: duplicate_node_message
     pub fn says_duplicate(&self) -> Option<&str> {
         match self {
             Self::Refused { status, .. } if status.code() == Code::AlreadyExists => {
@@ -107,51 +107,16 @@ impl SessionError {
     }
 }
 
-/// Asks the executor what the node is and has, but does not wait for ever.
-///
-/// # Errors
-/// Why it does not answer, in one sentence.
-pub(crate) async fn described(
-    executor: &dyn Executor,
-    limit: Duration,
-) -> Result<NodeDescription, String> {
-    in_time(executor.name(), limit, executor.describe()).await
-}
-
-/// Asks the executor what is on the node from before, but does not wait for ever.
-///
-/// # Errors
-/// Why it does not answer, in one sentence.
-pub(crate) async fn remains(
-    executor: &dyn Executor,
-    node: NodeId,
-) -> Result<Vec<executor::Found>, String> {
-    in_time(executor.name(), ADOPT_TIMEOUT, executor.adopt(node)).await
-}
-
-async fn in_time<T>(
-    name: &str,
-    limit: Duration,
-    answer: impl Future<Output = Result<T, ExecError>>,
-) -> Result<T, String> {
-    match timeout(limit, answer).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!(
-            "the {name} executor does not answer within {} s",
-            limit.as_secs()
-        )),
-    }
-}
-
-/// Tells a manager why this node opens no session. It answers with a refusal, which is noted.
-pub(crate) async fn knock(
+/// Reports why this node cannot open a session. The manager records the reason and refuses the
+/// call.
+pub(crate) async fn report_unavailable(
     channel: Channel,
     mut description: NodeDescription,
     machine: Option<u64>,
-    trouble: &str,
+    outage: &str,
 ) -> SessionError {
     let labels = &mut description.engine.labels;
-    labels.insert(EXECUTOR_TROUBLE_LABEL.to_owned(), trouble.to_owned());
+    labels.insert(EXECUTOR_TROUBLE_LABEL.to_owned(), outage.to_owned());
     let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match open(client, &description, machine, String::new()).await {
         Ok(_) => SessionError::Asked,
@@ -160,7 +125,7 @@ pub(crate) async fn knock(
 }
 
 /// A session that was opened and not yet announced to the worker.
-pub(crate) struct Opened {
+pub(crate) struct OpenSession {
     pub(crate) client: Client,
     pub(crate) id: String,
     stream: Streaming<api::SessionMessage>,
@@ -170,12 +135,12 @@ pub(crate) struct Opened {
 
 pub(crate) type Client = DispatcherClient<Channel>;
 
-/// What a running session works with.
+/// The dependencies of a running session.
 pub(crate) struct Session<'a> {
-    pub(crate) link: u64,
+    pub(crate) generation: u64,
     pub(crate) executor: &'a dyn Executor,
     pub(crate) amend: &'a (dyn Fn(&mut NodeDescription) + Send + Sync),
-    pub(crate) owner: &'a mpsc::Sender<Message>,
+    pub(crate) event_loop: &'a mpsc::Sender<Message>,
     pub(crate) facts: &'a watch::Sender<Option<SessionFacts>>,
 }
 
@@ -186,8 +151,8 @@ fn refused(call: &'static str) -> impl Fn(Status) -> SessionError {
     }
 }
 
-/// Waits for an answer, but not for ever.
-async fn answer<T>(
+/// Awaits a call to the manager, with a timeout of [`CALL_TIMEOUT`].
+async fn call_manager<T>(
     call: &'static str,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, SessionError> {
@@ -202,22 +167,10 @@ async fn next<T>(call: &'static str, stream: &mut Streaming<T>) -> Result<T, Ses
     message.ok_or(SessionError::Ended(call))
 }
 
-/// What the node says of itself: the executor's words, and that it is ours.
-pub(crate) fn amended(
-    mut description: NodeDescription,
-    amend: &(dyn Fn(&mut NodeDescription) + Send + Sync),
-) -> NodeDescription {
-    let version = env!("CARGO_PKG_VERSION").to_owned();
-    let labels = &mut description.engine.labels;
-    labels.insert(OWN_AGENT_LABEL.to_owned(), version);
-    amend(&mut description);
-    description
-}
-
 // === impl Opened ===
 
-impl Opened {
-    /// Opens a session; done when the manager has sent its first message.
+impl OpenSession {
+    /// Opens a session, and waits for the manager's first message.
     pub(crate) async fn open(
         channel: Channel,
         description: &NodeDescription,
@@ -256,30 +209,30 @@ async fn open(
         let first = stream.message().await?;
         Ok((stream, first))
     };
-    let (stream, first) = answer(CALL, both).await?;
+    let (stream, first) = call_manager(CALL, both).await?;
     Ok((stream, first.ok_or(SessionError::Ended(CALL))?))
 }
 
 // === impl Session ===
 
 impl Session<'_> {
-    /// Runs the session until something in it ends.
+    /// Runs the session until one of its loops fails.
     pub(crate) async fn run(
         &self,
-        opened: Opened,
-        known: &mut Known,
+        opened: OpenSession,
+        cache: &mut DescriptionCache,
         outbox: mpsc::Receiver<Outgoing>,
         publish: impl FnMut(&SessionFacts) + Send,
     ) -> SessionError {
         let resync = Notify::new();
-        let described_anew = known.description.subscribe();
+        let description_changes = cache.description.subscribe();
         let (client, id) = (opened.client.clone(), opened.id.clone());
         tokio::select! {
             Err(e) = heartbeats(client.clone(), &id) => e,
             Err(e) = self.assignments(client.clone(), &id, &resync) => e,
             Err(e) = self.reports(client, &id, outbox, &resync) => e,
-            Err(e) = self.news(opened, described_anew, publish) => e,
-            e = self.describe(known) => e,
+            Err(e) = self.session_messages(opened, description_changes, publish) => e,
+            e = self.describe(cache) => e,
         }
     }
 
@@ -295,7 +248,7 @@ impl Session<'_> {
             let request = api::AssignmentsRequest {
                 session_id: session.to_owned(),
             };
-            let stream = answer(CALL, client.assignments(request)).await?;
+            let stream = call_manager(CALL, client.assignments(request)).await?;
             let mut stream = stream.into_inner();
             loop {
                 let message = tokio::select! {
@@ -303,8 +256,12 @@ impl Session<'_> {
                     () = resync.notified() => break,
                 };
                 let message = specs.assignments(message)?;
-                let link = self.link;
-                self.tell(Message::Assignments { link, message }).await?;
+                let generation = self.generation;
+                self.notify(Message::Assignments {
+                    generation,
+                    message,
+                })
+                .await?;
             }
         }
     }
@@ -330,14 +287,14 @@ impl Session<'_> {
                 updates: updates(&statuses),
             });
             wire::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
-            let accepted = match answer(CALL, client.update_task_status(request)).await {
+            let accepted = match call_manager(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
-                // It could not be written now; the session is good.
+                // The report could not be committed, but the session is still valid.
                 Err(e) if e.code() == Some(Code::Unavailable) => false,
                 Err(e) => return Err(e),
             };
-            self.tell(Message::Reported {
-                link: self.link,
+            self.notify(Message::Reported {
+                generation: self.generation,
                 report,
                 accepted,
             })
@@ -346,15 +303,15 @@ impl Session<'_> {
         Err(SessionError::Stopping)
     }
 
-    /// Session messages; the stream is opened anew when the node describes itself differently.
-    async fn news(
+    /// Receives session messages, and reopens the stream when the node description changes.
+    async fn session_messages(
         &self,
-        opened: Opened,
+        opened: OpenSession,
         mut described: watch::Receiver<NodeDescription>,
         mut publish: impl FnMut(&SessionFacts) + Send,
     ) -> Result<(), SessionError> {
         const CALL: &str = "session messages";
-        let Opened {
+        let OpenSession {
             client,
             id,
             mut stream,
@@ -382,23 +339,23 @@ impl Session<'_> {
         }
     }
 
-    /// Looks at the node now and then. Ends when the executor has not answered for too long: a node
-    /// that can run nothing must not be given tasks.
-    async fn describe(&self, known: &mut Known) -> SessionError {
-        // What is known may be from an earlier session.
+    /// Refreshes the node description periodically. Returns when the executor has been failing for
+    /// too long, so that the node gets no more tasks.
+    async fn describe(&self, cache: &mut DescriptionCache) -> SessionError {
+        // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
             sleep(pause).await;
-            pause = match known.look(self.executor, self.amend).await {
+            pause = match cache.refresh(self.executor, self.amend).await {
                 Ok(()) => DESCRIBE_PERIOD,
-                Err(reason) if known.is_stale() => return SessionError::Executor(reason),
-                Err(_) => EXECUTOR_RETRY_PAUSE,
+                Err(reason) if cache.is_stale() => return SessionError::Executor(reason),
+                Err(_) => EXECUTOR_RETRY_DELAY,
             };
         }
     }
 
-    async fn tell(&self, message: Message) -> Result<(), SessionError> {
-        let sent = self.owner.send(message).await;
+    async fn notify(&self, message: Message) -> Result<(), SessionError> {
+        let sent = self.event_loop.send(message).await;
         sent.map_err(|_| SessionError::Stopping)
     }
 }
@@ -409,15 +366,18 @@ async fn heartbeats(mut client: Client, session: &str) -> Result<(), SessionErro
         let request = api::HeartbeatRequest {
             session_id: session.to_owned(),
         };
-        let response = answer(CALL, client.heartbeat(request)).await?.into_inner();
+        let response = call_manager(CALL, client.heartbeat(request))
+            .await?
+            .into_inner();
         sleep(period(&response)).await;
     }
 }
 
-/// The period a manager asks for; one it left out must not make us spin.
+/// Returns the heartbeat period. A missing or zero period becomes the default, to avoid a busy
+/// loop.
 fn period(response: &api::HeartbeatResponse) -> Duration {
-    let asked = response.period.and_then(|p| Duration::try_from(p).ok());
-    asked
+    let requested = response.period.and_then(|p| Duration::try_from(p).ok());
+    requested
         .filter(|p| !p.is_zero())
         .unwrap_or(types::defaults::HEARTBEAT_PERIOD)
 }
@@ -440,16 +400,4 @@ fn facts(message: api::SessionMessage) -> Result<SessionFacts, MessageError> {
         keys: keys.map(Into::into).collect(),
         root_ca: message.root_ca,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn an_executor_that_hangs_is_given_up_with_a_reason() {
-        let never = std::future::pending::<Result<(), ExecError>>();
-        let reason = in_time("docker", ADOPT_TIMEOUT, never).await.unwrap_err();
-        assert_eq!(reason, "the docker executor does not answer within 60 s");
-    }
 }

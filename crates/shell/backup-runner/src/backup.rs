@@ -1,13 +1,13 @@
-//! Takes a backup: captures the data in a directory, and has restic upload that.
+//! Takes a backup: captures the data in a directory, and uploads that with restic.
 //!
-//! Dumps and the cluster state are files first as well. Through a pipe, restic would store one that
-//! broke off as a good snapshot.
+//! Dumps and the cluster state are also written to files first. From a pipe, restic would store
+//! truncated data as a valid snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use executor::{Command, CommandOutput, LABEL_SERVICE_NAME, LABEL_TASK_ID, Output};
+use executor::{CommandOutput, ExecCommand, Output};
 use tokio::io::AsyncWriteExt;
 use types::Timestamp;
 use types::backup::{Method, Retention, Snapshot};
@@ -15,13 +15,13 @@ use types::operation::Outcome;
 use wire::swarm::v1::BackupRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
-use crate::copy::Copier;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};
-use crate::guard::Guard;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::pause_guard::PauseGuard;
 use crate::restic::Tags;
+use crate::snapshot::Copier;
 
 /// The file that holds the output of a command.
 const DUMP_FILE: &str = "dump";
@@ -39,8 +39,9 @@ pub(crate) async fn run(
     method: &Method,
     retention: Option<Retention>,
 ) -> Result<Outcome> {
-    // One at a time: each needs room for a copy, and two must not pause the same container.
-    let _turn = job.unless_canceled(job.node.backups.lock()).await?;
+    // Backups run one at a time: each needs disk space for a copy, and two must not pause the same
+    // container.
+    let _exclusive = job.unless_canceled(job.node.backups.lock()).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
     restic.create(false).await?;
@@ -60,7 +61,7 @@ pub(crate) async fn run(
         is_dump: tags.is_dump,
         is_scheduled: tags.is_scheduled,
     });
-    job.tidy(journal).await;
+    job.clean_up(journal).await;
     if let Some(retention) = retention
         && let Err(why) = restic.apply(retention).await
     {
@@ -77,7 +78,8 @@ async fn capture(
     method: &Method,
     outcome: &mut Outcome,
 ) -> Result<PathBuf> {
-    // Beside the volume's files, so that they can be cloned. The engine ignores it.
+    // The staging directory is next to the volume's files, so that they can be cloned. The engine
+    // ignores it.
     let home = source.and_then(Path::parent).unwrap_or(&job.node.dir);
     let staging = home.join(format!("swarmd-backup-{}", job.operation.id));
     match (source, method) {
@@ -122,7 +124,7 @@ async fn prefetch(copier: &Copier) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies the volume as it is at one moment. Returns how long its containers were paused.
+/// Takes a point-in-time copy of the volume. Returns how long its containers were paused.
 async fn snapshot(
     job: &Job,
     journal: &mut Journal,
@@ -135,17 +137,17 @@ async fn snapshot(
     prefetch(&copier).await.cannot("copy the volume")?;
     let writers = writers(job).await?;
     journal
-        .note(|notes| notes.paused.clone_from(&writers))
+        .update(|record| record.paused.clone_from(&writers))
         .await?;
-    let guard = Guard::start(job.node.docker_host.as_deref(), &writers, limit)?;
+    let guard = PauseGuard::start(job.node.docker_host.as_deref(), &writers, limit)?;
     let began = Instant::now();
-    let hurried = Copier {
+    let with_deadline = Copier {
         deadline: (!writers.is_empty()).then(|| began + limit),
         ..copier.clone()
     };
-    let copied = copy_paused(job, &writers, hurried, limit).await;
+    let copied = copy_paused(job, &writers, with_deadline, limit).await;
     let paused = began.elapsed();
-    journal.resume(&job.node.engine).await?;
+    journal.resume(job.node.volumes()).await?;
     drop(guard);
     copied?;
     let copy = copy.to_owned();
@@ -162,8 +164,9 @@ async fn snapshot(
 
 async fn writers(job: &Job) -> Result<Vec<String>> {
     let volume = &job.operation.volume;
-    let users = job.node.engine.users(volume).await?.into_iter();
-    Ok(users.filter(|c| c.writes(volume)).map(|c| c.id).collect())
+    let users = job.node.volumes().users(volume).await?.into_iter();
+    let writers = users.filter(|user| user.is_running && user.can_write);
+    Ok(writers.map(|user| user.id).collect())
 }
 
 async fn copy_paused(
@@ -173,7 +176,7 @@ async fn copy_paused(
     limit: Duration,
 ) -> Result<()> {
     for container in containers {
-        let paused = job.node.engine.pause(container).await;
+        let paused = job.node.volumes().pause(container).await;
         paused.cannot("pause a container")?;
     }
     match blocking(move || copier.capture()).await {
@@ -194,17 +197,17 @@ async fn copy_paused(
 
 /// Writes the output of a command in a task to a file in `dir`.
 async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
-    let users = job.node.engine.users(&job.operation.volume).await?;
+    let users = job.node.volumes().users(&job.operation.volume).await?;
     let mut own = users
         .iter()
-        .filter(|c| c.label(LABEL_SERVICE_NAME) == Some(service));
-    let task = own.find_map(|container| container.label(LABEL_TASK_ID)?.parse().ok());
+        .filter(|user| user.service_name.as_deref() == Some(service));
+    let task = own.find_map(|user| user.task);
     let task = task.ok_or_else(|| format!("no task of service {service} runs with the volume"))?;
-    let command = Command {
-        words: ["sh", "-c", line].map(str::to_owned).into(),
-        ..Command::default()
+    let command = ExecCommand {
+        args: ["sh", "-c", line].map(str::to_owned).into(),
+        ..ExecCommand::default()
     };
-    let running = job.node.engine.0.command(task, command).await;
+    let running = job.node.executor.command(task, command).await;
     let mut running = running.cannot("run the dump command")?;
     disk::create_private(dir)?;
     let path = dir.join(DUMP_FILE);
@@ -218,7 +221,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
             .cannot("run the dump command")?
         {
             CommandOutput::Data(Output::Stdout, data) => {
-                disk::ensure_room(dir, data.len() as u64).cannot("store the dump")?;
+                disk::ensure_free_space(dir, data.len() as u64).cannot("store the dump")?;
                 file.write_all(&data).await.cannot("store the dump")?;
                 is_empty &= data.is_empty();
             }
@@ -227,7 +230,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
                 errors.drain(..errors.len().saturating_sub(STDERR_BYTES_MAX));
             }
             CommandOutput::Exit(code) => break code,
-            CommandOutput::Answer(..) | CommandOutput::Taken => {}
+            CommandOutput::Response(..) | CommandOutput::InputAck => {}
         }
     };
     file.flush().await.cannot("store the dump")?;
@@ -242,7 +245,7 @@ async fn dump(job: &Job, service: &str, line: &str, dir: &Path) -> Result<()> {
     Err(text.trim_end_matches([':', ' ']).to_owned())
 }
 
-/// Writes the cluster state to a file in `dir`. Only a manager is given it.
+/// Writes the cluster state to a file in `dir`. Only a manager is authorized to read it.
 async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     let failed =
         |status: tonic::Status| format!("cannot read the cluster state: {}", status.message());
@@ -255,7 +258,7 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     wire::backup::checked(&bytes).ok_or("the cluster state broke off")?;
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
-    disk::ensure_room(dir, bytes.len() as u64).cannot_at("write", &path)?;
+    disk::ensure_free_space(dir, bytes.len() as u64).cannot_at("write", &path)?;
     let mut options = tokio::fs::File::options();
     let file = options.write(true).create_new(true).mode(0o600).open(&path);
     let mut file = file.await.cannot_at("create", &path)?;

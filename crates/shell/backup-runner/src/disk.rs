@@ -3,18 +3,20 @@
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, RenameFlags};
 
 use crate::error::{Context, Result};
 
 /// The directory that holds a volume's files, in the engine and in every snapshot.
 pub(crate) const DATA: &str = "_data";
 
-/// Running tasks write to the same disk, so a twentieth of it stays free, or this much.
+/// Running tasks write to the same disk, so 5% of it stays free, up to this size.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// Fails unless the disk of a directory has room for so many more bytes.
-pub(crate) fn ensure_room(dir: &Path, bytes: u64) -> io::Result<()> {
+/// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
+pub(crate) fn ensure_free_space(dir: &Path, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(RESERVE_BYTES_MAX);
@@ -50,7 +52,7 @@ pub(crate) async fn sync(dir: &Path) -> Result<()> {
     synced.cannot_at("sync", dir)?.cannot_at("sync", dir)
 }
 
-/// What identifies a directory, whichever name it has.
+/// Returns the inode of a directory, which identifies it across renames.
 pub(crate) fn inode(dir: &Path) -> Option<u64> {
     dir.metadata().ok().map(|found| found.ino())
 }
@@ -58,4 +60,16 @@ pub(crate) fn inode(dir: &Path) -> Option<u64> {
 /// Whether a directory is known to be empty.
 pub(crate) fn is_empty(dir: &Path) -> bool {
     dir.read_dir().is_ok_and(|mut all| all.next().is_none())
+}
+
+/// Exchanges two directories atomically.
+pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()> {
+    let exchanged = rustix::fs::renameat_with(CWD, new, CWD, destination, RenameFlags::EXCHANGE);
+    exchanged.cannot_at("replace", destination)
+}
+
+/// Makes an exchange durable.
+pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> io::Result<()> {
+    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
+    tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
 }

@@ -1,23 +1,26 @@
 //! Backs up and restores the volumes of a node with restic, and moves them with rsync.
 //!
-//! [`run`] follows the operations that the leader assigns to this node, and reports each phase that
-//! one reaches. It decides nothing: the rules are in the `backups` crate.
+//! [`run`] watches the operations that the leader assigns to this node, and reports each phase that
+//! they reach. It decides nothing: the rules are in the `volume-operations` crate.
 //!
-//! An operation outlives sessions, and continues after a restart of the daemon. Whatever it has to
-//! undo is in its journal before it is done.
+//! An operation outlives sessions, and continues after a restart of the daemon. Each change that
+//! may have to be undone is recorded in a journal first.
 
 mod backup;
-mod copy;
 mod disk;
-mod engine;
 mod error;
-mod guard;
+mod execute;
 mod job;
 mod journal;
 mod moves;
+mod node;
+mod pause_guard;
 mod restic;
 mod restore;
 mod runner;
+mod snapshot;
+mod volumes;
 
-pub use guard::GUARD_COMMAND;
-pub use runner::{Config, Dial, run};
+pub use node::Dial;
+pub use pause_guard::GUARD_COMMAND;
+pub use runner::{Config, run};

@@ -3,34 +3,47 @@
 //! The exchange is one system call, so the volume has either its previous data or all of the
 //! restored data, and the spare volume has the other.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{CWD, RenameFlags};
 use tokio::time::{Instant, sleep};
 use types::Operation;
 use types::backup::Snapshot;
-use types::operation::{Outcome, Restore};
+use types::operation::{Outcome, Phase, Restore};
 
 use crate::disk::{self, DATA};
-use crate::error::{Context, Result};
+use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
 use crate::journal::Journal;
 
 /// How long a container may keep the volume after the managers have seen its tasks end.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
-const RELEASE_RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 fn spare_name(operation: &Operation) -> String {
     format!("{:.200}.before-{:.8}", operation.volume, operation.id)
 }
 
+/// Fills the spare volume, waits until the leader has stopped the tasks, and swaps the data in.
+pub(crate) async fn run(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+    let mut outcome = job.operation.outcome.clone();
+    if job.operation.phase <= Phase::Running {
+        outcome = fill(job, journal, restore).await?;
+        job.report(Phase::Stopping, &outcome).await;
+    }
+    let mut phase = job.phase.clone();
+    let allowed = async { phase.wait_for(|now| *now == Phase::Swapping).await.is_ok() };
+    if !job.unless_canceled(allowed).await? {
+        return Err(CANCELED.to_owned());
+    }
+    outcome.previous = swap(job, journal).await?;
+    Ok(outcome)
+}
+
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
-pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
-    let (engine, restic) = (&job.node.engine, job.restic(journal)?);
+async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+    let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
     // Refuses a volume that is not local.
-    engine.volume(&job.operation.volume).await?;
+    volumes.directory(&job.operation.volume).await?;
     let snapshot = choose(restic.snapshots(&restore.source).await?, &restore.snapshot)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(format!(
@@ -40,13 +53,14 @@ pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) ->
         ));
     }
     // An attempt before a restart has swapped nothing, because the leader had not allowed it.
-    journal.tidy(engine).await?;
+    journal.clean_up(volumes).await?;
     let spare = spare_name(&job.operation);
-    let begun = journal.note(|notes| (notes.spare, notes.restored) = (Some(spare.clone()), None));
+    let begun =
+        journal.update(|record| (record.spare, record.restored) = (Some(spare.clone()), None));
     begun.await?;
-    let data = engine.create_volume(&spare).await?;
+    let data = volumes.create(&spare).await?;
     let staging = journal.stage(data.with_file_name("swarmd-restore")).await?;
-    disk::ensure_room(&staging, snapshot.bytes).cannot("restore")?;
+    disk::ensure_free_space(&staging, snapshot.bytes).cannot("restore")?;
     restic.restore(&snapshot.id, &staging).await?;
     let restored = staging.join(DATA);
     if !restored
@@ -59,7 +73,7 @@ pub(crate) async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) ->
         ));
     }
     journal
-        .note(|notes| notes.restored = disk::inode(&restored))
+        .update(|record| record.restored = disk::inode(&restored))
         .await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
     disk::sync(&data).await?;
@@ -80,63 +94,53 @@ fn choose(mut all: Vec<Snapshot>, prefix: &str) -> Result<Snapshot> {
     }
 }
 
-/// Gives the volume the restored data, unless an attempt before a restart has. Returns the volume
-/// that holds the previous data, or an empty name if there was none.
-pub(crate) async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
+/// Swaps the restored data into the volume, unless an attempt before a restart already did. Returns
+/// the volume that holds the previous data, or an empty name if there was none.
+async fn swap(job: &Job, journal: &mut Journal) -> Result<String> {
     let spare = spare_name(&job.operation);
     if !journal.is_swapped() {
         exchange(job, journal, &spare).await?;
     }
     // From here on the restore has happened, so nothing may fail it.
-    let previous = job.node.engine.volume(&spare).await;
+    let previous = job.node.volumes().directory(&spare).await;
     let is_none = previous.is_ok_and(|dir| dir.is_none_or(|dir| disk::is_empty(&dir)));
     Ok(if is_none { String::new() } else { spare })
 }
 
 async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
-    let (engine, volume) = (&job.node.engine, &job.operation.volume);
-    let restored = engine.volume(spare).await?;
+    let (volumes, volume) = (job.node.volumes(), &job.operation.volume);
+    let restored = volumes.directory(spare).await?;
     let restored = restored.filter(|dir| journal.is_restored(dir));
     let lost = || format!("the restored data is no longer in volume {spare:?}");
     let restored = restored.ok_or_else(lost)?;
     await_release(job).await?;
-    if engine.volume(volume).await?.is_none() {
+    if volumes.directory(volume).await?.is_none() {
         journal
-            .note(|notes| notes.created = Some(volume.clone()))
+            .update(|record| record.created = Some(volume.clone()))
             .await?;
     }
-    let destination = engine.create_volume(volume).await?;
-    let noted = journal.note(|notes| notes.destination = Some(destination.clone()));
-    noted.await?;
-    exchange_directories(&restored, &destination)?;
-    if let Err(error) = sync_parents(restored, destination).await {
+    let destination = volumes.create(volume).await?;
+    let recorded = journal.update(|record| record.destination = Some(destination.clone()));
+    recorded.await?;
+    disk::exchange_directories(&restored, &destination)?;
+    if let Err(error) = disk::sync_parents(restored, destination).await {
         tracing::warn!(%error, volume, "cannot sync a restored volume");
     }
     Ok(())
 }
 
-pub(crate) fn exchange_directories(new: &Path, destination: &Path) -> Result<()> {
-    let exchanged = rustix::fs::renameat_with(CWD, new, CWD, destination, RenameFlags::EXCHANGE);
-    exchanged.cannot_at("replace", destination)
-}
-
-/// Makes an exchange durable.
-pub(crate) async fn sync_parents(one: PathBuf, other: PathBuf) -> std::io::Result<()> {
-    let sync = |dir: &Path| File::open(dir.parent().unwrap_or(dir))?.sync_all();
-    tokio::task::spawn_blocking(move || sync(&other).and(sync(&one))).await?
-}
-
-/// A container that is no task, or a task of a global service, would keep the previous directory.
+/// Waits until no container uses the volume. A standalone container or a task of a global service
+/// would keep using the previous directory.
 async fn await_release(job: &Job) -> Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    while let Some(user) = job.node.engine.users(&job.operation.volume).await?.pop() {
+    while let Some(user) = job.node.volumes().users(&job.operation.volume).await?.pop() {
         if Instant::now() >= deadline {
             return Err(format!(
                 "container {:.12} uses the volume\nhint: stop it, and restore again",
                 user.id
             ));
         }
-        job.unless_canceled(sleep(RELEASE_RETRY_PAUSE)).await?;
+        job.unless_canceled(sleep(RELEASE_RETRY_DELAY)).await?;
     }
     Ok(())
 }

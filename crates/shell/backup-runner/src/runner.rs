@@ -1,4 +1,4 @@
-//! Follows the operations of this node, with one job for each.
+//! Watches the operations that are assigned to this node, and runs a job for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use executor::{BoxFuture, Executor};
+use executor::Executor;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -19,66 +19,31 @@ use types::{Operation, OperationId};
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
 
-use crate::engine::Engine;
 use crate::error::Result;
+use crate::execute::execute;
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::node::{Dial, Node, RETRY_DELAY};
 
-/// Pause before a call to the managers or the engine is repeated.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// Pause before a cleanup that failed is repeated.
-const TIDY_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// The delay before a failed cleanup is retried.
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// How long a stopping daemon waits for jobs to resume containers and to end restic.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Opens a new connection to the manager of the session, if there is one.
-pub struct Dial(pub Box<dyn Fn() -> BoxFuture<'static, Option<Channel>> + Send + Sync>);
-
-impl std::fmt::Debug for Dial {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("dial")
-    }
-}
-
-/// What the runner is made from.
+/// The configuration of the runner.
 #[derive(Debug)]
 pub struct Config {
-    /// Reaches the node's Docker Engine.
+    /// The executor that manages the node's volumes.
     pub executor: Arc<dyn Executor>,
-    /// The address of that engine, if it is not the default one.
+    /// The address of the Docker Engine for the pause guard, if it is not the default.
     pub docker_host: Option<String>,
-    /// Holds the journals. It is created when the first one is.
+    /// The directory of the journals, created on first use.
     pub dir: PathBuf,
     /// The connection of the agent's session, while it has one.
     pub session: watch::Receiver<Option<Channel>>,
-    /// For the data of moves.
+    /// Opens the connections that carry the data of moves.
     pub dial: Dial,
-}
-
-/// What the jobs of a node share.
-pub(crate) struct Node {
-    pub(crate) engine: Engine,
-    pub(crate) docker_host: Option<String>,
-    pub(crate) dir: PathBuf,
-    /// Held for the duration of a backup.
-    pub(crate) backups: Mutex<()>,
-    pub(crate) dial: Dial,
-    session: watch::Receiver<Option<Channel>>,
-}
-
-impl Node {
-    /// Waits for a session, and returns its connection.
-    pub(crate) async fn channel(&self) -> Channel {
-        let mut session = self.session.clone();
-        let found = session.wait_for(Option::is_some).await;
-        let found = found.ok().and_then(|channel| channel.clone());
-        match found {
-            Some(channel) => channel,
-            None => std::future::pending().await,
-        }
-    }
 }
 
 /// The runner's side of a job.
@@ -102,7 +67,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
     let mut runner = Runner {
         inherited: Journal::all(&config.dir).into_iter().collect(),
         node: Arc::new(Node {
-            engine: Engine(config.executor),
+            executor: config.executor,
             docker_host: config.docker_host,
             dir: config.dir,
             backups: Mutex::new(()),
@@ -113,13 +78,14 @@ pub async fn run(config: Config, stop: CancellationToken) {
         tasks: TaskTracker::new(),
         stop: stop.clone(),
     };
-    stop.run_until_cancelled(Box::pin(runner.follow())).await;
+    stop.run_until_cancelled(Box::pin(runner.watch_sessions()))
+        .await;
     runner.tasks.close();
     let _the_journals_remain = timeout(STOP_TIMEOUT, runner.tasks.wait()).await;
 }
 
 impl Runner {
-    async fn follow(&mut self) -> Infallible {
+    async fn watch_sessions(&mut self) -> Infallible {
         self.resume_containers().await;
         let mut session = self.node.session.clone();
         loop {
@@ -140,8 +106,8 @@ impl Runner {
             let Ok(mut journal) = Journal::open(&self.node.dir, *id) else {
                 continue;
             };
-            while journal.resume(&self.node.engine).await.is_err() {
-                sleep(RETRY_PAUSE).await;
+            while journal.resume(self.node.volumes()).await.is_err() {
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -149,12 +115,12 @@ impl Runner {
     async fn listen(&mut self, channel: Option<Channel>) -> Infallible {
         while let Some(channel) = channel.clone() {
             match self.read_orders(channel).await {
-                // An older leader. A new one means a new session.
+                // The leader runs an older version. A leader change starts a new session.
                 Err(status) if status.code() == Code::Unimplemented => break,
                 Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
                 Ok(()) => {}
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         std::future::pending().await
     }
@@ -163,16 +129,16 @@ impl Runner {
         let mut client = BackupsClient::new(channel);
         let mut stream = client.watch(WatchOperationsRequest {}).await?.into_inner();
         while let Some(message) = stream.message().await? {
-            self.obey(message.orders);
+            self.apply_orders(message.orders);
         }
         Ok(())
     }
 
-    fn obey(&mut self, orders: Vec<OperationOrder>) {
+    fn apply_orders(&mut self, orders: Vec<OperationOrder>) {
         let mut ended = std::mem::take(&mut self.inherited);
         ended.extend(self.jobs.keys());
         for mut order in orders {
-            // One of a kind that this version does not know is not accepted, and times out.
+            // An operation of an unknown kind is not accepted, and times out.
             let Some(Ok(operation)) = order.operation.take().map(Operation::try_from) else {
                 continue;
             };
@@ -198,7 +164,7 @@ impl Runner {
             phase: seen,
             cancel: cancel.clone(),
         };
-        let task = self.tasks.spawn(Box::pin(job.run()));
+        let task = self.tasks.spawn(Box::pin(execute(job)));
         let running = Running {
             phase,
             cancel,
@@ -208,25 +174,25 @@ impl Runner {
     }
 }
 
-/// Ends the job of an operation that is no longer active, and removes what it has left.
+/// Cancels the job of an operation that is no longer active, and cleans up after it.
 async fn retire(node: Arc<Node>, id: OperationId, job: Option<Running>, stop: CancellationToken) {
     if let Some(job) = job {
         job.cancel.cancel();
-        let _its_journal_is_tidied_anyway = job.task.await;
+        let _cleaned_up_below = job.task.await;
     }
-    let tidy = async {
-        while let Err(error) = Box::pin(forget(&node, id, &stop)).await {
+    let clean_up = async {
+        while let Err(error) = Box::pin(clean_up_journal(&node, id, &stop)).await {
             tracing::warn!(%id, ?error, "cannot clean up after an operation");
-            sleep(TIDY_RETRY_PAUSE).await;
+            sleep(CLEANUP_RETRY_DELAY).await;
         }
     };
-    stop.run_until_cancelled(tidy).await;
+    stop.run_until_cancelled(clean_up).await;
 }
 
-async fn forget(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
+async fn clean_up_journal(node: &Node, id: OperationId, stop: &CancellationToken) -> Result<()> {
     let mut journal = Journal::open(&node.dir, id)?;
     journal.lock(stop).await?;
-    journal.tidy(&node.engine).await?;
+    journal.clean_up(node.volumes()).await?;
     journal.remove();
     Ok(())
 }

@@ -1,22 +1,22 @@
-//! Containers that are no tasks, on attachable networks of the cluster.
+//! Connects standalone containers to attachable cluster networks.
 //!
-//! The engine keeps what their owners asked for, as an option of each endpoint, and hands it to our
-//! driver at every start. So starts and stops need not pass this process.
+//! The engine stores the user's request as an option of each endpoint, and passes it to our network
+//! driver at every start. Starts and stops therefore need not go through the proxy.
 //!
-//! | file | |
+//! | Module | Purpose |
 //! |---|---|
-//! | this one | asks managers when the engine makes or deletes an endpoint |
-//! | `proxy` | the way of clients' requests to the engine |
-//! | `rewrite` | what is changed in requests and answers: pure |
-//! | `task_networks` | the same for the networks of tasks: pure |
-//! | `follow` | makes the records agree with the engine |
+//! | this one | calls the managers when the engine creates or deletes an endpoint |
+//! | `proxy` | forwards client requests to the engine |
+//! | `rewrite` | rewrites requests and responses (pure) |
+//! | `task_networks` | renames the networks of tasks in responses (pure) |
+//! | `reconcile` | reconciles the attachment records with the engine |
 //! | `hosts` | corrects the `/etc/hosts` that some engines write, also for tasks |
-//! | `resolv` | name servers of containers that changed networks |
-//! | `stranded` | restarts that failed for want of the cluster, and leaving it |
+//! | `resolv` | updates the DNS servers of containers that changed networks |
+//! | `stranded` | retries restarts that failed without the cluster, and disconnects on leaving |
 
-mod follow;
 mod hosts;
 mod proxy;
+pub(crate) mod reconcile;
 mod resolv;
 mod rewrite;
 mod stranded;
@@ -39,46 +39,45 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use types::{Attachment, Network, TaskId};
 
-pub(crate) use self::follow::follow;
 use self::hosts::HostsFiles;
 pub(crate) use self::proxy::Proxy;
 pub(crate) use self::stranded::disconnect_all;
 use crate::engine::Engine;
 
-/// How long managers are waited for. Engines give a call of the driver up after 30 s.
-const MANAGERS_TIME_MAX: Duration = Duration::from_secs(20);
+/// How long to wait for the managers. The engine cancels a driver call after 30 s.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long the end of a container waits for them; then they are told later.
-const DETACH_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a stopping container waits for the managers. After that, they are notified later.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause before they are asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The delay before a call to the managers is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// How long a start waits for the name of its container. An engine that is starting itself lists
+/// How long a start waits for the name of its container. During its own startup, the engine lists
 /// nothing until its containers run.
-const NAME_TIME_MAX: Duration = Duration::from_secs(3);
+const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// For so long after the engine's word about an endpoint its lists may say otherwise.
+/// How long the engine's lists may contradict its last driver call about an endpoint.
 const SETTLING_TIME: Duration = Duration::from_secs(120);
 
-/// What was asked for a container on a network. Engines keep this form for as long as the
-/// container lives, so later versions must read it.
+/// The requested settings of a container on a network. The engine stores this format for the life
+/// of the container, so later versions must be able to read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Wish {
+struct AttachmentRequest {
     network: String,
     container: String,
-    /// Its name then; the engine's list knows better.
+    /// The container's name at the time of the request. The engine's list takes precedence.
     name: String,
     aliases: Vec<String>,
     address: Option<Ipv4Addr>,
     hostname: String,
     has_nameservers: bool,
-    /// Where names are asked for on that network.
+    /// The network's DNS server.
     resolver: String,
 }
 
-impl Wish {
+impl AttachmentRequest {
     fn attachment(self, endpoint: &str, name: Option<&str>) -> Option<Attachment> {
         Some(Attachment {
             network: self.network.parse().ok()?,
@@ -93,22 +92,22 @@ impl Wish {
     }
 }
 
-/// What the engine last told the driver of an endpoint.
+/// The engine's last driver call about an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Word {
-    Made,
+enum EndpointEvent {
+    Created,
     Deleted,
 }
 
-/// Speaks to managers for this engine's containers.
+/// Requests attachments from the managers for this engine's containers.
 #[derive(Debug)]
 pub(crate) struct Attachments {
     engine: Engine,
     managers: watch::Sender<Option<Arc<dyn Attacher>>>,
-    recent: Mutex<HashMap<String, (Word, Instant)>>,
-    /// Records and engine may differ.
-    doubt: Notify,
-    /// A restart may have failed that would succeed now.
+    recent: Mutex<HashMap<String, (EndpointEvent, Instant)>>,
+    /// Notified when the records and the engine may differ.
+    needs_reconcile: Notify,
+    /// Notified when a failed restart may now succeed.
     stranded: Notify,
     pub(crate) hosts: HostsFiles,
 }
@@ -119,19 +118,19 @@ impl Attachments {
             engine,
             managers: watch::Sender::new(None),
             recent: Mutex::default(),
-            doubt: Notify::new(),
+            needs_reconcile: Notify::new(),
             stranded: Notify::new(),
             hosts: HostsFiles::default(),
         }
     }
 
-    pub(crate) fn ask_through(&self, managers: Arc<dyn Attacher>) {
+    pub(crate) fn set_attacher(&self, managers: Arc<dyn Attacher>) {
         self.managers.send_replace(Some(managers));
         self.stranded.notify_one();
     }
 
-    /// Asks until there is an answer, each time through the newest session.
-    async fn ask<T, F: Future<Output = Result<T, ExecError>>>(
+    /// Retries a call until `limit` has passed, each time over the newest session.
+    async fn call_managers<T, F: Future<Output = Result<T, ExecError>>>(
         &self,
         limit: Duration,
         call: impl Fn(Arc<dyn Attacher>) -> F,
@@ -143,61 +142,61 @@ impl Attachments {
                 if let Some(managers) = managers {
                     match call(managers).await {
                         Err(ExecError::Retry(text)) => why = text,
-                        answer => return answer,
+                        response => return response,
                     }
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         };
-        let answer = timeout(limit, answered).await;
-        answer.unwrap_or_else(|_| Err(ExecError::retry(format!("no manager answers: {why}"))))
+        let response = timeout(limit, answered).await;
+        response.unwrap_or_else(|_| Err(ExecError::retry(format!("no manager answers: {why}"))))
     }
 
     async fn find(&self, name: &str) -> Result<Option<Network>, ExecError> {
         let find = |managers: Arc<dyn Attacher>| async move { managers.find(name).await };
-        self.ask(MANAGERS_TIME_MAX, find).await
+        self.call_managers(MANAGER_TIMEOUT, find).await
     }
 
     async fn attach(&self, wanted: &Attachment) -> Result<(TaskId, Vec<String>), ExecError> {
         let attach = |to: Arc<dyn Attacher>| async move { to.attach(wanted.clone()).await };
-        self.ask(MANAGERS_TIME_MAX, attach).await
+        self.call_managers(MANAGER_TIMEOUT, attach).await
     }
 
     async fn detach(&self, endpoint: &str) -> Result<(), ExecError> {
         let detach = |from: Arc<dyn Attacher>| async move { from.detach(endpoint).await };
-        self.ask(DETACH_TIME_MAX, detach).await
+        self.call_managers(DETACH_TIMEOUT, detach).await
     }
 
-    fn recent(&self) -> MutexGuard<'_, HashMap<String, (Word, Instant)>> {
+    fn recent(&self) -> MutexGuard<'_, HashMap<String, (EndpointEvent, Instant)>> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|_, (_, at)| at.elapsed() < SETTLING_TIME);
         recent
     }
 
-    fn note(&self, endpoint: &str, word: Word) {
-        let noted = (word, Instant::now());
-        self.recent().insert(endpoint.to_owned(), noted);
+    fn record_event(&self, endpoint: &str, event: EndpointEvent) {
+        let entry = (event, Instant::now());
+        self.recent().insert(endpoint.to_owned(), entry);
     }
 
-    fn last_word(&self, endpoint: &str) -> Option<Word> {
-        self.recent().get(endpoint).map(|(word, _)| *word)
+    fn last_event(&self, endpoint: &str) -> Option<EndpointEvent> {
+        self.recent().get(endpoint).map(|(event, _)| *event)
     }
 
-    /// From the list: a container that is starting cannot be inspected.
+    /// Finds a container in the list, because a starting container cannot be inspected.
     async fn listed(&self, filter: &str, value: &str) -> Option<ContainerSummary> {
         let options = ListContainersOptionsBuilder::default()
             .all(true)
             .filters(&HashMap::from([(filter, vec![value])]));
         let docker = self.engine.docker();
-        let rows = timeout(NAME_TIME_MAX, docker.list_containers(Some(options.build())));
+        let rows = timeout(NAME_TIMEOUT, docker.list_containers(Some(options.build())));
         rows.await.ok()?.ok()?.pop()
     }
 
     async fn grant(&self, endpoint: &str, option: &str) -> Result<Granted, String> {
         let unreadable = || format!("the option {option} cannot be read");
-        let wish: Wish = serde_json::from_str(option).map_err(|_| unreadable())?;
-        let row = self.listed("id", &wish.container).await;
-        let wanted = wish.attachment(endpoint, row.as_ref().and_then(name_of));
+        let request: AttachmentRequest = serde_json::from_str(option).map_err(|_| unreadable())?;
+        let row = self.listed("id", &request.container).await;
+        let wanted = request.attachment(endpoint, row.as_ref().and_then(name_of));
         let wanted = wanted.ok_or_else(unreadable)?;
         let (task, addresses) = self.attach(&wanted).await.map_err(|error| {
             if !error.is_temporary() {
@@ -209,7 +208,7 @@ impl Attachments {
         let mut addresses = addresses.into_iter();
         let address = addresses.next().unwrap_or_default();
         if let Some(plain) = types::network::plain_address(&address)
-            && self.engine.release().maps_addresses
+            && self.engine.quirks().maps_addresses
         {
             self.hosts.attach(endpoint, wanted.container, plain);
         }
@@ -226,8 +225,9 @@ fn id_of(row: &ContainerSummary) -> &str {
     row.id.as_deref().unwrap_or_default()
 }
 
-/// The name of a container; those with a slash in them are its links. `None` while it is renamed:
-/// the engine lists both names until after its event, and only an inspection tells which holds.
+/// Returns the name of a container, ignoring link names, which contain a slash. Returns `None`
+/// during a rename: the engine lists both names until after its event, and only an inspection shows
+/// the current one.
 fn name_of(row: &ContainerSummary) -> Option<&str> {
     let names = row.names.iter().flatten();
     let mut own = names.filter_map(|name| name.strip_prefix('/').filter(|n| !n.contains('/')));
@@ -251,12 +251,12 @@ impl Attaching for Attachments {
         option: &'a str,
     ) -> Pending<'a, Result<Granted, String>> {
         Box::pin(async move {
-            self.note(endpoint, Word::Made);
+            self.record_event(endpoint, EndpointEvent::Created);
             let granted = self.grant(endpoint, option).await;
             if granted.is_err() {
-                // A call without an answer may have made a record.
-                self.note(endpoint, Word::Deleted);
-                self.doubt.notify_one();
+                // A call that timed out may still have created a record.
+                self.record_event(endpoint, EndpointEvent::Deleted);
+                self.needs_reconcile.notify_one();
             }
             granted
         })
@@ -264,17 +264,17 @@ impl Attaching for Attachments {
 
     fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()> {
         Box::pin(async move {
-            self.note(endpoint, Word::Deleted);
+            self.record_event(endpoint, EndpointEvent::Deleted);
             self.hosts.detach(endpoint);
             if self.detach(endpoint).await.is_err() {
-                self.doubt.notify_one();
+                self.needs_reconcile.notify_one();
             }
         })
     }
 
     fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()> {
         Box::pin(async move {
-            if !self.engine.release().maps_addresses {
+            if !self.engine.quirks().maps_addresses {
                 return;
             }
             let mut container = self.hosts.container(endpoint);

@@ -1,55 +1,51 @@
 //! Runs tasks as containers of a Docker Engine, through its HTTP API.
 //!
-//! The engine holds all state: a task's container is found by its labels, so an agent that lost
-//! its database finds its tasks again. What is true of a container is what the engine's `inspect`
-//! says; events only say when to look (`watch`).
+//! The engine holds all state. A task's container is found by its labels, so an agent that lost its
+//! database finds its tasks again. `inspect` is the source of truth, and events only trigger
+//! inspections.
 //!
-//! The engine need not be in swarm mode and may use `live-restore`: containers then run on while
-//! it restarts and are simply seen again. Without it the engine stops them, and that end is what
-//! their tasks report.
+//! The engine need not be in swarm mode. With `live-restore`, containers keep running while it
+//! restarts. Without that option the engine stops them, and their tasks report the exit.
 //!
-//! Unless a client asks for it, it never changes or removes a container that is not labelled as a
-//! task's.
+//! The task lifecycle never changes or removes a container that lacks the labels of a task.
 
-mod address;
 mod attach;
-mod command;
 mod describe;
 mod disk;
+mod dns_search;
 mod engine;
-mod files;
-mod held;
+mod events;
+mod exec;
+mod forward;
 mod image;
+mod image_list;
 mod info;
 mod inspect;
+mod lazy;
 mod lifecycle;
+mod limiter;
 mod logins;
 mod logs;
-mod long_query;
 mod networks;
-mod patient;
-mod places;
 mod plugins;
 mod pulled;
-mod release;
-mod request;
-mod search;
-mod seed;
+mod quirks;
+mod secret_files;
 mod spec;
 mod standalone;
 mod stored;
 mod tasks;
 mod time;
 mod volumes;
-mod watch;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use dataplane::{LazyPlane, PLUGIN_DIR};
 use executor::{
-    Attacher, BoxFuture, Command, EngineAccess, EngineProxy, EngineRequest, ExecError, Executor,
-    Exit, Found, LogOptions, LogStream, ResolvedImage, RunningCommand, Started, TaskRun,
+    Attacher, BoxFuture, EngineAccess, EngineProxy, EngineRequest, ExecCommand, ExecError,
+    Executor, Exit, FoundTask, LogOptions, LogStream, ResolvedImage, RunningCommand, Started,
+    TaskRun, Volumes,
 };
 use futures_util::FutureExt;
 use futures_util::future::{join, try_join};
@@ -59,36 +55,35 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
-pub use address::{AddressError, EngineAddress};
 pub use engine::{ConnectError, unpause};
+pub use engine_client::{EngineAddress, LongQuery, query_of};
+pub use forward::header_pairs;
 pub use image::PullPolicy;
-pub use long_query::{LongQuery, query_of};
+pub use lazy::PatientDocker;
 pub use networks::LABEL_NETWORK_ID;
-pub use patient::PatientDocker;
-pub use request::header_pairs;
 
 use crate::attach::Proxy;
-use crate::disk::Disk;
+use crate::disk::DiskMonitor;
 use crate::engine::Engine;
-use crate::held::Held;
+use crate::image_list::ImageList;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
 use crate::pulled::PulledImages;
 
-/// Where secrets and configs of tasks are kept unless told otherwise; `/run` is a tmpfs.
+/// The default directory for the secrets and configs of tasks. `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
 
-/// How an engine is used.
+/// The configuration of a [`DockerExecutor`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DockerConfig {
-    /// Where the engine answers.
+    /// The engine's address.
     pub address: EngineAddress,
     /// When images are pulled.
     pub pull: PullPolicy,
-    /// Where secrets and configs of tasks are kept; must be on a tmpfs that the engine sees too.
+    /// The directory for secrets and configs. It must be on a tmpfs that the engine also sees.
     pub files_dir: PathBuf,
-    /// Where the engine looks for plugins: it asks for the networks of the cluster there.
+    /// The engine's plugin directory, where it finds the cluster's network driver.
     pub plugin_dir: PathBuf,
     /// A file like Docker's `config.json` with the node's own registry credentials.
     pub registry_config: Option<PathBuf>,
@@ -112,15 +107,15 @@ impl Default for DockerConfig {
     }
 }
 
-/// An executor over one Docker Engine.
+/// An executor that runs tasks on one Docker Engine.
 #[derive(Debug)]
 pub struct DockerExecutor {
     lifecycle: Arc<Lifecycle>,
     engine: Engine,
-    held: Held,
+    image_list: ImageList,
     plugins: Plugins,
     networks: Arc<Networks>,
-    disk: Disk,
+    disk: DiskMonitor,
     _tasks: [AbortOnDropHandle<()>; 4],
 }
 
@@ -130,8 +125,8 @@ impl DockerExecutor {
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] when nothing answers there or it is too old. An engine that goes away
-    /// later is waited for.
+    /// [`ConnectError`] if the engine is unreachable or too old. If it becomes unreachable later,
+    /// the executor waits for it.
     pub async fn connect(config: DockerConfig, plane: &LazyPlane) -> Result<Self, ConnectError> {
         let engine = Engine::connect(config.address).await?;
         let networks = Arc::new(Networks::start(&engine, plane, &config.plugin_dir).await);
@@ -147,18 +142,18 @@ impl DockerExecutor {
         if let Some(file) = config.registry_config {
             lifecycle.images.registry_config.get_or_init(|| file);
         }
-        let watch = tokio::spawn(watch::follow(engine.clone(), lifecycle.tasks()));
+        let watch = tokio::spawn(events::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
-        let tidy = tokio::spawn(networks::tidy(networks.clone(), engine.clone()));
-        let attached = tokio::spawn(attach::follow(networks.clone(), engine.clone()));
+        let remove_unused = tokio::spawn(networks::remove_unused(networks.clone(), engine.clone()));
+        let attached = tokio::spawn(attach::reconcile::run(networks.clone(), engine.clone()));
         Ok(Self {
-            disk: Disk::watch(engine.clone(), lifecycle.clone(), pulled),
+            disk: DiskMonitor::watch(engine.clone(), lifecycle.clone(), pulled),
             lifecycle,
             engine,
-            held: Held::default(),
+            image_list: ImageList::default(),
             plugins: Plugins::default(),
             networks,
-            _tasks: [watch, tidy, revived, attached].map(AbortOnDropHandle::new),
+            _tasks: [watch, remove_unused, revived, attached].map(AbortOnDropHandle::new),
         })
     }
 }
@@ -174,7 +169,7 @@ impl Executor for DockerExecutor {
 
     fn describe(&self) -> BoxFuture<'_, Result<NodeDescription, ExecError>> {
         Box::pin(async move {
-            let images = self.held.names(&self.engine);
+            let images = self.image_list.names(&self.engine);
             let lists = join(images, self.plugins.drivers(&self.engine)).map(Ok);
             let (info, (images, drivers)) = try_join(self.lifecycle.info(), lists).await?;
             let is_rootless = describe::is_rootless(&info);
@@ -194,7 +189,7 @@ impl Executor for DockerExecutor {
         })
     }
 
-    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<Found>, ExecError>> {
+    fn adopt(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<FoundTask>, ExecError>> {
         Box::pin(self.lifecycle.adopt(node))
     }
 
@@ -207,7 +202,7 @@ impl Executor for DockerExecutor {
 
     fn start<'a>(&'a self, run: &'a TaskRun) -> BoxFuture<'a, Result<Started, ExecError>> {
         match run.task.is_standalone() {
-            true => Box::pin(standalone::made(&self.engine, run.id())),
+            true => Box::pin(standalone::wait_until_created(&self.engine, run.id())),
             false => Box::pin(self.lifecycle.start(run)),
         }
     }
@@ -215,7 +210,9 @@ impl Executor for DockerExecutor {
     fn wait(&self, task: TaskId) -> BoxFuture<'_, Result<Exit, ExecError>> {
         Box::pin(async move {
             match self.lifecycle.wait(task).await {
-                Err(ExecError::NotFound(_)) => standalone::removed(&self.engine, task).await,
+                Err(ExecError::NotFound(_)) => {
+                    standalone::wait_until_removed(&self.engine, task).await
+                }
                 ended => ended,
             }
         })
@@ -264,7 +261,7 @@ impl Executor for DockerExecutor {
     fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> BoxFuture<'_, Result<RunningCommand, ExecError>> {
         Box::pin(self.lifecycle.command(task, command))
     }
@@ -281,11 +278,11 @@ impl Executor for DockerExecutor {
         self.disk.is_full()
     }
 
-    fn take_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
-        Box::pin(self.lifecycle.take_down())
+    fn tear_down(&self) -> BoxFuture<'_, Result<(), ExecError>> {
+        Box::pin(self.lifecycle.tear_down())
     }
 
-    fn fetch_images_from(&self, managers: Arc<dyn executor::ImageSource>) {
+    fn set_image_source(&self, managers: Arc<dyn executor::ImageSource>) {
         self.lifecycle.images.loader.set_source(managers);
     }
 
@@ -313,6 +310,10 @@ impl Executor for DockerExecutor {
         })
     }
 
+    fn volumes(&self) -> Option<&dyn Volumes> {
+        Some(&self.engine)
+    }
+
     fn engine(&self) -> Option<&dyn EngineAccess> {
         Some(self)
     }
@@ -327,8 +328,8 @@ impl EngineAccess for DockerExecutor {
         Box::pin(self.lifecycle.request(task, request))
     }
 
-    fn attach_through(&self, managers: Arc<dyn Attacher>) {
-        self.networks.attachments.ask_through(managers);
+    fn set_attacher(&self, managers: Arc<dyn Attacher>) {
+        self.networks.attachments.set_attacher(managers);
     }
 
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>> {

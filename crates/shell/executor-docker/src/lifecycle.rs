@@ -1,7 +1,8 @@
-//! The life of a task's container: created, started, watched, stopped, removed.
+//! Creates, starts, watches, stops and removes the containers of tasks.
 
-mod ends;
+mod exit_cause;
 mod leftovers;
+mod stop;
 mod vanish;
 
 use std::collections::HashMap;
@@ -15,87 +16,87 @@ use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, ContainerSummary, SystemInfo,
 };
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
-    RemoveContainerOptionsBuilder, StartContainerOptions, StopContainerOptions,
+    CreateContainerOptionsBuilder, ListContainersOptionsBuilder, StartContainerOptions,
 };
 use dataplane::Stage;
 use executor::{
-    Command, ExecError, Exit, ExitCause, Found, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
+    ExecCommand, ExecError, Exit, ExitCause, FoundTask, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
     LogStream, RunningCommand, Started, TaskRun,
 };
 use futures_util::{StreamExt, stream};
 use nix::unistd::geteuid;
 use run_options::Offer;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use types::container::Mount;
 use types::naming::task_name;
 use types::task::ContainerStatus;
-use types::{NodeId, TaskId, defaults};
+use types::{NodeId, TaskId};
 
 use crate::attach::{self, Proxy};
 use crate::engine::{Engine, is_conflict, is_not_found, words};
-use crate::files::FileStore;
 use crate::image::{self, Images, PullPolicy};
-use crate::info::Info;
+use crate::info::InfoCache;
 use crate::inspect::{Phase, task_of};
+use crate::limiter::CallLimiter;
 use crate::networks::Networks;
-use crate::places::Places;
 use crate::pulled::PulledImages;
-use crate::tasks::{Entry, Seen, TaskTable};
-use crate::{command, describe, logs, seed, spec, volumes};
+use crate::secret_files::FileStore;
+use crate::tasks::{Entry, Observed, TaskTable};
+use crate::volumes::{check::check_mounts, seed};
+use crate::{describe, exec, logs, spec};
 
-/// Containers inspected at a time when the agent starts.
+/// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
 
-/// How long all of them may take; what the list says has to do for the rest.
-const INSPECTIONS_TIME_MAX: Duration = Duration::from_secs(10);
+/// The timeout of all those inspections together. The remaining containers use their list rows.
+const INSPECTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A wait looks at its container this often without being nudged, for an event stream that died
-/// without a word.
+/// The interval at which a wait inspects its container without an event, in case the event stream
+/// has failed silently.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// While the engine does not answer, a wait asks this often.
-const ABSENT_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a wait retries while the engine is unreachable.
+const OUTAGE_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a wait bears an engine that does not answer before it says so; a restart of the
-/// engine takes a few seconds, or its containers' grace periods without `live-restore`.
-const ENGINE_ABSENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a wait tolerates an unreachable engine. A restart of the engine takes a few seconds,
+/// plus the containers' grace periods without `live-restore`.
+const ENGINE_OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// How long a killed container may take to end. One that hangs in the kernel never does, and
 /// Docker 20.10 does not even answer then.
-const KILL_TIME_MAX: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the engine's refusal to create a container speaks of when its name is taken.
+/// Part of the engine's error message when a container name is in use.
 const NAME_TAKEN: &str = "container name";
 
-/// What it speaks of when it lacks the driver of a volume, and not the image.
+/// Part of its message when a volume driver is missing, as opposed to the image.
 const VOLUME_PLUGIN: &str = "volume plugin";
 
-/// What its refusal to start a container speaks of while somebody removes that.
+/// Part of its message when a container cannot start because it is being removed.
 const BEING_REMOVED: &str = "marked for removal";
 
-/// What is done with containers of tasks.
+/// Manages the containers of tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     engine: Engine,
     tasks: Arc<TaskTable>,
     pub(crate) images: Images,
-    info: Info,
+    info: InfoCache,
     pull: PullPolicy,
     pub(crate) offer: Offer,
     files: FileStore,
-    places: Places,
+    limiter: CallLimiter,
     networks: Arc<Networks>,
-    /// What the engine said last of SELinux; assumed until it says anything.
+    /// Whether the engine uses SELinux. Assumed until the first `/info` response.
     has_selinux: AtomicBool,
-    /// The engine said last that it is rootless.
+    /// Whether the engine is rootless, as of the last `/info`.
     is_rootless: AtomicBool,
-    /// Billionths of a core that the engine said last that it has.
+    /// The engine's CPUs in billionths, as of the last `/info`.
     nano_cpus: AtomicI64,
 }
 
-/// What may come of creating a container.
+/// The result of an attempt to create a container.
 enum Created {
     Yes,
     ImageMissing(String),
@@ -114,11 +115,11 @@ impl Lifecycle {
             engine,
             tasks: Arc::default(),
             images: Images::new(pulled),
-            info: Info::default(),
+            info: InfoCache::default(),
             pull,
             offer,
             files: FileStore::new(files_dir),
-            places: Places::default(),
+            limiter: CallLimiter::default(),
             networks,
             has_selinux: AtomicBool::new(true),
             is_rootless: AtomicBool::new(false),
@@ -148,20 +149,24 @@ impl Lifecycle {
         Ok(info)
     }
 
-    pub(crate) async fn adopt(&self, node: NodeId) -> Result<Vec<Found>, ExecError> {
+    pub(crate) async fn adopt(&self, node: NodeId) -> Result<Vec<FoundTask>, ExecError> {
         let containers = self.list(format!("{LABEL_NODE_ID}={node}")).await?;
-        let until = Instant::now() + INSPECTIONS_TIME_MAX;
+        let until = Instant::now() + INSPECTIONS_TIMEOUT;
         let found = stream::iter(containers)
-            .map(|container| self.found(container, until))
+            .map(|container| self.adopt_container(container, until))
             .buffer_unordered(INSPECTIONS_IN_FLIGHT_MAX)
             .collect::<Vec<_>>()
             .await;
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// What is listed is there, also if the engine cannot describe it: one broken container must
-    /// not hide the others.
-    async fn found(&self, container: ContainerSummary, until: Instant) -> Option<Found> {
+    /// Adopts a listed container even if it cannot be inspected: one broken container must not hide
+    /// the others.
+    async fn adopt_container(
+        &self,
+        container: ContainerSummary,
+        until: Instant,
+    ) -> Option<FoundTask> {
         let id = container.id.clone()?;
         let Some(task_id) = task_of(&container) else {
             tracing::warn!(
@@ -176,8 +181,8 @@ impl Lifecycle {
         };
         let entry = self.tasks.entry(task_id);
         entry.set_container(Some(id));
-        entry.seen().never_ran = phase == Phase::Created;
-        Some(Found {
+        entry.observed().never_ran = phase == Phase::Created;
+        Some(FoundTask {
             task_id,
             state: phase.found(),
         })
@@ -193,7 +198,7 @@ impl Lifecycle {
         let has_selinux = self.has_selinux.load(Ordering::Relaxed);
         let mut body = spec::create_body(run, &expanded, &files, self.engine.api(), has_selinux)?;
         spec::run::add(&mut body, run, &options)?;
-        spec::search_networks(&mut body, run, &crate::search::of_node());
+        spec::add_search_domains(&mut body, run, &crate::dns_search::node_resolv_conf());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
         self.check_files(run)?;
@@ -216,8 +221,8 @@ impl Lifecycle {
     }
 
     fn check_files(&self, run: &TaskRun) -> Result<(), ExecError> {
-        let is_shut_out = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
-        if is_shut_out && !run.files.is_empty() {
+        let is_unreadable = self.is_rootless.load(Ordering::Relaxed) && geteuid().is_root();
+        if is_unreadable && !run.files.is_empty() {
             return Err(ExecError::rejected(
                 "a rootless engine cannot read the secrets and configs of a swarmd that is root",
             ));
@@ -238,31 +243,33 @@ impl Lifecycle {
         mounts: &[Mount],
         body: ContainerCreateBody,
     ) -> Result<Created, ExecError> {
-        // Before each attempt: a volume can be removed during a pull.
-        volumes::check(&self.engine, mounts).await?;
+        // Check before each attempt, because a volume can be removed during a pull.
+        check_mounts(&self.engine, mounts).await?;
         seed::fill(&self.engine, run, mounts, self.files.offset()).await?;
         let (this, run, name) = (Arc::clone(self), run.clone(), task_name(&run.task));
         let entry = self.tasks.entry(run.id());
-        let turn = entry.turn().await;
+        let guard = entry.lock_operations().await;
         shielded(async move {
-            let _one_at_a_time = turn;
-            let _provided = this.networks.provide(&this.engine, &run).await?;
+            let _one_at_a_time = guard;
+            let _networks_held = this.networks.ensure_created(&this.engine, &run).await?;
             let platform = image::asked_platform(run.container()?);
             let options = CreateContainerOptionsBuilder::default().name(&name);
             let options = options.platform(&platform).build();
             let docker = this.engine.docker();
             let create = docker.create_container(Some(options), body);
-            match this.places.call(create).await {
+            match this.limiter.call(create).await {
                 Ok(created) => {
                     this.networks
                         .connect(&this.engine, &run, &created.id)
                         .await?;
                     entry.set_container(Some(created.id));
                     entry.set_fresh();
-                    entry.seen().never_ran = true;
+                    entry.observed().never_ran = true;
                     Ok(Created::Yes)
                 }
-                Err(error) if is_conflict(&error) => this.taken(&run, &name, &entry, &error).await,
+                Err(error) if is_conflict(&error) => {
+                    this.handle_conflict(&run, &name, &entry, &error).await
+                }
                 Err(error) if is_not_found(&error) && !words(&error).contains(VOLUME_PLUGIN) => {
                     Ok(Created::ImageMissing(words(&error)))
                 }
@@ -272,9 +279,9 @@ impl Lifecycle {
         .await
     }
 
-    /// A name that is taken is ours if this task has a container: then it was created before. A
-    /// conflict may also be about something else, like a volume that has another driver.
-    async fn taken(
+    /// Handles a conflict during creation. If the task has a container, an earlier call created it.
+    /// The conflict may also have another cause, such as a volume with a different driver.
+    async fn handle_conflict(
         &self,
         run: &TaskRun,
         name: &str,
@@ -302,33 +309,33 @@ impl Lifecycle {
     // === start ===
 
     pub(crate) async fn start(self: &Arc<Self>, run: &TaskRun) -> Result<Started, ExecError> {
-        let never_ran = self.tasks.entry(run.id()).seen().never_ran;
-        let started_now = match self.begin_in_turn(run).await {
-            // `docker container prune` takes what waits for its turn.
+        let never_ran = self.tasks.entry(run.id()).observed().never_ran;
+        let started_now = match self.start_exclusively(run).await {
+            // `docker container prune` removes containers that are waiting to start.
             Err(ExecError::NotFound(_)) if never_ran => {
                 Box::pin(self.prepare(run)).await?;
-                self.begin_in_turn(run).await?
+                self.start_exclusively(run).await?
             }
             begun => begun?,
         };
         let entry = self.tasks.entry(run.id());
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             let phase = self
                 .phase(run.id())
                 .await?
                 .ok_or(ExecError::NotFound(run.id()))?;
             match phase {
                 Phase::Running(started) => {
-                    self.note_process(&entry, &started.container);
+                    self.record_process(&entry, &started.container);
                     let process = (started.container.pid, Stage::Listening);
-                    self.networks.runs(run.id(), Some(process));
-                    self.networks.settle(run.id()).await;
+                    self.networks.set_process(run.id(), Some(process));
+                    self.networks.wait_until_routed(run.id()).await;
                     return Ok(started);
                 }
-                // It was started just now and is done already: that it ended is for `wait` to say,
-                // unless a health check was to say yes first.
+                // The container exited right after this start. Without a health check it counts as
+                // started, and `wait` reports the exit.
                 Phase::Ended {
                     exit,
                     has_check: false,
@@ -339,38 +346,39 @@ impl Lifecycle {
                     });
                 }
                 Phase::Ended { exit, .. } => {
-                    let exit = self.explained(run.id(), exit).await?;
-                    self.close(run.id(), &nudges);
+                    let exit = self.with_exit_cause(run.id(), exit).await?;
+                    self.mark_terminated(run.id(), &changes);
                     return Err(ExecError::Exited(exit));
                 }
                 Phase::Unhealthy(_, grace) => {
-                    self.end_unhealthy(run.id(), grace).await?;
+                    self.stop_unhealthy(run.id(), grace).await?;
                     continue;
                 }
-                // The way to it is to be there before other nodes hear that it serves.
+                // Set up the network path before other nodes learn that the task is ready.
                 Phase::Starting(early) => {
                     let process = (early.container.pid, Stage::Starting);
-                    self.networks.runs(run.id(), Some(process));
+                    self.networks.set_process(run.id(), Some(process));
                 }
                 Phase::Created => {}
             }
-            nudged(&mut nudges, RECHECK_INTERVAL).await;
+            wait_for_change(&mut changes, RECHECK_INTERVAL).await;
         }
     }
 
-    async fn begin_in_turn(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
+    async fn start_exclusively(self: &Arc<Self>, run: &TaskRun) -> Result<bool, ExecError> {
         let (this, run) = (Arc::clone(self), run.clone());
         let entry = self.tasks.entry(run.id());
-        let turn = entry.turn().await;
+        let guard = entry.lock_operations().await;
         shielded(async move {
-            let _one_at_a_time = turn;
-            this.begin(&run, &entry).await
+            let _one_at_a_time = guard;
+            this.start_once(&run, &entry).await
         })
         .await
     }
 
-    /// Starts the container unless it ever was; returns whether it did. Needs the entry's gate.
-    async fn begin(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
+    /// Starts the container unless it has ever run, and returns whether it did. The caller must
+    /// hold the entry's operation lock.
+    async fn start_once(&self, run: &TaskRun, entry: &Entry) -> Result<bool, ExecError> {
         let task = run.id();
         let is_fresh = entry.take_fresh();
         if !is_fresh {
@@ -379,30 +387,32 @@ impl Lifecycle {
                 Some(Phase::Created) => {}
                 Some(_) => return Ok(false),
             }
-            // The node may have been restarted with less consent.
+            // The node may have been restarted with fewer `--allow` permissions.
             spec::run::allowed(run.container()?, &self.offer)?;
-            // A restart of the machine emptied the tmpfs.
+            // A reboot empties the tmpfs.
             self.check_files(run)?;
         }
         self.networks.ready(run).await?;
-        let _provided = self.networks.provide(&self.engine, run).await?;
+        let _networks_held = self.networks.ensure_created(&self.engine, run).await?;
         let id = entry.container().ok_or(ExecError::NotFound(task))?;
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
-        *entry.seen() = Seen {
+        *entry.observed() = Observed {
             is_watched: true,
-            ..Seen::default()
+            ..Observed::default()
         };
-        match self.places.call(start).await {
+        match self.limiter.call(start).await {
             Ok(()) => Ok(true),
             Err(error) if is_not_found(&error) && self.inspect(&id).await?.is_none() => {
-                entry.seen().never_ran = true;
+                entry.observed().never_ran = true;
                 Err(ExecError::NotFound(task))
             }
-            // The next start finds it gone, and makes another.
+            // The next start finds the container missing, and creates a new one.
             Err(error) if words(&error).contains(BEING_REMOVED) => {
-                entry.seen().never_ran = true;
-                Err(self.engine.unclear("cannot start the container", &error))
+                entry.observed().never_ran = true;
+                Err(self
+                    .engine
+                    .query_error("cannot start the container", &error))
             }
             Err(error) => Err(self.engine.failed("cannot start the container", &error)),
         }
@@ -412,11 +422,11 @@ impl Lifecycle {
 
     pub(crate) async fn wait(&self, task: TaskId) -> Result<Exit, ExecError> {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         let mut last_seen: Option<ContainerStatus> = None;
         let mut absent_since: Option<Instant> = None;
         let exit = loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             match self.phase(task).await {
                 Ok(None) => {
                     let Some(container) = last_seen else {
@@ -426,12 +436,14 @@ impl Lifecycle {
                     };
                     break lost(container, "its container was removed");
                 }
-                Ok(Some(Phase::Ended { exit, .. })) => break self.explained(task, exit).await?,
+                Ok(Some(Phase::Ended { exit, .. })) => {
+                    break self.with_exit_cause(task, exit).await?;
+                }
                 Ok(Some(Phase::Unhealthy(_, grace))) => {
-                    self.end_unhealthy(task, grace).await?;
+                    self.stop_unhealthy(task, grace).await?;
                     continue;
                 }
-                // Only what was started is waited for: the engine lost that in a power cut.
+                // Only started tasks are awaited, so the engine lost the start in a power cut.
                 Ok(Some(Phase::Created)) => {
                     let container = ContainerStatus {
                         container_id: entry.container().unwrap_or_default(),
@@ -441,31 +453,34 @@ impl Lifecycle {
                 }
                 Ok(Some(phase)) => {
                     absent_since = None;
-                    entry.seen().is_watched = true;
+                    entry.observed().is_watched = true;
                     last_seen = container_of(phase).or(last_seen);
-                    last_seen.iter().for_each(|c| self.note_process(&entry, c));
+                    last_seen
+                        .iter()
+                        .for_each(|c| self.record_process(&entry, c));
                     let pid = last_seen.as_ref().map(|container| container.pid);
-                    self.networks.runs(task, pid.zip(Some(Stage::Listening)));
+                    self.networks
+                        .set_process(task, pid.zip(Some(Stage::Listening)));
                 }
                 Err(error) => {
                     let since = *absent_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() > ENGINE_ABSENCE_MAX {
+                    if since.elapsed() > ENGINE_OUTAGE_MAX {
                         return Err(error);
                     }
                 }
             }
             let pause = match absent_since {
-                Some(_) => ABSENT_RECHECK_INTERVAL,
+                Some(_) => OUTAGE_RECHECK_INTERVAL,
                 None => RECHECK_INTERVAL,
             };
-            nudged(&mut nudges, pause).await;
+            wait_for_change(&mut changes, pause).await;
         };
-        self.close(task, &nudges);
+        self.mark_terminated(task, &changes);
         Ok(exit)
     }
 
-    /// How far the container of a task got. It is found by its id if that is known, else by its
-    /// label. One that lost its layer in a power cut is listed, but can never be inspected again.
+    /// Returns the phase of a task's container, found by its cached ID or else by its label. A
+    /// container that lost its layer in a power cut is listed, but can never be inspected again.
     async fn phase(&self, task: TaskId) -> Result<Option<Phase>, ExecError> {
         let entry = self.tasks.entry(task);
         if let Some(id) = entry.container() {
@@ -483,7 +498,7 @@ impl Lifecycle {
         match self.inspect(&id).await {
             Ok(inspect) => Ok(inspect.as_ref().map(Phase::of)),
             Err(error) => match Phase::listed(&container) {
-                // The list does not say how it is, nor all of its ports.
+                // The list lacks the health status and some ports.
                 Phase::Running(_) => Err(error),
                 phase => Ok(Some(phase)),
             },
@@ -502,7 +517,9 @@ impl Lifecycle {
         match self.engine.docker().inspect_container(id, None).await {
             Ok(inspect) => Ok(Some(inspect)),
             Err(error) if is_not_found(&error) => Ok(None),
-            Err(error) => Err(self.engine.unclear("cannot inspect the container", &error)),
+            Err(error) => Err(self
+                .engine
+                .query_error("cannot inspect the container", &error)),
         }
     }
 
@@ -518,162 +535,18 @@ impl Lifecycle {
             .filters(&filters)
             .build();
         let list = self.engine.docker().list_containers(Some(options)).await;
-        list.map_err(|error| self.engine.unclear("cannot list the containers", &error))
-    }
-
-    // === end ===
-
-    pub(crate) async fn stop(
-        &self,
-        task: TaskId,
-        grace: Option<Duration>,
-    ) -> Result<(), ExecError> {
-        self.networks.drain(task).await;
-        self.signal(task, grace).await
-    }
-
-    /// Sends the stop signal, and kills after the grace period: the container's, if none is given.
-    async fn signal(&self, task: TaskId, grace: Option<Duration>) -> Result<(), ExecError> {
-        if let Some(id) = self.after_start(task).await? {
-            let docker = self.engine.docker_for_stop();
-            let options = grace.map(|_| StopContainerOptions {
-                t: i32::try_from(spec::stop_timeout_secs(grace)).ok(),
-                signal: None,
-            });
-            let stop = docker.stop_container(&id, options);
-            self.accepted("cannot stop the container", stop.await)?;
-        }
-        self.ended(task).await
-    }
-
-    pub(crate) async fn kill(&self, task: TaskId) -> Result<(), ExecError> {
-        let Some(id) = self.after_start(task).await? else {
-            return self.ended(task).await;
-        };
-        let killed = timeout(KILL_TIME_MAX, self.kill_container(task, &id)).await;
-        killed.unwrap_or_else(|_| {
-            Err(ExecError::retry(format!(
-                "the container {id} does not die of SIGKILL"
-            )))
+        list.map_err(|error| {
+            self.engine
+                .query_error("cannot list the containers", &error)
         })
     }
 
-    /// Ends a container whose health check failed. One that cannot die must not pass for a task
-    /// that runs: the error is final, so that the task is replaced.
-    async fn end_unhealthy(&self, task: TaskId, grace: Duration) -> Result<(), ExecError> {
-        self.note_unhealthy(task).await?;
-        let patience = grace.saturating_add(defaults::STOP_SLACK);
-        if let Ok(stopped) = timeout(patience, self.signal(task, None)).await {
-            return stopped;
-        }
-        let Err(error) = self.kill(task).await else {
-            return Ok(());
-        };
-        // An engine that does not answer says nothing about the container.
-        self.phase(task).await?;
-        Err(ExecError::rejected(format!(
-            "its health check failed, and it does not die: {error}"
-        )))
-    }
+    // === other operations ===
 
-    async fn send_kill(&self, id: &str) -> Result<(), Error> {
-        let options = KillContainerOptionsBuilder::default()
-            .signal("SIGKILL")
-            .build();
-        self.engine.docker().kill_container(id, Some(options)).await
-    }
-
-    async fn kill_container(&self, task: TaskId, id: &str) -> Result<(), ExecError> {
-        self.accepted("cannot kill the container", self.send_kill(id).await)?;
-        self.ended(task).await
-    }
-
-    /// The container of a task, after any start that is under way.
-    async fn after_start(&self, task: TaskId) -> Result<Option<String>, ExecError> {
-        let entry = self.tasks.entry(task);
-        let _after_start = entry.gate.lock().await;
-        self.container(task).await
-    }
-
-    /// The engine goes on with a stop whose answer took too long, and refuses one for what does not
-    /// run or is gone.
-    fn accepted(&self, doing: &str, result: Result<(), Error>) -> Result<(), ExecError> {
-        match result {
-            Ok(()) | Err(Error::RequestTimeoutError) => Ok(()),
-            Err(error) if is_conflict(&error) || is_not_found(&error) => Ok(()),
-            Err(error) => Err(self.engine.failed(doing, &error)),
-        }
-    }
-
-    /// Waits until nothing of a task runs.
-    async fn ended(&self, task: TaskId) -> Result<(), ExecError> {
-        let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
-        loop {
-            nudges.mark_unchanged();
-            match self.phase(task).await? {
-                None | Some(Phase::Created | Phase::Ended { .. }) => break,
-                Some(_) => nudged(&mut nudges, RECHECK_INTERVAL).await,
-            }
-        }
-        // Should it be started after all, its files are to be written again.
-        entry.take_fresh();
-        self.close(task, &nudges);
-        Ok(())
-    }
-
-    /// Removes the secrets and configs of a task that has ended: it never runs again, and its
-    /// container may stay for long. What fails here is tried again, and told, by `remove`.
-    fn clear_files(&self, task: TaskId) {
-        if let Err(error) = self.files.remove(task) {
-            tracing::warn!(%task, %error, "cannot remove the files of secrets and configs");
-        }
-    }
-
-    pub(crate) async fn remove(&self, task: TaskId) -> Result<(), ExecError> {
-        let entry = self.tasks.entry(task);
-        let _after_start = entry.gate.lock().await;
-        let mut nudges = entry.subscribe();
-        loop {
-            nudges.mark_unchanged();
-            let Some(id) = self.container(task).await? else {
-                break;
-            };
-            // Anonymous volumes go with their container.
-            let options = RemoveContainerOptionsBuilder::default()
-                .force(true)
-                .v(true)
-                .build();
-            match self
-                .engine
-                .docker()
-                .remove_container(&id, Some(options))
-                .await
-            {
-                Ok(()) => break,
-                Err(error) if is_not_found(&error) => break,
-                // Another removal of it is under way.
-                Err(error) if is_conflict(&error) => {
-                    nudged(&mut nudges, ABSENT_RECHECK_INTERVAL).await;
-                }
-                Err(error) => {
-                    return Err(self.engine.failed("cannot remove the container", &error));
-                }
-            }
-        }
-        self.tasks.forget(task);
-        self.networks.runs(task, None);
-        self.files.forget(task).map_err(|error| {
-            ExecError::retry(format!(
-                "cannot remove the files of secrets and configs: {error}"
-            ))
-        })
-    }
-
-    pub(crate) async fn take_down(&self) -> Result<(), ExecError> {
-        self.files.take_down();
+    pub(crate) async fn tear_down(&self) -> Result<(), ExecError> {
+        self.files.tear_down();
         attach::disconnect_all(&Proxy::new(&self.engine, &self.networks)).await;
-        self.networks.take_down(&self.engine).await
+        self.networks.tear_down(&self.engine).await
     }
 
     pub(crate) async fn logs(
@@ -689,18 +562,18 @@ impl Lifecycle {
         };
         let is_early = options.follow && phase == Phase::Created;
         if is_early {
-            // All of its output is still to come, and is followed.
+            // The container has no output yet, so follow all of it.
             options.tail = None;
         }
         let this = Arc::clone(self);
-        let begun = async move { !is_early || this.has_begun(task).await };
+        let begun = async move { !is_early || this.wait_for_start(task).await };
         Ok(logs::open(self.engine.clone(), id, options, begun))
     }
 
     pub(crate) async fn command(
         &self,
         task: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> Result<RunningCommand, ExecError> {
         let phase = self.phase(task).await?;
         let id = self.tasks.entry(task).container();
@@ -713,7 +586,7 @@ impl Lifecycle {
             Phase::Ended { exit, .. } => return Err(ExecError::Exited(exit)),
             _ => {}
         }
-        shielded(command::run(self.engine.clone(), id, command)).await
+        shielded(exec::run(self.engine.clone(), id, command)).await
     }
 
     pub(crate) async fn request(
@@ -723,28 +596,28 @@ impl Lifecycle {
     ) -> Result<RunningCommand, ExecError> {
         let proxy = Proxy::new(&self.engine, &self.networks);
         let Some(task) = task else {
-            return crate::request::run(proxy, None, request).await;
+            return crate::forward::run(proxy, None, request).await;
         };
         let Some(container) = self.container(task).await? else {
             self.tasks.forget_unused(task);
             return Err(ExecError::NotFound(task));
         };
-        crate::request::run(proxy, Some(container), request).await
+        crate::forward::run(proxy, Some(container), request).await
     }
 
     /// Waits until a created container is started; false if it is removed instead.
-    async fn has_begun(&self, task: TaskId) -> bool {
+    async fn wait_for_start(&self, task: TaskId) -> bool {
         let entry = self.tasks.entry(task);
-        let mut nudges = entry.subscribe();
+        let mut changes = entry.subscribe();
         loop {
-            nudges.mark_unchanged();
+            changes.mark_unchanged();
             let pause = match self.phase(task).await {
                 Ok(Some(Phase::Created)) => RECHECK_INTERVAL,
                 Ok(Some(_)) => return true,
                 Ok(None) => break,
-                Err(_) => ABSENT_RECHECK_INTERVAL,
+                Err(_) => OUTAGE_RECHECK_INTERVAL,
             };
-            nudged(&mut nudges, pause).await;
+            wait_for_change(&mut changes, pause).await;
         }
         drop(entry);
         self.tasks.forget_unused(task);
@@ -764,9 +637,9 @@ async fn shielded<T: Send + 'static>(
     }
 }
 
-async fn nudged(nudges: &mut watch::Receiver<u64>, pause: Duration) {
-    // A timeout is a nudge too. The sender lives in the caller's entry.
-    let _ = tokio::time::timeout(pause, nudges.changed()).await;
+async fn wait_for_change(changes: &mut watch::Receiver<u64>, pause: Duration) {
+    // A timeout counts as a change. The caller's entry keeps the sender alive.
+    let _ = tokio::time::timeout(pause, changes.changed()).await;
 }
 
 fn container_of(phase: Phase) -> Option<ContainerStatus> {

@@ -1,5 +1,5 @@
-//! Puts containers on the networks of the cluster: the engine gets a network for each of them whose
-//! driver is this process, and no say in addresses.
+//! Connects containers to cluster networks. For each of them, the engine gets a local network that
+//! has this process as its driver, and no IPAM.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -22,56 +22,56 @@ use types::{Network, TaskId};
 
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
-use crate::release::API_INTERFACE_SYSCTLS;
+use crate::quirks::API_INTERFACE_SYSCTLS;
 use crate::spec::{Endpoint, endpoints};
 
-/// Label of an engine's network with the id of the cluster's.
+/// The label of an engine network that holds the ID of the cluster network.
 pub const LABEL_NETWORK_ID: &str = "com.docker.swarm.network.id";
 
-/// The bridge through which the engine lets containers of such networks out.
+/// The bridge that gives containers on these networks external connectivity.
 const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 
-/// Label of that bridge if it was made here, and not by the engine or an administrator.
+/// Marks that bridge as created by swarmd, not by the engine or an administrator.
 const LABEL_GATEWAY: &str = "swarmd.gateway";
 
 const UNABLE: &str = "cannot carry networks of the cluster";
 
 const PODMAN: &str = "the engine is Podman, which has no network plugins; install Docker Engine";
 
-/// How long a start waits until managers have said who else is on its networks; then it is tried
-/// again.
-const READY_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long a start waits for the managers to send the members of its networks before it is
+/// retried.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Networks that containers which have ended still name are looked at again this often.
+/// The interval between checks of networks that exited containers still refer to.
 const LEFTOVER_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// And this often while containers are being made.
+/// The interval between checks while containers are being created.
 const BUSY_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The networks of the cluster on this engine.
 #[derive(Debug)]
 pub(crate) struct Networks {
-    /// Or why there is none.
+    /// The network driver, or the reason why it is unavailable.
     plugin: Result<DockerPlugin, String>,
     /// `None` if the engine is on another machine.
     plugin_dir: Option<PathBuf>,
-    /// Held while a container is made, so that its networks are not removed meanwhile.
+    /// Held while a container is created, so that its networks are not removed meanwhile.
     in_use: Arc<RwLock<()>>,
-    /// Held while a network is made: engines make several of one name.
-    making: Mutex<()>,
-    /// The containers on them that are no tasks.
+    /// Held while a network is created, because engines allow duplicate names.
+    creating: Mutex<()>,
+    /// The standalone containers on these networks.
     pub(crate) attachments: Arc<Attachments>,
-    /// One of the engine's networks may have lost its last container.
+    /// Notified when a network may have lost its last container.
     pub(crate) released: Notify,
 }
 
 impl Networks {
-    /// Finds out whether this node can carry them. One that cannot says so once and runs all other
-    /// tasks.
+    /// Starts the network driver. If the node does not support cluster networks, it logs that once
+    /// and still runs other tasks.
     pub(crate) async fn start(engine: &Engine, plane: &LazyPlane, plugin_dir: &Path) -> Self {
         let attachments = Arc::new(Attachments::new(engine.clone()));
         let plugin = match engine.address.is_local() {
-            true if engine.release().is_podman => Err(PODMAN.to_owned()),
+            true if engine.quirks().is_podman => Err(PODMAN.to_owned()),
             true => DockerPlugin::start(plane, plugin_dir, attachments.clone())
                 .await
                 .map_err(|error| match error {
@@ -87,7 +87,7 @@ impl Networks {
             plugin,
             plugin_dir: engine.address.is_local().then(|| plugin_dir.to_owned()),
             in_use: Arc::default(),
-            making: Mutex::default(),
+            creating: Mutex::default(),
             attachments,
             released: Notify::new(),
         }
@@ -98,15 +98,15 @@ impl Networks {
         self.plugin.as_ref().map(DockerPlugin::plane)
     }
 
-    /// Follows what managers say; `None` if this node cannot carry networks.
-    pub(crate) fn told(&self) -> Option<watch::Receiver<Option<Attached>>> {
+    /// Subscribes to the network state from the managers. Returns `None` without a data plane.
+    pub(crate) fn subscribe(&self) -> Option<watch::Receiver<Option<Attached>>> {
         self.plane().ok().map(|plane| plane.told().subscribe())
     }
 
-    /// Adds what the cluster is to know of this node's networking. That is not the engine's to say:
-    /// it lists the driver once it was used, for ever.
+    /// Adds the node's networking capabilities to its description. The engine's plugin list is
+    /// unreliable: once the driver has been used, it is listed forever.
     pub(crate) fn describe(&self, of: &Engine, engine: &mut EngineDescription, is_rootless: bool) {
-        let trouble = match self.plane() {
+        let problem = match self.plane() {
             _ if is_rootless => Some(format!("{UNABLE}: its Docker Engine is rootless")),
             Err(why) => Some(format!("{UNABLE}: {why}")),
             Ok(plane) => {
@@ -116,15 +116,15 @@ impl Networks {
         };
         engine
             .labels
-            .extend(trouble.map(|text| (TROUBLE_LABEL.to_owned(), text)));
+            .extend(problem.map(|text| (TROUBLE_LABEL.to_owned(), text)));
     }
 
     /// Removes the networks of the cluster from engine and kernel.
-    pub(crate) async fn take_down(&self, engine: &Engine) -> Result<(), ExecError> {
+    pub(crate) async fn tear_down(&self, engine: &Engine) -> Result<(), ExecError> {
         let Ok(plugin) = &self.plugin else {
-            return take_down_kernel(self.plugin_dir.as_deref()).await;
+            return tear_down_kernel(self.plugin_dir.as_deref()).await;
         };
-        // The engine asks the driver when it removes them, so that goes last.
+        // The engine calls the driver to remove networks, so the driver is stopped last.
         let is_clean = remove_labelled(engine, LABEL_NETWORK_ID, &HashSet::new()).await;
         let _others_use_it = remove_labelled(engine, LABEL_GATEWAY, &HashSet::new()).await;
         plugin.take_down().await.map_err(not_removed)?;
@@ -132,26 +132,26 @@ impl Networks {
         is_clean.then_some(()).ok_or_else(|| not_removed(kept))
     }
 
-    /// Makes the engine know the networks of a task. They stay while the answer is held.
-    pub(crate) async fn provide(
+    /// Creates the networks of a task in the engine. They remain while the guard is held.
+    pub(crate) async fn ensure_created(
         &self,
         engine: &Engine,
         run: &TaskRun,
     ) -> Result<OwnedRwLockReadGuard<()>, ExecError> {
         let held = self.hold().await;
         for Endpoint { name, network, .. } in endpoints(run)? {
-            self.provide_one(engine, &name, &network).await?;
+            self.ensure_network(engine, &name, &network).await?;
         }
         Ok(held)
     }
 
-    /// The engine's networks stay while the answer is held.
+    /// Prevents the removal of networks while the guard is held.
     pub(crate) async fn hold(&self) -> OwnedRwLockReadGuard<()> {
         self.in_use.clone().read_owned().await
     }
 
-    /// Makes the engine know a network by this name.
-    pub(crate) async fn provide_one(
+    /// Creates a network with this name in the engine, unless it exists.
+    pub(crate) async fn ensure_network(
         &self,
         engine: &Engine,
         name: &str,
@@ -160,12 +160,12 @@ impl Networks {
         if let Err(why) = self.plane() {
             return Err(ExecError::rejected(format!("this node {UNABLE}: {why}")));
         }
-        let _one_at_a_time = self.making.lock().await;
-        provide(engine, name, network).await
+        let _one_at_a_time = self.creating.lock().await;
+        ensure_created(engine, name, network).await
     }
 
-    /// Puts a container that was not started on all networks of its task but the first, on which it
-    /// was made. May be repeated.
+    /// Connects a created container to the networks of its task, except the first, on which it was
+    /// created. Idempotent.
     pub(crate) async fn connect(
         &self,
         engine: &Engine,
@@ -186,21 +186,21 @@ impl Networks {
         Ok(())
     }
 
-    /// Notes that a task runs as this process, or none: ports that every node opens may lead to it.
-    pub(crate) fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
+    /// Records the process of a task, or that it has none, for the routing mesh.
+    pub(crate) fn set_process(&self, task: TaskId, process: Option<(i32, Stage)>) {
         if let Ok(plane) = self.plane() {
             plane.runs(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 
-    /// Waits until the ports that every node opens can lead to a task that runs.
-    pub(crate) async fn settle(&self, task: TaskId) {
+    /// Waits until the routing mesh can reach a running task.
+    pub(crate) async fn wait_until_routed(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
             plane.settle(task).await;
         }
     }
 
-    /// Waits until nothing is sent to a task that is to stop.
+    /// Waits until no traffic is sent to a task that is about to stop.
     pub(crate) async fn drain(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
             plane.drain(task).await;
@@ -219,7 +219,7 @@ impl Networks {
             let network = &attached.network;
             if !plane
                 .ports()
-                .ready(run.id(), network.id, address, READY_TIME_MAX)
+                .ready(run.id(), network.id, address, READY_TIMEOUT)
                 .await
             {
                 return Err(ExecError::retry(format!(
@@ -233,7 +233,7 @@ impl Networks {
 }
 
 /// Removes the networks of the cluster from the kernel, if the engine is on this machine.
-pub(crate) async fn take_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
+pub(crate) async fn tear_down_kernel(plugin_dir: Option<&Path>) -> Result<(), ExecError> {
     match plugin_dir {
         Some(dir) => DockerPlugin::remove_leftovers(dir)
             .await
@@ -266,8 +266,9 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
     }
 }
 
-/// Makes the bridge as the engine would, but with a label: leaving removes only what was made here.
-async fn provide_gateway(engine: &Engine) {
+/// Creates the gateway bridge as the engine would, but with a label, so that leaving the cluster
+/// removes it only if swarmd created it.
+async fn create_gateway(engine: &Engine) {
     let options = [
         ("name", GATEWAY_BRIDGE),
         ("enable_icc", "false"),
@@ -288,12 +289,12 @@ async fn provide_gateway(engine: &Engine) {
     }
 }
 
-async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
+async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Result<(), ExecError> {
     if exists(engine, name).await? {
         return Ok(());
     }
     if !network.spec.internal && !exists(engine, GATEWAY_BRIDGE).await? {
-        provide_gateway(engine).await;
+        create_gateway(engine).await;
     }
     let id = network.id.to_string();
     let request = NetworkCreateRequest {
@@ -307,33 +308,33 @@ async fn provide(engine: &Engine, name: &str, network: &Network) -> Result<(), E
         labels: Some(HashMap::from([(LABEL_NETWORK_ID.to_owned(), id)])),
         ..NetworkCreateRequest::default()
     };
-    let made = engine.docker().create_network(request).await;
-    made.map_err(|error| engine.failed("cannot make the network", &error))?;
+    let created = engine.docker().create_network(request).await;
+    created.map_err(|error| engine.failed("cannot make the network", &error))?;
     Ok(())
 }
 
-/// Removes the engine's networks that nobody needs any more, for as long as it is wanted.
-pub(crate) async fn tidy(networks: Arc<Networks>, engine: Engine) {
-    let Some(mut told) = networks.told() else {
+/// Removes unused cluster networks from the engine until it is dropped.
+pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
+    let Some(mut state) = networks.subscribe() else {
         return;
     };
     let (mut kept, mut recheck) = (None, None);
     loop {
-        let wanted = told.borrow_and_update().as_ref().map(wanted);
+        let wanted = state.borrow_and_update().as_ref().map(wanted);
         if let Some(wanted) = wanted.filter(|wanted| kept.as_ref() != Some(wanted)) {
             let pause = match networks.in_use.try_write() {
                 Ok(_nobody) => {
                     let is_clean = remove_labelled(&engine, LABEL_NETWORK_ID, &wanted).await;
                     (!is_clean).then_some(LEFTOVER_RECHECK_INTERVAL)
                 }
-                // A container is being made, and may be for one of them.
+                // A container is being created, and may need one of the networks.
                 Err(_) => Some(BUSY_RECHECK_INTERVAL),
             };
             kept = Some(wanted);
             recheck = pause.map(|pause| Instant::now() + pause);
         }
         tokio::select! {
-            changed = told.changed() => if changed.is_err() { return },
+            changed = state.changed() => if changed.is_err() { return },
             () = networks.released.notified() => kept = None,
             () = sleep_until(recheck.unwrap_or_else(Instant::now)), if recheck.is_some() => {
                 (kept, recheck) = (None, None);
@@ -378,8 +379,8 @@ async fn remove_labelled(engine: &Engine, label: &str, wanted: &HashSet<String>)
     is_clean
 }
 
-/// Whether no container names a network, also none that has ended. Containers that were never
-/// started know it by its name only.
+/// Whether no container refers to a network, including exited ones. Containers that never started
+/// refer to it by name only.
 async fn is_unused(engine: &Engine, name_and_id: [&str; 2]) -> bool {
     let on_it = HashMap::from([("network", name_and_id.to_vec())]);
     let options = ListContainersOptionsBuilder::default()

@@ -20,7 +20,7 @@ use types::image::{self, Blob, Sha256};
 
 use crate::engine::Engine;
 
-/// Chunks on their way to the engine.
+/// The number of chunks that are queued for the engine.
 const CHUNKS_MAX: usize = 4;
 
 /// How many of the engine's newest stored images are compared for common layers.
@@ -47,7 +47,7 @@ impl Loader {
         source.ok_or_else(|| ExecError::retry("waiting for a connection to the managers"))
     }
 
-    /// Gives the engine the image of a [tag](image::engine_name), unless it has it.
+    /// Loads the image with this [tag](image::engine_name), unless the engine has it.
     pub(crate) async fn load(&self, engine: &Engine, name: &str) -> Result<(), ExecError> {
         if engine.docker().inspect_image(name).await.is_ok() {
             return Ok(());
@@ -131,7 +131,7 @@ async fn send(
     let produce = async move {
         for part in parts {
             match part {
-                // The engine has given up, and its answer says why.
+                // The engine has stopped reading, and its response has the reason.
                 _ if sink.is_closed() => break,
                 Part::Bytes(bytes) => drop(sink.send(bytes.into()).await),
                 Part::Blob(blob) => source.read(blob, &sink).await?,
@@ -140,10 +140,10 @@ async fn send(
         Ok(())
     };
     let post = async {
-        let answer = post(engine, chunks).await.map_err(|error| {
+        let response = post(engine, chunks).await.map_err(|error| {
             ExecError::retry(format!("cannot load the image into the engine: {error}"))
         })?;
-        match refusal(&answer) {
+        match refusal(&response) {
             Some(why) => Err(ExecError::rejected(format!("cannot load the image: {why}"))),
             None => Ok(()),
         }
@@ -151,20 +151,21 @@ async fn send(
     try_join(produce, post).await.map(drop)
 }
 
-/// It has no deadline: the engine answers only when it has unpacked all layers.
+/// Uploads the archive. There is no timeout, because the engine responds only after it has unpacked
+/// all layers.
 async fn post(engine: &Engine, mut chunks: mpsc::Receiver<Bytes>) -> io::Result<Bytes> {
     let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
     let body = StreamBody::new(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))));
     let request = Request::post("/images/load?quiet=1").header(CONTENT_TYPE, "application/x-tar");
     let request = request.body(body).map_err(io::Error::other)?;
-    let answer = engine.address.send(request).await?.into_body().collect();
-    Ok(answer.await.map_err(io::Error::other)?.to_bytes())
+    let response = engine.address.send(request).await?.into_body().collect();
+    Ok(response.await.map_err(io::Error::other)?.to_bytes())
 }
 
-/// Why the engine did not load an image, from its sequence of JSON messages.
-fn refusal(answer: &[u8]) -> Option<String> {
+/// Extracts the error of a failed load from the engine's JSON messages.
+fn refusal(response: &[u8]) -> Option<String> {
     let mut is_loaded = false;
-    let messages = serde_json::Deserializer::from_slice(answer).into_iter::<Value>();
+    let messages = serde_json::Deserializer::from_slice(response).into_iter::<Value>();
     for message in messages.map_while(Result::ok) {
         let output = message["stream"].as_str().unwrap_or_default();
         let error = message["errorDetail"]["message"].as_str();
@@ -204,13 +205,13 @@ mod tests {
         let loaded = r#"{"stream":"Loaded image: a:1\n"}"#;
         assert_eq!(refusal(loaded.as_bytes()), None);
         let not_unpacked = format!(r#"{loaded}{{"stream":"{NOT_UNPACKED} a:1: no space\n"}}"#);
-        for (answer, why) in [
+        for (response, why) in [
             (r#"{"errorDetail":{"message":"no space"}}"#, "no space"),
             (r#"{"message":"no space"}"#, "no space"),
             (&not_unpacked, "no space"),
             ("", "did not confirm it"),
         ] {
-            assert!(refusal(answer.as_bytes()).unwrap().ends_with(why));
+            assert!(refusal(response.as_bytes()).unwrap().ends_with(why));
         }
     }
 }

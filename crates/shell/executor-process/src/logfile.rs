@@ -1,8 +1,8 @@
-//! Output of a task on disk: records in numbered files, the oldest dropped when there are too many.
+//! The log files of a task: records in numbered files, with rotation.
 //!
-//! A record is a 16-byte head (data length as u32, output as u8, three zero bytes, nanoseconds
-//! since the epoch as u64, all little-endian) and the data. A record cut short by a crash ends its
-//! file for readers.
+//! A record is a 16-byte header (data length as u32, stream as u8, three zero bytes, nanoseconds
+//! since the epoch as u64, all little-endian) and the data. Readers treat a truncated record as the
+//! end of its file.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use executor::{LogChunk, Output};
 use types::Timestamp;
 
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 
-/// Longest data of a record; longer lines are cut. The same as Docker's.
+/// The maximum data size of a record, as in Docker. Longer lines are split.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 * 1024;
 
 /// Writes records, starting a new file when one is full.
@@ -25,7 +25,7 @@ pub(crate) struct LogWriter {
     number: u64,
     /// Bytes of whole records in the file.
     file_bytes: u64,
-    /// A record may have been written in part: the disk was full.
+    /// Whether the last record may be incomplete because the disk was full.
     is_torn: bool,
     file_bytes_max: u64,
     files_max: u64,
@@ -48,16 +48,16 @@ impl LogWriter {
 
     pub(crate) fn write(&mut self, output: Output, at: Timestamp, data: &[u8]) -> io::Result<()> {
         if self.file_bytes >= self.file_bytes_max {
-            self.mend()?;
+            self.truncate_torn_record()?;
             self.rotate()?;
         }
-        let mut record = Vec::with_capacity(HEAD_BYTES + data.len());
+        let mut record = Vec::with_capacity(HEADER_BYTES + data.len());
         let length = u32::try_from(data.len()).map_err(io::Error::other)?;
         record.extend_from_slice(&length.to_le_bytes());
         record.extend_from_slice(&[u8::from(output == Output::Stderr), 0, 0, 0]);
         record.extend_from_slice(&at.0.to_le_bytes());
         record.extend_from_slice(data);
-        self.mend()?;
+        self.truncate_torn_record()?;
         self.is_torn = true;
         self.file.write_all(&record)?;
         self.is_torn = false;
@@ -65,8 +65,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Takes back a record that was written in part: readers would take all that follows for it.
-    fn mend(&mut self) -> io::Result<()> {
+    /// Truncates an incomplete record, which would corrupt all records after it.
+    fn truncate_torn_record(&mut self) -> io::Result<()> {
         if self.is_torn {
             self.file.set_len(self.file_bytes)?;
             self.is_torn = false;
@@ -89,7 +89,7 @@ impl LogWriter {
     }
 }
 
-/// Reads records, oldest first, and goes on where it stopped when there are more.
+/// Reads records, oldest first, and resumes when more are written.
 #[derive(Debug)]
 pub(crate) struct LogReader {
     dir: PathBuf,
@@ -113,7 +113,7 @@ impl LogReader {
             let Some((number, file)) = &mut self.current else {
                 return Ok(None);
             };
-            // Whether a newer file exists is asked first: once it does, this one is complete.
+            // Check for a newer file first: once one exists, the current file is complete.
             let number = *number;
             let newer = numbers(&self.dir)?.into_iter().find(|n| *n > number);
             if let Some(chunk) = read_record(file)? {
@@ -129,7 +129,7 @@ impl LogReader {
     fn open(&mut self, number: u64) -> io::Result<()> {
         match File::open(path(&self.dir, number)) {
             Ok(file) => self.current = Some((number, file)),
-            // Dropped between the listing and now: begin with what is the oldest then.
+            // The file was rotated away since the listing, so restart with the oldest one.
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.current = None,
             Err(error) => return Err(error),
         }
@@ -137,7 +137,7 @@ impl LogReader {
     }
 }
 
-/// The record at the file's position, which stays where it is if the record is not whole.
+/// Reads the next record. If it is incomplete, the file position is unchanged.
 fn read_record(file: &mut File) -> io::Result<Option<LogChunk>> {
     let start = file.stream_position()?;
     match read_whole(file) {
@@ -151,7 +151,7 @@ fn read_record(file: &mut File) -> io::Result<Option<LogChunk>> {
 }
 
 fn read_whole(file: &mut File) -> io::Result<LogChunk> {
-    let mut head = [0u8; HEAD_BYTES];
+    let mut head = [0u8; HEADER_BYTES];
     file.read_exact(&mut head)?;
     let [a, b, c, d, output, _, _, _, stamp @ ..] = head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -185,7 +185,7 @@ fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:010}.log"))
 }
 
-/// Numbers of the files there are, in order.
+/// Returns the numbers of the existing files, sorted.
 fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn records_read_back_in_order_and_a_reader_goes_on_where_it_stopped() {
+    fn reads_records_in_order_and_resumes() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 64, 100).unwrap();
         let mut reader = LogReader::new(dir.path().to_owned());
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_files_are_kept_and_the_newest_output_is_among_them() {
+    fn rotation_keeps_the_newest_files() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 32, 3).unwrap();
         for i in 0..50 {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_found_no_room_does_not_spoil_those_after_it() {
+    fn a_torn_record_does_not_corrupt_later_ones() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 1 << 20, 1).unwrap();
         let write = |writer: &mut LogWriter, text: &str| {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_cut_short_is_no_record_until_it_is_whole() {
+    fn ignores_a_truncated_record() {
         let dir = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::create(dir.path(), 1 << 20, 1).unwrap();
         writer
@@ -290,7 +290,7 @@ mod tests {
         for cut in 0..bytes.len() {
             fs::write(&file, &bytes[..cut]).unwrap();
             let texts = all(&mut LogReader::new(dir.path().to_owned()));
-            let expected = usize::from(cut >= HEAD_BYTES + 5);
+            let expected = usize::from(cut >= HEADER_BYTES + 5);
             assert_eq!(texts.len(), expected, "cut at {cut}");
         }
     }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use executor::{
-    Command, CommandInput, CommandOutput, ExecError, Exit, ExitCause, Found, FoundState, LogChunk,
-    LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
+    CommandInput, CommandOutput, ExecCommand, ExecError, Exit, ExitCause, FoundState, FoundTask,
+    LogChunk, LogOptions, LogStream, Output, RunningCommand, Started, TaskRun,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -21,14 +21,14 @@ use crate::script::Script;
 /// Exit code of a killed task: 128 + SIGKILL.
 const KILLED_CODE: i32 = 137;
 
-/// Where "any free port" begins: Linux's own range of ephemeral ports.
+/// The start of Linux's ephemeral port range.
 const EPHEMERAL_PORT_FIRST: u32 = 32_768;
 
 /// The engine of a simulated node.
 #[derive(Debug)]
 pub struct SimEngine {
     config: SimConfig,
-    /// The script of tasks whose labels say nothing: most of a node's, so they share it.
+    /// The script of tasks without `sim.*` labels. Most tasks share it.
     default_script: Arc<Script>,
     tasks: Mutex<Tasks>,
 }
@@ -46,7 +46,7 @@ struct Record {
     stop_grace: Duration,
     host_ports: Vec<PortConfig>,
     run: Option<Run>,
-    /// Wakes those who wait for the task when its end moves.
+    /// Wakes the task's waiters when its exit time changes.
     changed: Arc<Notify>,
 }
 
@@ -117,7 +117,7 @@ impl Record {
     }
 }
 
-/// Host-mode ports, with numbers for those that left the choice open.
+/// Returns the host-mode ports, and assigns a number to those that have none.
 fn published(ports: &[PortConfig], pid: i32) -> Vec<PortConfig> {
     let pick = |(index, port): (usize, &PortConfig)| {
         let mut port = port.clone();
@@ -147,12 +147,12 @@ impl SimEngine {
         }
     }
 
-    /// What the node is.
+    /// Returns the node's configuration.
     pub fn config(&self) -> &SimConfig {
         &self.config
     }
 
-    /// How many tasks run.
+    /// Returns the number of running tasks.
     pub fn running_count(&self) -> usize {
         let now = Instant::now();
         let tasks = self.lock();
@@ -175,14 +175,14 @@ impl SimEngine {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn found(&self, node: NodeId) -> Vec<Found> {
+    pub(crate) fn found(&self, node: NodeId) -> Vec<FoundTask> {
         let now = Instant::now();
         let tasks = self.lock();
         let ours = tasks
             .by_id
             .iter()
             .filter(|(_, record)| record.node == Some(node));
-        ours.map(|(id, record)| Found {
+        ours.map(|(id, record)| FoundTask {
             task_id: *id,
             state: match record.phase(*id, now) {
                 Phase::Prepared | Phase::Starting(_) => FoundState::Prepared,
@@ -222,7 +222,7 @@ impl SimEngine {
         self.begin(id)?;
         loop {
             let now = Instant::now();
-            let (phase, changed) = self.look(id, now)?;
+            let (phase, changed) = self.observe(id, now)?;
             let changed = changed.notified();
             match phase {
                 Phase::Running(started, _) => return Ok(started),
@@ -233,7 +233,8 @@ impl SimEngine {
                         () = changed => {}
                     }
                 }
-                // Removed and prepared again in between: that one was not asked to start.
+                // The task was removed and prepared again meanwhile, and the new one was not
+                // started.
                 Phase::Prepared => return Err(ExecError::NotFound(id)),
             }
         }
@@ -247,7 +248,7 @@ impl SimEngine {
         }
     }
 
-    /// Sets the task's moments, unless it was started before.
+    /// Sets the task's start and exit times, unless it has already started.
     fn begin(&self, id: TaskId) -> Result<(), ExecError> {
         let mut tasks = self.lock();
         let pid = tasks.next_pid + 1;
@@ -277,7 +278,7 @@ impl SimEngine {
         Ok(())
     }
 
-    fn look(&self, id: TaskId, now: Instant) -> Result<(Phase, Arc<Notify>), ExecError> {
+    fn observe(&self, id: TaskId, now: Instant) -> Result<(Phase, Arc<Notify>), ExecError> {
         let tasks = self.lock();
         let record = tasks.by_id.get(&id).ok_or(ExecError::NotFound(id))?;
         Ok((record.phase(id, now), Arc::clone(&record.changed)))
@@ -286,15 +287,15 @@ impl SimEngine {
     pub(crate) async fn wait(&self, id: TaskId) -> Result<Exit, ExecError> {
         let mut known = None;
         loop {
-            let (phase, changed) = match self.look(id, Instant::now()) {
+            let (phase, changed) = match self.observe(id, Instant::now()) {
                 Ok(seen) => seen,
                 Err(error) => return known.map(lost).ok_or(error),
             };
             let changed = changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            // Between the look and the registration the end may have moved: look again.
-            let end = match self.look(id, Instant::now()) {
+            // The exit time may have changed before the waiter was registered, so read it again.
+            let end = match self.observe(id, Instant::now()) {
                 Ok((Phase::Ended(exit), _)) => return Ok(exit),
                 Ok((Phase::Running(_, end), _)) => end,
                 Ok((Phase::Starting(at), _)) => Some(at),
@@ -331,7 +332,7 @@ impl SimEngine {
                 return;
             }
         }
-        // Whether it ended or was removed meanwhile: it does not run any more.
+        // An error means that the task was removed, so it is not running either.
         let _ = self.wait(id).await;
     }
 
@@ -347,28 +348,29 @@ impl SimEngine {
         }
     }
 
-    /// A command that writes its own words, then what it reads. `exit N` ends with that code.
+    /// Simulates a command that echoes its arguments and then its input. `exit N` exits with that
+    /// code.
     pub(crate) fn command(
         &self,
         id: TaskId,
-        command: Command,
+        command: ExecCommand,
     ) -> Result<RunningCommand, ExecError> {
         if self.lock().by_id.get(&id).is_none_or(|r| r.run.is_none()) {
             return Err(ExecError::NotFound(id));
         }
         let (running, mut link) = RunningCommand::channel();
         tokio::spawn(async move {
-            let code = match &command.words[..] {
+            let code = match &command.args[..] {
                 [exit, code] if exit == "exit" => code.parse().unwrap_or_default(),
                 _ => 0,
             };
-            let mut next = Some(CommandInput::Data((command.words.join(" ") + "\n").into()));
+            let mut next = Some(CommandInput::Data((command.args.join(" ") + "\n").into()));
             while let Some(CommandInput::Data(data)) = next {
-                for said in [
+                for message in [
                     CommandOutput::Data(Output::Stdout, data),
-                    CommandOutput::Taken,
+                    CommandOutput::InputAck,
                 ] {
-                    if link.output.send(Ok(said)).await.is_err() {
+                    if link.output.send(Ok(message)).await.is_err() {
                         return;
                     }
                 }
@@ -377,12 +379,12 @@ impl SimEngine {
                     false => None,
                 };
             }
-            let _nobody_reads = link.output.send(Ok(CommandOutput::Exit(code))).await;
+            let _receiver_dropped = link.output.send(Ok(CommandOutput::Exit(code))).await;
         });
         Ok(running)
     }
 
-    /// The lines of a task; following, the stream stays open until the task ends.
+    /// Streams the logs of a task. With `follow`, the stream stays open until the task exits.
     pub(crate) async fn logs(
         self: Arc<Self>,
         id: TaskId,
@@ -401,7 +403,6 @@ impl SimEngine {
             }
             if options.follow {
                 tokio::select! {
-                    // However it ended, nothing more comes.
                     _ended = self.wait(id) => {}
                     () = sender.closed() => {}
                 }
@@ -442,7 +443,7 @@ fn lost(container: ContainerStatus) -> Exit {
     }
 }
 
-/// A number in 0–1 that follows from the seed and the task.
+/// Returns a number from 0 to 1 that is derived from the seed and the task ID.
 fn draw(seed: u64, id: TaskId) -> f64 {
     let low_half = id.get() as u64;
     let word = SeededEntropy::new(seed ^ low_half).next_u64();

@@ -1,4 +1,4 @@
-//! The answers of an executor that has no Docker Engine.
+//! Method implementations for executors that have no Docker Engine.
 
 pub use types::container::PullOptions;
 pub use types::{ContainerSpec, TaskId};
@@ -21,11 +21,18 @@ macro_rules! without_engine {
             Box::pin(std::future::pending())
         }
 
-        fn take_down(&self) -> $crate::BoxFuture<'_, Result<(), $crate::ExecError>> {
+        fn tear_down(&self) -> $crate::BoxFuture<'_, Result<(), $crate::ExecError>> {
             Box::pin(std::future::ready(Ok(())))
         }
 
-        fn fetch_images_from(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
+        fn set_image_source(&self, _: std::sync::Arc<dyn $crate::ImageSource>) {}
+
+        fn fetch_image<'a>(
+            &'a self,
+            _: &'a $crate::engineless::ContainerSpec,
+        ) -> $crate::BoxFuture<'a, Result<(), $crate::ExecError>> {
+            Box::pin(std::future::ready(Ok(())))
+        }
 
         fn export_image<'a>(
             &'a self,
@@ -34,6 +41,14 @@ macro_rules! without_engine {
         ) -> $crate::BoxFuture<'a, Result<(), $crate::ExecError>> {
             let why = format!("the {} executor has no Docker Engine", self.name());
             Box::pin(std::future::ready(Err($crate::ExecError::Rejected(why))))
+        }
+
+        fn is_disk_full(&self) -> bool {
+            false
+        }
+
+        fn volumes(&self) -> Option<&dyn $crate::Volumes> {
+            None
         }
 
         fn engine(&self) -> Option<&dyn $crate::EngineAccess> {

@@ -1,5 +1,4 @@
-//! The container spec of a task as its node sees it: templates expanded, generic resources added
-//! to the environment.
+//! Expands the templates in a container spec, and adds generic resources to its environment.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +7,18 @@ use types::container::Mount;
 use types::resources::GenericResource;
 
 use crate::error::ExecError;
-use crate::run::TaskRun;
-use crate::template::{expand_text, facts_of};
+use crate::task_run::TaskRun;
+use crate::template::{context_of, expand_text};
 
-/// The container spec with the templates of its host name, environment and mounts expanded and
-/// `DOCKER_RESOURCE_<KIND>` set for each kind of generic resource the task holds.
+/// Returns the container spec with the templates in its host name, environment and mounts expanded.
+/// `DOCKER_RESOURCE_<KIND>` is set for each kind of generic resource that the task has.
 ///
 /// # Errors
 ///
-/// [`ExecError::Rejected`] when the task is no container or a template is wrong.
+/// [`ExecError::Rejected`] if the task is not a container, or a template is invalid.
 pub fn expand(run: &TaskRun) -> Result<ContainerSpec, ExecError> {
     let mut spec = run.container()?.clone();
-    let facts = facts_of(run);
+    let facts = context_of(run);
     let expand = |what: &str, text: &mut String| -> Result<(), ExecError> {
         *text = expand_text(text, &facts)
             .map_err(|error| ExecError::rejected(format!("{what} {text:?}: {error}")))?;
@@ -81,7 +80,7 @@ fn resource_env(held: &[GenericResource]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::NodeFacts;
+    use crate::task_run::NodeFacts;
     use crate::testing;
     use types::container::{MountKind, VolumeOptions};
 

@@ -1,4 +1,4 @@
-//! The labels that mark what belongs to a task. Names are Docker's, so its tools find our tasks.
+//! The labels of task containers. They have Docker's names, so that its tools find our tasks.
 
 use types::Labels;
 use types::naming::container_labels;
@@ -6,7 +6,7 @@ pub use types::naming::{
     LABEL_NODE_ID, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK, LABEL_TASK_ID, LABEL_TASK_NAME,
 };
 
-use crate::run::TaskRun;
+use crate::task_run::TaskRun;
 
 /// Labels of a task's container on this node.
 pub fn task_labels(run: &TaskRun) -> Labels {
@@ -16,11 +16,11 @@ pub fn task_labels(run: &TaskRun) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::NodeFacts;
+    use crate::task_run::NodeFacts;
     use crate::testing;
 
     #[test]
-    fn system_labels_win_over_those_of_the_task_and_those_over_the_specs() {
+    fn system_labels_override_task_labels_which_override_spec_labels() {
         let mut task = testing::task("web", |spec| {
             spec.labels.insert("a".into(), "spec".into());
             spec.labels.insert("b".into(), "spec".into());

@@ -13,15 +13,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Mode, OFlags};
 
-/// The clock of files is coarse, and a write sets the change time before it changes the data.
+/// File timestamps are coarse, and a write sets the change time before it changes the data.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Each level of directories takes two descriptors and a frame of the stack.
 const DEPTH_MAX: usize = 256;
 
-/// What a volume looked like before a pass.
+/// The state of a volume before a pass.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct Scan {
     /// In seconds. Files that changed from then on may have been copied in an earlier state.
     since: i64,
     /// When it was taken, in seconds.
@@ -42,22 +42,22 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Surveys a volume, and writes the files that changed since an earlier survey to `list`.
-pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::Result<Survey> {
+/// Scans a volume, and writes the files that changed since an earlier scan to `list`.
+pub(super) fn scan(root: &Path, earlier: Option<&Scan>, list: &Path) -> io::Result<Scan> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let since = i64::try_from(now.saturating_sub(SETTLE_TIME).as_secs()).unwrap_or(0);
     let mut walk = Walk {
         earlier,
-        found: Survey {
+        found: Scan {
             since,
             taken: now.as_secs(),
-            ..Survey::default()
+            ..Scan::default()
         },
         list: BufWriter::new(File::create(list)?),
     };
-    // After the clock was set back, change times say nothing.
+    // Change times are meaningless after the clock was set back.
     let is_suspect = earlier.is_some_and(|earlier| earlier.taken > now.as_secs());
     walk.directory(root, Path::new(""), is_suspect, 0)?;
     walk.list.flush()?;
@@ -65,8 +65,8 @@ pub(super) fn survey(root: &Path, earlier: Option<&Survey>, list: &Path) -> io::
 }
 
 struct Walk<'a> {
-    earlier: Option<&'a Survey>,
-    found: Survey,
+    earlier: Option<&'a Scan>,
+    found: Scan,
     list: BufWriter<File>,
 }
 
@@ -150,21 +150,21 @@ mod tests {
             fs::create_dir_all(root.join(name)).unwrap();
             fs::write(root.join(name).join("f"), name).unwrap();
         }
-        let listed = |earlier: &Survey| {
-            let found = survey(&root, Some(earlier), &list).unwrap();
+        let listed = |earlier: &Scan| {
+            let found = scan(&root, Some(earlier), &list).unwrap();
             let names = fs::read_to_string(&list).unwrap();
             let mut names: Vec<_> = names.split_terminator('\0').map(str::to_owned).collect();
             names.sort();
             (names, found.fingerprint == earlier.fingerprint)
         };
-        let mut first = survey(&root, None, &list).unwrap();
+        let mut first = scan(&root, None, &list).unwrap();
         first.since = root.join("a/f").metadata().unwrap().ctime() - 5;
         assert_eq!(listed(&first).0, ["./a/f", "./b/f", "./c/f"]);
-        // As if they had changed long before, but not so that the clock seems to have gone back.
-        let first = Survey {
+        // Simulates files that changed long ago, without making the clock appear to have gone back.
+        let first = Scan {
             since: i64::MAX,
             taken: 0,
-            ..survey(&root, None, &list).unwrap()
+            ..scan(&root, None, &list).unwrap()
         };
         assert_eq!(listed(&first), (vec![], true));
         for (from, to) in [("a", "t"), ("b", "a"), ("t", "b")] {

@@ -11,22 +11,22 @@ use types::container::PullOptions;
 use types::operation::{Move, Outcome, Phase};
 use wire::swarm::v1::transfer_frame::Step;
 
-use super::link::{Link, Links};
+use super::link::{Connector, Link};
 use super::rsync;
+use crate::disk;
 use crate::error::{CANCELED, Context, Result};
 use crate::job::Job;
-use crate::journal::{Incoming, Journal};
-use crate::{disk, restore};
+use crate::journal::{IncomingVolume, Journal};
 
-/// Time between two looks at the free disk space.
-const ROOM_PERIOD: Duration = Duration::from_millis(100);
+/// The interval between checks of the free disk space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long rsync may take to end once its socket is closed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volumes, and returns once they are durable under their own names.
 pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Outcome> {
-    // After a power cut, files may be damaged that the source takes for copied.
+    // After a power cut, files that the source considers copied may be damaged.
     if job.operation.phase != Phase::Assigned {
         return Err("swarmd was restarted during the move".to_owned());
     }
@@ -58,7 +58,7 @@ async fn pull_images(job: &Job) -> Result<()> {
             pull_options: login.map(|registry_auth| PullOptions { registry_auth }),
             ..ContainerSpec::default()
         };
-        let fetched = job.node.engine.0.fetch_image(&spec).await;
+        let fetched = job.node.executor.fetch_image(&spec).await;
         fetched.cannot("get the image of a task")?;
     }
     Ok(())
@@ -66,26 +66,28 @@ async fn pull_images(job: &Job) -> Result<()> {
 
 /// Creates the spare volume, and returns its directory.
 async fn prepare(job: &Job, journal: &mut Journal, volume: &str) -> Result<PathBuf> {
-    let (engine, index) = (&job.node.engine, journal.notes.incoming.len());
+    let (volumes, index) = (job.node.volumes(), journal.record.incoming.len());
     let spare = format!("{volume:.200}.before-{:.8}", job.operation.id);
-    if journal.notes.incoming.iter().any(|one| one.spare == spare) {
+    if journal.record.incoming.iter().any(|one| one.spare == spare) {
         return Err("two volume names begin with the same 200 characters".to_owned());
     }
-    let incoming = Incoming {
-        is_new: engine.volume(volume).await?.is_none(),
+    let incoming = IncomingVolume {
+        is_new: volumes.directory(volume).await?.is_none(),
         volume: volume.to_owned(),
         spare: spare.clone(),
         inode: None,
     };
     check_unused(job, volume).await?;
-    journal.note(|notes| notes.incoming.push(incoming)).await?;
-    let dir = engine.create_volume(&spare).await?;
-    let noted = journal.note(|notes| notes.incoming[index].inode = disk::inode(&dir));
-    noted.await.map(|()| dir)
+    journal
+        .update(|record| record.incoming.push(incoming))
+        .await?;
+    let dir = volumes.create(&spare).await?;
+    let recorded = journal.update(|record| record.incoming[index].inode = disk::inode(&dir));
+    recorded.await.map(|()| dir)
 }
 
 async fn check_unused(job: &Job, volume: &str) -> Result<()> {
-    match job.node.engine.users(volume).await?.pop() {
+    match job.node.volumes().users(volume).await?.pop() {
         Some(user) => Err(format!(
             "container {:.12} uses this node's own volume {volume:?}\nhint: stop it first",
             user.id
@@ -94,11 +96,11 @@ async fn check_unused(job: &Job, volume: &str) -> Result<()> {
     }
 }
 
-/// Does what the source asks for, until it says that the copy is final.
+/// Serves the source's requests until it declares the copy final.
 async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
-    let (mut links, mut begun) = (Links::new(job), BTreeSet::new());
+    let (mut connector, mut begun) = (Connector::new(job), BTreeSet::new());
     loop {
-        let Some((mut link, request)) = links.meet(None).await else {
+        let Some((mut link, request)) = connector.connect(None).await else {
             continue;
         };
         link.confirm().await;
@@ -107,7 +109,8 @@ async fn serve(job: &Job, work: &Path, spares: &BTreeMap<&str, PathBuf>) -> Resu
                 let dir = spares.get(request.volume.as_str());
                 let dir = dir.ok_or("the source sent a volume that is not being moved")?;
                 if begun.insert(dir) {
-                    disk::ensure_room(dir, request.size_bytes).cannot("receive the volume")?;
+                    disk::ensure_free_space(dir, request.size_bytes)
+                        .cannot("receive the volume")?;
                 }
                 Box::pin(copy(link, work, dir)).await?;
             }
@@ -134,17 +137,17 @@ async fn sync(spares: &BTreeMap<&str, PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// One run of rsync. The source learns whether it has succeeded.
+/// Runs the receiving rsync once. The source checks whether the run succeeded.
 async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
     let ((mut child, socket), sent) = (rsync::receiver(work, dir)?, AtomicU64::new(0));
     let is_full = async {
         loop {
-            sleep(ROOM_PERIOD).await;
-            disk::ensure_room(dir, 0).cannot("receive the volume")?;
+            sleep(SPACE_CHECK_INTERVAL).await;
+            disk::ensure_free_space(dir, 0).cannot("receive the volume")?;
         }
     };
     let result = tokio::select! {
-        () = link.carry(socket, &sent) => Ok(()),
+        () = link.relay(socket, &sent) => Ok(()),
         full = is_full => full,
     };
     let ended = timeout(EXIT_TIMEOUT, child.wait()).await;
@@ -153,20 +156,20 @@ async fn copy(link: Link, work: &Path, dir: &Path) -> Result<()> {
 
 /// Gives a volume the received data. Returns the spare volume if it now holds an earlier copy.
 async fn exchange(job: &Job, journal: &Journal, index: usize) -> Result<Option<String>> {
-    let (engine, incoming) = (&job.node.engine, &journal.notes.incoming[index]);
+    let (volumes, incoming) = (job.node.volumes(), &journal.record.incoming[index]);
     let (volume, spare) = (&incoming.volume, &incoming.spare);
-    // A volume that was pruned and created again would pass for complete.
-    let received = engine.volume(spare).await?;
+    // A volume that was pruned and created again must not be mistaken for the complete copy.
+    let received = volumes.directory(spare).await?;
     let received = received.filter(|dir| incoming.is_received(dir));
     let lost = || format!("the received data is no longer in volume {spare:?}");
     let received = received.ok_or_else(lost)?;
     check_unused(job, volume).await?;
-    let destination = engine.create_volume(volume).await?;
+    let destination = volumes.create(volume).await?;
     if job.cancel.is_cancelled() {
         return Err(CANCELED.to_owned());
     }
-    restore::exchange_directories(&received, &destination)?;
-    let synced = restore::sync_parents(received.clone(), destination).await;
+    disk::exchange_directories(&received, &destination)?;
+    let synced = disk::sync_parents(received.clone(), destination).await;
     synced.cannot("sync the volume")?;
     Ok((!disk::is_empty(&received)).then(|| spare.clone()))
 }

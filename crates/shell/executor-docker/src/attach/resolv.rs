@@ -1,5 +1,5 @@
-//! The name servers of a container that is not on the network that it was made on. The engine has
-//! no call to change them, so its `resolv.conf` is changed while it runs.
+//! Updates the DNS servers of a container whose networks changed after its creation. The engine has
+//! no API for that, so the `resolv.conf` of the running container is edited.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,34 +11,36 @@ use serde_json::Value;
 use super::rewrite::{self, LABEL_SERVERS, text, texts};
 use super::{Proxy, endpoints_of, id_of};
 
-/// Where the engine answers in each container.
-const OF_ENGINE: &str = "127.0.0.11";
+/// The address of the engine's embedded DNS server.
+const EMBEDDED_DNS: &str = "127.0.0.11";
 
-/// Most of the file that is read: the container can write to it.
+/// The maximum number of bytes to read, because the container can write to the file.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Whom an inspected container is to ask, in this order.
+/// Returns the DNS servers that an inspected container should use, in order.
 fn servers(container: &Value) -> Vec<String> {
-    let wishes = rewrite::endpoints(container).filter_map(|(_, endpoint)| rewrite::wish(endpoint));
-    let mut servers: Vec<_> = wishes.map(|wish| wish.resolver).collect();
+    let requests = rewrite::endpoints(container)
+        .filter_map(|(_, endpoint)| rewrite::attachment_request(endpoint));
+    let mut servers: Vec<_> = requests.map(|request| request.resolver).collect();
     match rewrite::added_servers(container).first() {
         Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
-        // The engine would wait for one that is out of reach now.
+        // The engine would wait for a server that is now unreachable.
         Some(_) => {
             servers.truncate(1);
             servers.extend(texts(&container["HostConfig"]["Dns"]).into_iter().nth(1));
         }
         None => servers.truncate(1),
     }
-    servers.push(OF_ENGINE.to_owned());
+    servers.push(EMBEDDED_DNS.to_owned());
     servers
 }
 
-/// The file with these servers; `None` if it does not name the engine's, or is as it should be.
-fn amended(file: &str, servers: &[String]) -> Option<String> {
+/// Returns the file with these servers, or `None` if it is up to date or does not list the embedded
+/// server.
+fn with_servers(file: &str, servers: &[String]) -> Option<String> {
     let server = |line: &str| Some(line.strip_prefix("nameserver")?.trim().to_owned());
     let had: Vec<_> = file.lines().filter_map(server).collect();
-    let before = had.iter().position(|server| server == OF_ENGINE)?;
+    let before = had.iter().position(|server| server == EMBEDDED_DNS)?;
     if had[..=before] == *servers {
         return None;
     }
@@ -48,22 +50,22 @@ fn amended(file: &str, servers: &[String]) -> Option<String> {
     Some(ours.chain(rest.map(|line| format!("{line}\n"))).collect())
 }
 
-/// In place, since the file is mounted.
+/// Writes the file in place, because it is bind-mounted.
 fn write(path: &str, servers: &[String]) -> io::Result<()> {
     let mut file = String::new();
     File::open(path)?
         .take(FILE_BYTES_MAX)
         .read_to_string(&mut file)?;
-    amended(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
+    with_servers(&file, servers).map_or(Ok(()), |file| std::fs::write(path, file))
 }
 
-/// Has a container ask for names on a network that it is on now.
-pub(super) async fn amend(proxy: &Proxy, id: &str) {
+/// Points a container at the DNS server of a network that it is connected to.
+pub(super) async fn update(proxy: &Proxy, id: &str) {
     let Ok(container) = proxy.inspect(id).await else {
         return;
     };
     let path = text(&container["ResolvConfPath"]);
-    // Any other file is its owner's, or another container's.
+    // A file at any other path belongs to the user or to another container.
     if container["State"]["Running"] == true
         && path.ends_with(&format!("/{id}/resolv.conf"))
         && let Err(error) = write(path, &servers(&container))
@@ -72,8 +74,8 @@ pub(super) async fn amend(proxy: &Proxy, id: &str) {
     }
 }
 
-/// The same for all that run, and are on a network of the cluster or were made on one.
-pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
+/// Updates all running containers that are on a cluster network or were created on one.
+pub(super) async fn update_all(proxy: &Proxy) -> Result<(), Error> {
     let docker = proxy.engine.docker();
     for row in docker
         .list_containers(None::<ListContainersOptions>)
@@ -81,7 +83,7 @@ pub(super) async fn amend_all(proxy: &Proxy) -> Result<(), Error> {
     {
         let mut labels = row.labels.iter();
         if labels.any(|l| l.contains_key(LABEL_SERVERS)) || endpoints_of(&row).next().is_some() {
-            amend(proxy, id_of(&row)).await;
+            update(proxy, id_of(&row)).await;
         }
     }
     Ok(())
@@ -95,24 +97,25 @@ mod tests {
     use crate::attach::rewrite::tests::network;
 
     #[test]
-    fn a_container_asks_on_a_network_that_it_is_on() {
+    fn uses_the_dns_server_of_a_connected_network() {
         let (front, back) = (network("front", "10.9.0.1"), network("back", "10.8.0.1"));
         let asks = |made_on: Option<_>, now_on: Option<_>| {
             let mut body = json!({});
             if let Some(network) = made_on {
-                rewrite::ask_for_names(&mut body, network, &[[192, 0, 2, 1].into()]);
+                rewrite::add_cluster_dns(&mut body, network, &[[192, 0, 2, 1].into()]);
             }
             let mut container =
                 json!({"Config": {"Labels": body["Labels"]}, "HostConfig": body["HostConfig"]});
             if let Some(network) = now_on {
-                let mut asked = rewrite::connection(&container, network, &Value::Null).unwrap();
+                let mut requested =
+                    rewrite::connect_body(&container, network, &Value::Null).unwrap();
                 let name = overlay::attached_network_name(network);
-                container["NetworkSettings"]["Networks"][name] = asked["EndpointConfig"].take();
+                container["NetworkSettings"]["Networks"][name] = requested["EndpointConfig"].take();
             }
             servers(&container).join(" ")
         };
-        assert_eq!(asks(Some(&front), Some(&front)), OF_ENGINE);
-        assert_eq!(asks(None, None), OF_ENGINE);
+        assert_eq!(asks(Some(&front), Some(&front)), EMBEDDED_DNS);
+        assert_eq!(asks(None, None), EMBEDDED_DNS);
         assert_eq!(asks(None, Some(&back)), "10.8.0.1 127.0.0.11");
         assert_eq!(
             asks(Some(&front), Some(&back)),
@@ -124,11 +127,11 @@ mod tests {
     #[test]
     fn only_the_servers_before_the_engines_are_replaced() {
         let file = "nameserver 127.0.0.11\nnameserver fd00::1\noptions ndots:0\n";
-        let servers = ["10.8.0.1", OF_ENGINE].map(str::to_owned);
-        let with = amended(file, &servers).unwrap();
+        let servers = ["10.8.0.1", EMBEDDED_DNS].map(str::to_owned);
+        let with = with_servers(file, &servers).unwrap();
         assert_eq!(with, format!("nameserver 10.8.0.1\n{file}"));
-        assert_eq!(amended(&with, &servers), None);
-        assert_eq!(amended(&with, &servers[1..]).unwrap(), file);
-        assert_eq!(amended("nameserver 192.0.2.1\n", &servers), None);
+        assert_eq!(with_servers(&with, &servers), None);
+        assert_eq!(with_servers(&with, &servers[1..]).unwrap(), file);
+        assert_eq!(with_servers("nameserver 192.0.2.1\n", &servers), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Where an image comes from: the managers, or its registry with one login or the other.
+//! Chooses the source of an image (the managers or its registry) and the credentials.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::logins;
 
 /// How long a pull may take before the managers are asked for a copy. A registry that drops packets
 /// fails much later, and would delay a failover by that time.
-const PULL_PATIENCE: Duration = Duration::from_secs(10);
+const SLOW_PULL_THRESHOLD: Duration = Duration::from_secs(10);
 
 impl Images {
     /// Loads a stored image, or pulls another one. The node's credentials come before those of the
@@ -46,9 +46,9 @@ impl Images {
         }
     }
 
-    /// Gets an image that is not on the node, and returns its name in the engine. If the pull fails
-    /// or is slow, that is the managers' copy where they have one. `failure` is the outcome of a
-    /// pull that was just tried.
+    /// Fetches a missing image, and returns its name in the engine. If the pull fails or is slow,
+    /// uses the managers' copy if there is one. `failure` is the error of a pull that was just
+    /// attempted.
     pub(crate) async fn fetch_or_copy(
         &self,
         engine: &Engine,
@@ -62,7 +62,7 @@ impl Images {
             }
         };
         let later = async {
-            tokio::time::sleep(PULL_PATIENCE).await;
+            tokio::time::sleep(SLOW_PULL_THRESHOLD).await;
             self.copy_of(&spec.image).await
         };
         let (copy, reason) = tokio::select! {

@@ -1,0 +1,97 @@
+//! Reports the node's named volumes, so that tasks are placed where their data is, and whether the
+//! disk that holds them is full.
+
+use std::time::Duration;
+
+use executor::{Executor, Volume, VolumeStorage};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
+use tonic::transport::Channel;
+use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
+use wire::swarm::v1::ReportVolumesRequest;
+use wire::swarm::v1::volumes_client::VolumesClient;
+
+/// The interval at which the volumes are listed.
+const POLL_PERIOD: Duration = Duration::from_secs(5);
+
+/// An unchanged inventory is reported again after this time, because `volume rm` edits the stored
+/// one.
+const REFRESH_PERIOD: Duration = Duration::from_secs(60);
+
+/// The engine asks every volume plugin for its list, and a plugin may hang.
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Reports over the connection of a session. Never returns, so that a failure does not end the
+/// session.
+pub(crate) async fn report(session: Channel, executor: &dyn Executor) {
+    let Some(volumes) = executor.volumes() else {
+        return std::future::pending().await;
+    };
+    let mut client = VolumesClient::new(session);
+    let mut sent: Option<(ReportVolumesRequest, Instant)> = None;
+    loop {
+        let inventory = match timeout(LIST_TIMEOUT, volumes.list()).await {
+            Ok(Ok(list)) => Some(ReportVolumesRequest {
+                disk_full: executor.is_disk_full(),
+                ..inventory(list)
+            }),
+            Ok(Err(_)) | Err(_) => None,
+        };
+        let is_known = |new: &ReportVolumesRequest| {
+            (sent.as_ref()).is_some_and(|(old, at)| old == new && at.elapsed() < REFRESH_PERIOD)
+        };
+        if let Some(inventory) = inventory.filter(|new| !is_known(new)) {
+            match client.report(inventory.clone()).await {
+                Ok(_) => sent = Some((inventory, Instant::now())),
+                // The leader runs an older version. A leader change starts a new session.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    return std::future::pending().await;
+                }
+                Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
+            }
+        }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+/// Builds a sorted report that stays within the managers' limits.
+fn inventory(mut volumes: Vec<Volume>) -> ReportVolumesRequest {
+    volumes.retain(|volume| volume.name.len() <= VOLUME_NAME_BYTES_MAX);
+    volumes.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut report = ReportVolumesRequest::default();
+    for volume in volumes.into_iter().take(INVENTORY_NAMES_MAX) {
+        match volume.storage {
+            VolumeStorage::Local(_) => report.local.push(volume.name),
+            VolumeStorage::External => report.shared.push(volume.name),
+        }
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_volumes_are_sorted_into_local_and_shared_ones() {
+        let local = |name: &str| Volume {
+            name: name.into(),
+            storage: VolumeStorage::Local(name.into()),
+        };
+        let external = |name: &str| Volume {
+            name: name.into(),
+            storage: VolumeStorage::External,
+        };
+        let too_long = local(&"x".repeat(VOLUME_NAME_BYTES_MAX + 1));
+        let report = inventory(vec![
+            local("pg"),
+            local("cache"),
+            external("media"),
+            external("block"),
+            too_long,
+        ]);
+        assert_eq!(report.local, ["cache", "pg"]);
+        assert_eq!(report.shared, ["block", "media"]);
+        assert_eq!(inventory(Vec::new()), ReportVolumesRequest::default());
+    }
+}
