@@ -12,8 +12,12 @@ use policy::CallerKind;
 use types::access::Role;
 
 use crate::support::{SOON, reserve_port};
+use crate::users::Site;
 
 const MARKER: &[u8] = b"telltale";
+
+/// The start of an encoded registry login: `{"username":` in base64.
+const LOGIN: &[u8] = b"eyJ1c2VybmFtZSI6";
 
 /// Whether the answer to a request whose first field is `id` holds the marker.
 async fn shows(
@@ -21,6 +25,7 @@ async fn shows(
     token: &str,
     method: &str,
     id: &str,
+    marker: &[u8],
 ) -> Result<bool> {
     let length = u8::try_from(id.len())?;
     let message = [&[0, 0, 0, 0, length + 2, 0x0a, length], id.as_bytes()].concat();
@@ -41,11 +46,17 @@ async fn shows(
     while let Ok(Some(frame)) = tokio::time::timeout_at(until, body.frame()).await {
         seen.extend(frame?.into_data().unwrap_or_default());
     }
-    Ok(seen.windows(MARKER.len()).any(|part| part == MARKER))
+    Ok(seen.windows(marker.len()).any(|part| part == marker))
 }
 
 /// The RPCs of a role whose answers hold the marker.
-async fn walk(port: u16, token: &str, role: Role, ids: &[&str]) -> Result<Vec<&'static str>> {
+async fn walk(
+    port: u16,
+    token: &str,
+    role: Role,
+    ids: &[&str],
+    marker: &[u8],
+) -> Result<Vec<&'static str>> {
     let pinned = pki::users::pinned_by(token).context("a token")?;
     let stream = Box::pin(manager_client::https::dial(
         ("127.0.0.1".to_owned(), port),
@@ -60,7 +71,7 @@ async fn walk(port: u16, token: &str, role: Role, ids: &[&str]) -> Result<Vec<&'
         .filter(|row| row.allows(CallerKind::User(role)));
     for row in rows {
         for id in ids {
-            if shows(&mut sender, token, row.method, id).await? {
+            if shows(&mut sender, token, row.method, id, marker).await? {
                 found.push(row.method);
             }
         }
@@ -101,7 +112,7 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
             "user token {}",
             root(&format!("user add {user}"))?
         ))?;
-        let found = runtime.block_on(Box::pin(walk(address.port(), &token, rows, &ids)))?;
+        let found = runtime.block_on(Box::pin(walk(address.port(), &token, rows, &ids, MARKER)))?;
         // The admin proves that these requests do reach the values.
         assert!(
             if is_shown {
@@ -112,5 +123,42 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
             "{user}: {found:?}"
         );
     }
+    Ok(())
+}
+
+#[test]
+fn a_registry_login_reaches_neither_a_deployer_nor_a_different_registry() -> Result<()> {
+    let site = Site::new()?;
+    site.ok(
+        r#"mkdir docker; for u in ci boss; do root user token $u > $u.token; done
+        echo '{"auths":{"a.test":{"username":"u","password":"p"}}}' > docker/config.json
+        root service create -q --name shop_api --label com.docker.stack.namespace=shop \
+            --with-registry-auth --no-resolve-image a.test/api:1
+        rm docker/config.json"#,
+    )?;
+    site.eventually("as boss user whoami")?;
+    let service = site.ok("root service inspect --format '{{.ID}}' shop_api")?;
+    let port = site.address.parse::<std::net::SocketAddr>()?.port();
+    let runtime = tokio::runtime::Runtime::new()?;
+    let shown_to = |user: &str| {
+        let token = site.ok(&format!("cat {user}.token"))?;
+        let ids = ["", service.trim()];
+        runtime.block_on(Box::pin(walk(
+            port,
+            token.trim(),
+            Role::Viewer,
+            &ids,
+            LOGIN,
+        )))
+    };
+    // Two updates, so that the previous spec is the deployer's too.
+    let is_kept_with = |image: &str| -> Result<bool> {
+        let update = format!("as ci service update -q --no-resolve-image --image {image}");
+        site.ok(&format!("{update}:2 shop_api; {update}:3 shop_api"))?;
+        Ok(shown_to("boss")?.contains(&"/docker.swarmkit.v1.Control/GetService"))
+    };
+    assert!(is_kept_with("a.test/api")?);
+    assert_eq!(shown_to("ci")?, [] as [&str; 0]);
+    assert!(!is_kept_with("b.test/api")?);
     Ok(())
 }

@@ -18,6 +18,7 @@ pub mod node;
 pub mod objects;
 pub mod pages;
 pub mod recovery;
+pub(crate) mod registry_login;
 pub mod rotation;
 pub mod scaling;
 pub mod service;

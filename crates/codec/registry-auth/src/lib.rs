@@ -6,19 +6,72 @@
 use std::process::Output;
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
 /// Docker Hub under the name that `docker login` stores.
 const HUB: &str = "https://index.docker.io/v1/";
 
+/// Other host names under which clients store a login for Docker Hub.
+const HUB_ALIASES: [&str; 4] = [
+    "index.docker.io",
+    "registry-1.docker.io",
+    "registry.hub.docker.com",
+    "hub.docker.com",
+];
+
 /// The registry of an image: its first part if that is a host, else Docker Hub.
 pub fn registry_of(image: &str) -> String {
     match image.split_once('/') {
         Some(("docker.io" | "index.docker.io", _)) => HUB.to_owned(),
-        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => host.to_owned(),
+        Some((host, _)) if is_host(host) => host.to_owned(),
         _ => HUB.to_owned(),
     }
+}
+
+/// A repository has no capitals, so engines take a first component with one for a host.
+fn is_host(component: &str) -> bool {
+    component == "localhost" || component.contains(|c| matches!(c, '.' | ':' | 'A'..='Z'))
+}
+
+/// Returns whether two addresses, each a host or a URL, name the same registry.
+pub fn is_same_registry(one: &str, other: &str) -> bool {
+    canonical_host(one) == canonical_host(other)
+}
+
+fn canonical_host(address: &str) -> String {
+    let address = address.to_ascii_lowercase();
+    let host = host(&address);
+    match host.strip_suffix(":443").unwrap_or(host) {
+        host if HUB_ALIASES.contains(&host) => "docker.io".to_owned(),
+        host => host.to_owned(),
+    }
+}
+
+fn host(address: &str) -> &str {
+    let address = address
+        .trim_start_matches("https://")
+        .trim_start_matches("http://");
+    address.split('/').next().unwrap_or(address)
+}
+
+/// Decodes a header to its JSON text. Clients use both base64 alphabets, with or without padding.
+pub fn decode(header: &str) -> Option<Vec<u8>> {
+    let alphabets = [URL_SAFE, STANDARD, URL_SAFE_NO_PAD, STANDARD_NO_PAD];
+    alphabets
+        .iter()
+        .find_map(|alphabet| alphabet.decode(header).ok())
+}
+
+/// Returns the registry that a header is for, if it names one. Engines ignore the case of keys.
+pub fn server_address(header: &str) -> Option<String> {
+    let login: Value = serde_json::from_slice(&decode(header)?).ok()?;
+    let mut fields = login.as_object()?.iter();
+    let (_, address) = fields.find(|(key, _)| key.eq_ignore_ascii_case("serveraddress"))?;
+    address
+        .as_str()
+        .filter(|address| !address.is_empty())
+        .map(str::to_owned)
 }
 
 /// The credential helper that a configuration names for a registry.
@@ -36,12 +89,6 @@ pub fn helper_for(config: &Value, registry: &str) -> Option<String> {
 /// If its entry is damaged.
 pub fn stored(config: &Value, registry: &str) -> Result<Option<String>, String> {
     let auths = config.get("auths").and_then(Value::as_object);
-    let host = |name: &str| {
-        let name = name
-            .trim_start_matches("https://")
-            .trim_start_matches("http://");
-        name.split('/').next().unwrap_or(name).to_owned()
-    };
     let entry = auths.and_then(|all| {
         let same = all.iter().find(|(name, _)| host(name) == host(registry));
         all.get(registry).or(same.map(|(_, entry)| entry))
@@ -108,10 +155,20 @@ mod tests {
             ("library/nginx:1", HUB),
             ("docker.io/library/nginx", HUB),
             ("ghcr.io/a/b", "ghcr.io"),
+            ("Host/a", "Host"),
             ("localhost/a", "localhost"),
             ("host:5000/a", "host:5000"),
         ] {
             assert_eq!(registry_of(image), registry, "{image}");
+        }
+    }
+
+    #[test]
+    fn registries_are_compared_by_host_and_port() {
+        assert!(is_same_registry(HUB, "docker.io"));
+        assert!(is_same_registry("https://A.test:443/v2/", "a.test"));
+        for other in ["a.test:5000", "a.test.b.test", "b.test/a.test", HUB] {
+            assert!(!is_same_registry("a.test", other), "{other}");
         }
     }
 

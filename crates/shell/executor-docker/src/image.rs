@@ -6,13 +6,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, OciPlatform};
 use bollard::query_parameters::{CreateImageOptionsBuilder, RemoveImageOptions};
 use executor::{ExecError, ResolvedImage};
 use futures_util::StreamExt;
+use registry_auth::{is_same_registry, registry_of, server_address};
 use run_options::{Pull, RunOptions};
 use tokio::time::timeout_at;
 use types::ContainerSpec;
@@ -286,7 +285,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         .tag(tag)
         .build();
     let credentials = match &spec.pull_options {
-        Some(login) => credentials(login).map_err(ExecError::rejected)?,
+        Some(login) => credentials(login, &spec.image).map_err(ExecError::rejected)?,
         None => None,
     };
     let mut progress = Box::pin(
@@ -383,7 +382,7 @@ async fn resolve(
     image: &str,
     login: &PullOptions,
 ) -> Result<Option<ResolvedImage>, ExecError> {
-    let credentials = credentials(login).map_err(ExecError::rejected)?;
+    let credentials = credentials(login, image).map_err(ExecError::rejected)?;
     let docker = engine.docker();
     let answer = docker.inspect_registry_image(image, credentials);
     let answer = tokio::time::timeout(RESOLVE_MAX, answer).await;
@@ -424,17 +423,15 @@ fn platform(found: OciPlatform) -> Option<Platform> {
     })
 }
 
-/// Reads registry credentials, if there are any: JSON in base64, of whichever alphabet and padding.
-fn credentials(login: &PullOptions) -> Result<Option<DockerCredentials>, String> {
+/// Decodes a login for the registry of an image. Returns `None` if it is empty or names a different
+/// registry: the classic image store would send it to any host.
+fn credentials(login: &PullOptions, image: &str) -> Result<Option<DockerCredentials>, String> {
     let encoded = &login.registry_auth;
-    if encoded.is_empty() {
+    let is_foreign = |address: String| !is_same_registry(&address, &registry_of(image));
+    if encoded.is_empty() || server_address(encoded).is_some_and(is_foreign) {
         return Ok(None);
     }
-    let decode = |engine: &base64::engine::GeneralPurpose| engine.decode(encoded).ok();
-    let json = [URL_SAFE, STANDARD, URL_SAFE_NO_PAD, STANDARD_NO_PAD]
-        .iter()
-        .find_map(decode)
-        .ok_or("the registry credentials are not base64")?;
+    let json = registry_auth::decode(encoded).ok_or("the registry credentials are not base64")?;
     // The reason would quote the credentials.
     let read = serde_json::from_slice(&json);
     read.map_err(|_| "the registry credentials are not JSON".to_owned())
@@ -442,6 +439,9 @@ fn credentials(login: &PullOptions) -> Result<Option<DockerCredentials>, String>
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE};
+
     use super::*;
 
     #[test]
@@ -482,16 +482,25 @@ mod tests {
     }
 
     #[test]
+    fn credentials_are_used_only_for_their_registry() {
+        let login = login(&URL_SAFE.encode(r#"{"password":"p","serveraddress":"a.test"}"#));
+        assert!(credentials(&login, "a.test/web").unwrap().is_some());
+        for image in ["b.test/web", "a.test:5000/web", "a.test", "web"] {
+            assert_eq!(credentials(&login, image), Ok(None), "{image}");
+        }
+    }
+
+    #[test]
     fn credentials_read_in_either_alphabet_and_never_show_in_errors() {
         let json = br#"{"username":"u??>","password":"canary"}"#;
         for encoded in [URL_SAFE.encode(json), STANDARD_NO_PAD.encode(json)] {
-            let read = credentials(&login(&encoded)).unwrap().unwrap();
+            let read = credentials(&login(&encoded), "web").unwrap().unwrap();
             assert_eq!(read.username.as_deref(), Some("u??>"));
             assert_eq!(read.password.as_deref(), Some("canary"));
         }
-        let error = credentials(&login(&URL_SAFE.encode(b"canary"))).unwrap_err();
+        let error = credentials(&login(&URL_SAFE.encode(b"canary")), "web").unwrap_err();
         assert!(!error.contains("canary"));
-        assert!(credentials(&login("%%%")).is_err());
-        assert_eq!(credentials(&login("")), Ok(None));
+        assert!(credentials(&login("%%%"), "web").is_err());
+        assert_eq!(credentials(&login(""), "web"), Ok(None));
     }
 }

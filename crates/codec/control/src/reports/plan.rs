@@ -123,7 +123,7 @@ fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, C
                 true => service::Update::back(old),
                 false => service::Update::to(old, spec.clone()),
             };
-            service::update(&mut draft, update, now)
+            service::apply_update(&mut draft, update, now)
         }
     };
     let old = old.map(AsRef::as_ref);

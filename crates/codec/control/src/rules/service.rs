@@ -18,7 +18,7 @@ use wire::api;
 use crate::error::ControlError;
 use crate::rules::crud;
 use crate::rules::filter::{Common, any};
-use crate::rules::volume;
+use crate::rules::{registry_login, volume};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -48,6 +48,7 @@ pub fn create(
     entropy: &mut dyn Entropy,
 ) -> Result<Arc<Service>> {
     crate::rules::scaling::keep_replicas(None, &mut spec);
+    registry_login::resolve(None, &mut spec);
     validate::counts(&spec, None)?;
     validate::service(&spec)?;
     check_level(draft.state(), &spec)?;
@@ -104,8 +105,26 @@ impl Update {
     }
 }
 
-/// Updates a service, or takes it back to its previous spec.
-pub fn update(draft: &mut Draft, mut update: Update, now: Timestamp) -> Result<Arc<Service>> {
+/// Updates a service, or rolls it back to its previous spec.
+///
+/// The result may go to a deployer, so it has no registry login that the caller did not send.
+pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<Service>> {
+    let sent = registry_login::of(&update.spec).filter(|_| !update.rollback);
+    let sent = sent.map(str::to_owned);
+    let mut service = Arc::unwrap_or_clone(apply_update(draft, update, now)?);
+    if registry_login::of(&service.spec) != sent.as_deref() {
+        service.spec = registry_login::hidden(&service.spec);
+    }
+    service.previous_spec = service.previous_spec.as_ref().map(registry_login::hidden);
+    Ok(Arc::new(service))
+}
+
+/// Like [`update`], but returns the service as it is stored.
+pub(crate) fn apply_update(
+    draft: &mut Draft,
+    mut update: Update,
+    now: Timestamp,
+) -> Result<Arc<Service>> {
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
@@ -115,6 +134,7 @@ pub fn update(draft: &mut Draft, mut update: Update, now: Timestamp) -> Result<A
         take_back(draft.state(), &mut service, moment)?;
     } else {
         crate::rules::scaling::keep_replicas(Some(&old.spec), &mut update.spec);
+        registry_login::resolve(Some(&old), &mut update.spec);
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
         orchestrator::revise(&mut service, update.spec, moment);

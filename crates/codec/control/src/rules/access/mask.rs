@@ -10,6 +10,7 @@ use types::access::Owned;
 use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
 use super::Principal;
+use crate::rules::registry_login;
 
 /// Stands for a value that the reader may not see.
 const HIDDEN: &str = "<hidden>";
@@ -17,9 +18,9 @@ const HIDDEN: &str = "<hidden>";
 /// What follows these words in a status is the output of the health check.
 const HEALTH_OUTPUT: &str = "its health check failed";
 
-/// Masked specs by the address of the original, which all tasks of one version share. The original
-/// is kept too, so that no other spec gets its address.
-type Specs = BTreeMap<usize, (Arc<ServiceSpec>, Arc<ServiceSpec>)>;
+/// Masked specs by the address of the original, which all tasks of one version share, and by
+/// whether the reader owns it. The original is kept too, so that no other spec gets its address.
+type Specs = BTreeMap<(usize, bool), (Arc<ServiceSpec>, Arc<ServiceSpec>)>;
 
 /// A masked state, with what is needed to mask another version of the state at less cost.
 #[derive(Default)]
@@ -135,13 +136,17 @@ impl<'a> Mask<'a> {
     }
 
     fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
-        if self.is_own(service) {
+        let is_own = self.is_own(service);
+        if is_own && registry_login::of(spec).is_none() {
             return spec.clone();
         }
-        let address = Arc::as_ptr(spec).addr();
-        let (_, masked) = self.specs.entry(address).or_insert_with(|| {
-            let known = self.earlier_specs.and_then(|specs| specs.get(&address));
-            let fresh = || (spec.clone(), Arc::new(without_values(spec)));
+        let key = (Arc::as_ptr(spec).addr(), is_own);
+        let (_, masked) = self.specs.entry(key).or_insert_with(|| {
+            let known = self.earlier_specs.and_then(|specs| specs.get(&key));
+            let fresh = || match is_own {
+                true => (spec.clone(), registry_login::hidden(spec)),
+                false => (spec.clone(), Arc::new(without_values(spec))),
+            };
             known.cloned().unwrap_or_else(fresh)
         });
         masked.clone()
@@ -149,7 +154,12 @@ impl<'a> Mask<'a> {
 
     fn task(&mut self, row: &Arc<Task>) -> Arc<Task> {
         if self.is_own(row.service_id) {
-            return row.clone();
+            let mut task = row.clone();
+            if registry_login::of(&row.service_spec).is_some() {
+                Arc::make_mut(&mut task).service_spec =
+                    self.spec(row.service_id, &row.service_spec);
+            }
+            return task;
         }
         let mut task = Task::clone(row);
         (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
@@ -159,13 +169,12 @@ impl<'a> Mask<'a> {
     }
 
     fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
-        if self.is_own(Some(row.id)) {
-            return row.clone();
-        }
-        let mut service = Service::clone(row);
-        service.spec = self.spec(None, &row.spec);
-        service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(None, s));
-        if let Some(status) = &mut service.update_status {
+        let (id, mut service) = (Some(row.id), Service::clone(row));
+        service.spec = self.spec(id, &row.spec);
+        service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(id, s));
+        if let Some(status) = &mut service.update_status
+            && !self.is_own(id)
+        {
             status.message = without_output(&status.message).to_owned();
         }
         Arc::new(service)

@@ -257,7 +257,7 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
         // These act inside the container. Their templates see only the task and its node's name.
         command: _, args: _, hostname: _, env: _, dir: _, user: _, groups: _, hosts: _, dns: _,
         init: _, tty: _, open_stdin: _, stop_signal: _, stop_grace_period: _, healthcheck: _,
-        // These only take away, or are the deployer's own.
+        // These only restrict the container. `registry_login` protects the login.
         pids_limit: _, capability_drop: _, read_only: _, isolation: _, pull_options: _,
     } = spec;
     image(stack, reference)?;

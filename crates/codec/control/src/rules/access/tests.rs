@@ -3,6 +3,7 @@
 mod console;
 mod nodes;
 mod refusals;
+mod registry_logins;
 
 use store::{Action, Draft, Object};
 use types::container::{Mount, MountKind, SecretReference, TmpfsOptions, VolumeOptions};
@@ -16,6 +17,8 @@ use types::{
 
 use super::*;
 use crate::rules::{image, objects, service};
+
+const ADMIN: Principal = Principal::Unrestricted;
 
 /// A cluster whose stacks `shop` and `blog` each have a secret, a network and a service.
 struct World {
@@ -50,6 +53,20 @@ fn plain(name: &str) -> ServiceSpec {
     };
     inside(&mut spec).image = "busybox:latest".to_owned();
     inside(&mut spec).env = vec![format!("PASSWORD=of-{name}")];
+    spec
+}
+
+fn labeled(name: &str, stack: &str) -> Annotations {
+    Annotations {
+        labels: [(types::naming::STACK_LABEL.to_owned(), stack.to_owned())].into(),
+        ..Annotations::named(name)
+    }
+}
+
+fn in_shop(name: &str, image: &str) -> ServiceSpec {
+    let mut spec = plain(name);
+    spec.annotations = labeled(name, "shop");
+    inside(&mut spec).image = image.to_owned();
     spec
 }
 
@@ -131,6 +148,28 @@ impl World {
 
     fn create(&mut self, who: &Principal, spec: ServiceSpec) -> Result<Arc<Service>> {
         self.edit(who, |d, e| service::create(d, spec, Timestamp::ZERO, e))
+    }
+
+    /// Updates a service as clients do, starting from the spec that the principal can read.
+    fn update(
+        &mut self,
+        who: &Principal,
+        name: &str,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Result<Arc<Service>> {
+        let visible = match who.is_confined() {
+            true => masked(&self.state, who),
+            false => self.state.clone(),
+        };
+        let old = visible.services().by_name(name).next().unwrap();
+        let mut update = service::Update::to(old, ServiceSpec::clone(&old.spec));
+        edit(&mut update.spec);
+        self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
+    }
+
+    fn roll_back(&mut self, who: &Principal, name: &str) -> Result<Arc<Service>> {
+        let update = service::Update::back(&self.service(name));
+        self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
     }
 
     fn push(&mut self, who: &Principal, name: &str, content: u8) -> Result<String> {

@@ -5,8 +5,6 @@ use types::{Node, NodeId, TaskId};
 
 use super::*;
 
-const ADMIN: Principal = Principal::Unrestricted;
-
 fn add(world: &mut World, object: Object) {
     let create = |d: &mut Draft, _: &mut _| crud::run(d, Action::Create(object));
     world.edit(&ADMIN, create).unwrap();
