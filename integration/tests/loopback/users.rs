@@ -230,3 +230,49 @@ fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> 
     adopt.with(&["shop"]).run(&mut site.cluster, 0)?;
     site.eventually(&push)
 }
+
+const PRIVILEGED: &str = "
+services:
+  agent: {image: shop-agent, volumes: ['/srv:/host'], configs: [inline, shop_script]}
+configs: {inline: {content: text}, shop_script: {external: true}}
+";
+
+#[test]
+fn a_deployer_cannot_replace_the_image_or_config_of_a_privileged_service() -> Result<()> {
+    let site = Site::new()?;
+    std::fs::write(site.cluster.dir().join("agent.yaml"), PRIVILEGED)?;
+    let deploy = "root stack deploy --detach -c agent.yaml shop";
+    let create = "config create --label com.docker.stack.namespace=shop shop_script agent.yaml";
+    let push = |who: &str, layer: &[u8]| -> Result<String> {
+        let file = archive(&site.cluster, &[layer])?;
+        Ok(format!("{who} image push --file {file} shop-agent"))
+    };
+    site.ok(&push("root", b"first")?)?;
+    site.ok(&format!(
+        "root user token ci > ci.token; root {create}; {deploy}"
+    ))?;
+    site.eventually("as ci image ls")?;
+    site.refuses(&push("as ci", b"second")?, "settings that are for admins")?;
+    site.ok(&push("root", b"third")?)?;
+    assert!(site.ok(deploy)?.contains("updated service"));
+
+    site.ok(&format!(
+        "as ci service rm shop_agent; as ci config rm shop_script; as ci {create}"
+    ))?;
+    site.refuses(deploy, "may come from a deployer")
+}
+
+#[test]
+fn a_deployment_does_not_give_privileges_to_the_image_that_a_deployer_chose() -> Result<()> {
+    let site = Site::new()?;
+    site.ok("root user token ci > ci.token
+        echo 'services: {agent: {image: busybox, volumes: [\"/srv:/host\"]}}' > agent.yaml")?;
+    site.eventually(
+        "as ci service create -d --name shop_agent --label com.docker.stack.namespace=shop \
+         --label com.docker.stack.image=busybox other.test/own",
+    )?;
+    let deploy = "root stack deploy --detach --resolve-image changed -c agent.yaml shop";
+    site.refuses(deploy, "may come from a deployer")?;
+    site.ok(&format!("root service rm shop_agent; {deploy}"))
+        .map(drop)
+}

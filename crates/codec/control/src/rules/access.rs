@@ -8,10 +8,14 @@
 //! - [`users`] manages users and grants, and [`logins`] their visits to the published console.
 
 mod attempt;
+mod escalation;
+mod files;
+mod images;
 pub mod logins;
 mod mask;
 mod objects;
 mod ownership;
+mod push;
 mod spec;
 #[cfg(test)]
 mod tests;
@@ -20,7 +24,7 @@ pub mod users;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use store::State;
+use store::{Record, State};
 use types::access::{Login, Owned, Role, Stack};
 use types::image::Manifest;
 use types::{Service, Task, Timestamp};
@@ -170,7 +174,7 @@ impl Principal {
     /// If the deployer could not record the image.
     pub fn may_push(&self, state: &State, manifest: &Manifest) -> Result<()> {
         match self.is_confined() {
-            true => ownership::stack_of_push(state, self, manifest).map(drop),
+            true => push::authorize(state, self, manifest).map(drop),
             false => Ok(()),
         }
     }
@@ -183,6 +187,16 @@ fn runs_host_processes(node: &types::Node) -> bool {
 fn has_task(owned: &Owned, task: &Task) -> bool {
     task.service_id
         .is_some_and(|id| owned.services.contains(&id))
+}
+
+/// Returns whether a stack may give this name to a new object.
+fn is_within(stack: &str, name: &str) -> bool {
+    let rest = name.strip_prefix(stack);
+    rest.is_some_and(|rest| rest.starts_with('_'))
+}
+
+fn label_of<T: Record>(row: &T) -> Option<&str> {
+    Some(row.annotations()?.labels.get(types::naming::STACK_LABEL)?)
 }
 
 fn owner(state: &State, is_in: impl Fn(&Owned) -> bool) -> Option<&Arc<Stack>> {

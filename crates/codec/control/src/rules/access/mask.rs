@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store::{Change, Commit, Diff, Image, ImageItem, Object, State, TaskTable};
-use types::access::Owned;
+use types::access::Stack;
 use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
 use super::Principal;
+use super::files::{self, File};
 use crate::rules::registry_login;
 
 /// Stands for a value that the reader may not see.
@@ -91,7 +92,8 @@ pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> C
 }
 
 struct Mask<'a> {
-    own: Vec<&'a Owned>,
+    state: &'a State,
+    own: Vec<&'a Arc<Stack>>,
     own_services: BTreeSet<ServiceId>,
     specs: Specs,
     /// Those of an earlier mask: tasks that are masked at different times still share their spec.
@@ -101,9 +103,14 @@ struct Mask<'a> {
 impl<'a> Mask<'a> {
     fn new(state: &'a State, principal: &Principal) -> Self {
         let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
-        let own: Vec<_> = stacks.map(|stack| &stack.owned).collect();
+        let own: Vec<_> = stacks.collect();
         Self {
-            own_services: own.iter().flat_map(|o| &o.services).copied().collect(),
+            own_services: own
+                .iter()
+                .flat_map(|s| &s.owned.services)
+                .copied()
+                .collect(),
+            state,
             own,
             specs: Specs::new(),
             earlier_specs: None,
@@ -112,6 +119,12 @@ impl<'a> Mask<'a> {
 
     fn is_own(&self, service: Option<ServiceId>) -> bool {
         service.is_some_and(|id| self.own_services.contains(&id))
+    }
+
+    fn is_own_file(&self, file: &impl File) -> bool {
+        self.own
+            .iter()
+            .any(|stack| files::belongs_to(self.state, stack, file))
     }
 
     fn image_without_tasks(&mut self, state: &State) -> Image {
@@ -181,7 +194,7 @@ impl<'a> Mask<'a> {
     }
 
     fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
-        if self.own.iter().any(|owned| owned.secrets.contains(&row.id)) {
+        if self.is_own_file(&**row) {
             return row.clone();
         }
         let mut secret = Secret::clone(row);
@@ -190,7 +203,7 @@ impl<'a> Mask<'a> {
     }
 
     fn config(&self, row: &Arc<Config>) -> Arc<Config> {
-        if self.own.iter().any(|owned| owned.configs.contains(&row.id)) {
+        if self.is_own_file(&**row) {
             return row.clone();
         }
         let mut config = Config::clone(row);
@@ -204,7 +217,12 @@ impl<'a> Mask<'a> {
             Object::Service(row) => Object::Service(self.service(&row)),
             Object::Secret(row) => Object::Secret(self.secret(&row)),
             Object::Config(row) => Object::Config(self.config(&row)),
-            Object::Operation(row) if !self.own.iter().any(|o| o.volumes.contains(&row.volume)) => {
+            Object::Operation(row)
+                if !self
+                    .own
+                    .iter()
+                    .any(|s| s.owned.volumes.contains(&row.volume)) =>
+            {
                 let mut operation = types::Operation::clone(&row);
                 // It may quote a dump command, or the location of a target.
                 if !operation.outcome.message.is_empty() {

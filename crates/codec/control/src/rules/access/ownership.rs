@@ -10,13 +10,17 @@ use std::sync::Arc;
 use store::{Action, Change, Diff, Draft, Record, State};
 use types::access::{Owned, Stack};
 use types::claim::INVENTORY_NAMES_MAX;
-use types::image::{self, ImageKind, Manifest};
-use types::naming::STACK_LABEL;
+use types::image::{self, ImageKind};
 use types::operation::Work;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
+use super::files::{self, File};
+use super::images::{self, image_of, repository_of};
 use super::spec::{self, Verdict};
-use super::{Principal, Result, forbid, not_yours, objects, owner, runs_host_processes};
+use super::{
+    Principal, Result, escalation, forbid, is_within, label_of, not_yours, objects, owner, push,
+    runs_host_processes,
+};
 use crate::error::ControlError;
 use crate::rules::crud;
 
@@ -51,26 +55,6 @@ pub(super) fn confined(state: &State, stack: &Stack, spec: &ServiceSpec) -> Resu
     })
 }
 
-/// Whether a name is one that the stack may give to a new object.
-pub(super) fn is_within(stack: &str, name: &str) -> bool {
-    let rest = name.strip_prefix(stack);
-    rest.is_some_and(|rest| rest.starts_with('_'))
-}
-
-/// The same for an image, which Compose names with a hyphen.
-fn is_image_within(stack: &str, name: &str) -> bool {
-    let rest = name.strip_prefix(stack);
-    rest.is_some_and(|rest| rest.starts_with(['_', '-']))
-}
-
-pub(super) fn label_of<T: Record>(row: &T) -> Option<&str> {
-    Some(row.annotations()?.labels.get(STACK_LABEL)?)
-}
-
-pub(super) fn repository_of(manifest: &Manifest) -> String {
-    image::repository(&image::qualified(&manifest.name)).to_owned()
-}
-
 /// The volumes of a spec that a stack can own.
 pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
     let mounts = volumes::named_volumes(spec);
@@ -87,54 +71,6 @@ fn is_new_volume(state: &State, name: &str) -> bool {
         && !state.inventories().iter().any(|i| i.contains(name))
         && !state.operations().iter().any(|o| o.volume == name)
         && !state.services().iter().any(mounts_it)
-}
-
-/// The stack that a pushed image belongs to, or will.
-pub(super) fn stack_of_push(
-    state: &State,
-    principal: &Principal,
-    manifest: &Manifest,
-) -> Result<Arc<Stack>> {
-    let repository = repository_of(manifest);
-    let name = repository.strip_prefix(image::PREFIX).unwrap_or_default();
-    let stored = || state.stored_images().iter().map(|image| &image.manifest);
-    // A stored image takes the place of the registry's when a service is deployed.
-    let runs_it = |service: &Arc<Service>| {
-        let image = service
-            .spec
-            .task
-            .container()
-            .map(|c| image::qualified(&c.image));
-        image.is_some_and(|image| image::repository(&image) == repository)
-            && owner(state, |owned| owned.services.contains(&service.id))
-                .is_none_or(|stack| !is_image_within(stack.name(), name))
-    };
-    let is_new = !name.contains(['/', '.'])
-        && !stored().any(|other| repository_of(other) == repository)
-        && !state.services().iter().any(runs_it);
-    let stacks = state.stacks().iter();
-    let claiming = stacks.filter(|s| is_new && is_image_within(s.name(), name));
-    let claiming = claiming.max_by_key(|stack| stack.name().len());
-    let stack = owner(state, |owned| owned.images.contains(&repository)).or(claiming);
-    let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
-        return forbid(format!(
-            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
-             hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK \
-             --adopt"
-        ));
-    };
-    // An engine that has an image does not read its layers again, so its ID would be enough.
-    let is_copy = |other: &Manifest| {
-        let repository = repository_of(other);
-        other.config.digest == manifest.config.digest
-            && !owner(state, |o| o.images.contains(&repository)).is_some_and(|s| principal.has(s))
-    };
-    match principal.is_confined() && stored().any(is_copy) {
-        true => forbid(format!(
-            "image {name:?} is an image of another stack under a new name"
-        )),
-        false => Ok(stack.clone()),
-    }
 }
 
 /// Changes what a stack owns, and forgets its objects that are gone.
@@ -183,11 +119,11 @@ impl Judge<'_> {
                 self.check(stack, diff, |stack, new| objects::network(stack, &new.spec))
             }
             Change::Secret(diff) => {
-                let stack = self.place(diff, |o| &o.secrets, |o| &mut o.secrets)?;
+                let stack = self.place_file(diff)?;
                 self.check(stack, diff, |stack, new| objects::secret(stack, &new.spec))
             }
             Change::Config(diff) => {
-                let stack = self.place(diff, |o| &o.configs, |o| &mut o.configs)?;
+                let stack = self.place_file(diff)?;
                 self.check(stack, diff, |stack, new| objects::config(stack, &new.spec))
             }
             Change::StoredImage(diff) => self.image(diff),
@@ -233,6 +169,39 @@ impl Judge<'_> {
         }
     }
 
+    /// Like [`Self::place`], but leaves the files that admins share out of the record.
+    fn place_file<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
+        let (before, file) = (self.before, diff.latest());
+        let shared = |file: &Option<Arc<T>>| files::shared_with(before, file.as_deref()?);
+        let stack = match (shared(&diff.old), shared(&diff.new)) {
+            (Some(stack), _) if !self.principal.has(stack) => {
+                return not_yours(T::KIND.name(), file.name());
+            }
+            // The file loses its label, and must not lose its stack.
+            (Some(stack), None) if diff.new.is_some() => {
+                record(self.draft, stack.name(), |o| {
+                    _ = T::ids_mut(o).insert(file.id())
+                })?;
+                stack
+            }
+            (Some(stack), _) => stack,
+            (None, Some(stack)) if !self.principal.is_confined() => {
+                if diff.old.is_some() {
+                    return Err(ControlError::Precondition(format!(
+                        "the new label would give {} {:?} to the deployers of stack {}\nhint: \
+                         remove it and create it with the label, or use a different name",
+                        T::KIND,
+                        file.name(),
+                        stack.name()
+                    )));
+                }
+                stack
+            }
+            (None, _) => return self.place(diff, T::ids, T::ids_mut),
+        };
+        Ok(Some(stack.name().to_owned()))
+    }
+
     /// Holds the new form of a deployer's object to a rule.
     fn check<T: Record>(
         &self,
@@ -252,6 +221,7 @@ impl Judge<'_> {
     fn service(&mut self, diff: &Diff<Service>) -> Result<()> {
         let before = self.before;
         let stack = self.place(diff, |o| &o.services, |o| &mut o.services)?;
+        self.keep_repository(diff)?;
         let Some(new) = &diff.new else { return Ok(()) };
         if let Some(stack) = &stack {
             let is_claimed = |name: &&String| is_within(stack, name) && is_new_volume(before, name);
@@ -264,7 +234,8 @@ impl Judge<'_> {
             if diff.old.is_none() {
                 check_label(state, new)?;
             }
-            return foreign_image(state, stack.as_deref(), diff);
+            foreign_image(state, stack.as_deref(), diff)?;
+            return escalation::check(state, diff.old.as_deref(), new);
         }
         if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
             return forbid(format!(
@@ -278,10 +249,20 @@ impl Judge<'_> {
             .as_ref()
             .zip(stack.as_ref().and_then(|s| state.stack(s)))
         {
-            confined(state, stack, &old.spec)?;
+            confined(before, stack, &old.spec)?;
         }
         self.check(stack, diff, |stack, new| {
-            spec::service(state, stack, &new.spec)
+            // In the new state, the service itself would make its image count as shared.
+            spec::service(before, stack, &new.spec)?;
+            let image = image_of(&new.spec);
+            match diff
+                .old
+                .as_ref()
+                .is_some_and(|old| image_of(&old.spec) == image)
+            {
+                true => Ok(()),
+                false => spec::local_tag(before, stack, image),
+            }
         })
     }
 
@@ -305,20 +286,45 @@ impl Judge<'_> {
         match (&diff.new, image.kind) {
             // Every push deletes the images that have no name and that no service needs.
             (None, ImageKind::Untagged | ImageKind::Copy) => Ok(()),
+            (Some(_), ImageKind::Tagged) if principal.is_confined() => {
+                let stack = push::authorize(self.before, principal, &image.manifest)?;
+                record(self.draft, stack.name(), |o| {
+                    _ = o.images.insert(repository)
+                })
+            }
             (Some(_), ImageKind::Tagged) => {
-                match stack_of_push(self.before, principal, &image.manifest) {
-                    Ok(stack) => record(self.draft, stack.name(), |o| {
-                        _ = o.images.insert(repository)
+                match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
+                    Some(stack) => record(self.draft, stack.name(), |o| {
+                        _ = o.images.remove(&repository)
                     }),
-                    Err(refusal) if principal.is_confined() => Err(refusal),
-                    Err(_) => Ok(()),
+                    None => Ok(()),
                 }
             }
-            _ => {
-                let what = ("image", image.manifest.name.as_str());
-                principal.require(self.before, what, |o| o.images.contains(&repository))
+            _ if !principal.is_confined() => Ok(()),
+            _ if images::stack_of(self.before, &repository).is_some_and(|s| principal.has(s)) => {
+                push::require_writable(self.before, principal, &repository).map(drop)
             }
+            _ => not_yours("image", &image.manifest.name),
         }
+    }
+
+    /// Records a shared repository that a deployer's service stops using, so the stack keeps it.
+    fn keep_repository(&mut self, diff: &Diff<Service>) -> Result<()> {
+        let [old, new] = [&diff.old, &diff.new].map(|service| {
+            service
+                .as_ref()
+                .map_or("", |s| image::repository(image_of(&s.spec)))
+        });
+        if self.principal.is_confined()
+            && old != new
+            && image::is_stored(old)
+            && let Ok(stack) = push::require_writable(self.before, self.principal, old)
+        {
+            record(self.draft, stack.name(), |o| {
+                _ = o.images.insert(old.into())
+            })?;
+        }
+        Ok(())
     }
 
     fn operation(&mut self, diff: &Diff<Operation>) -> Result<()> {

@@ -4,7 +4,7 @@
 //! that it gives no access to a node or to another stack, or is checked.
 
 use run_options::RunOptions;
-use store::State;
+use store::{State, Table};
 use types::access::Stack;
 use types::backup::label as backup;
 use types::claim::{EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL};
@@ -18,6 +18,9 @@ use types::resources::ResourceRequirements;
 use types::route::Route;
 use types::service::{EndpointSpec, PortConfig};
 use types::{ContainerSpec, Driver, Labels, Runtime, ServiceOptions, ServiceSpec, TaskSpec};
+
+use super::files::{self, File};
+use super::images;
 
 /// Why a spec is not for deployers.
 pub(super) type Verdict = Result<(), String>;
@@ -244,7 +247,7 @@ fn route(state: &State, stack: &Stack, route: &Route) -> Verdict {
     owned(!is_taken, "host", host, stack)?;
     certificate.iter().try_for_each(|name| {
         let secret = state.secrets().by_name(name).next();
-        let is_owned = secret.is_some_and(|secret| stack.owned.secrets.contains(&secret.id));
+        let is_owned = secret.is_some_and(|secret| files::belongs_to(state, stack, &**secret));
         owned(is_owned, "secret", name, stack)
     })
 }
@@ -260,7 +263,7 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
         // These only restrict the container. `registry_login` protects the login.
         pids_limit: _, capability_drop: _, read_only: _, isolation: _, pull_options: _,
     } = spec;
-    image(stack, reference)?;
+    image(state, stack, reference)?;
     labels(given, stack, |key| key.starts_with(run_options::PREFIX))?;
     let options = RunOptions::read(given).map_err(|error| error.to_string())?;
     options.iter().try_for_each(run)?;
@@ -292,7 +295,7 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
     } in secrets
     {
         owned(
-            stack.owned.secrets.contains(secret_id),
+            has_file(state, stack, state.secrets(), *secret_id),
             "secret",
             secret_name,
             stack,
@@ -305,7 +308,7 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
     } in configs
     {
         owned(
-            stack.owned.configs.contains(config_id),
+            has_file(state, stack, state.configs(), *config_id),
             "config",
             config_name,
             stack,
@@ -314,14 +317,30 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
     Ok(())
 }
 
-fn image(stack: &Stack, reference: &str) -> Verdict {
+fn has_file<T: File>(state: &State, stack: &Stack, table: &Table<T>, id: T::Id) -> bool {
+    match table.get(id) {
+        Some(file) => files::belongs_to(state, stack, &**file),
+        // An outdated task may still have a file that was removed.
+        None => T::ids(&stack.owned).contains(&id),
+    }
+}
+
+/// Rejects the plain name of a stored image that is not the stack's. The node that built the image
+/// still has it under that tag.
+pub(super) fn local_tag(state: &State, stack: &Stack, reference: &str) -> Verdict {
+    let names = [reference, reference.trim_start_matches("library/")].into_iter();
+    let mut stored = names.filter_map(|name| crate::rules::image::named(state, name));
+    stored.try_for_each(|stored| image(state, stack, &stored.reference()))
+}
+
+fn image(state: &State, stack: &Stack, reference: &str) -> Verdict {
     let repository = types::image::repository(reference);
     // An engine also finds an image by a prefix of its ID, whoever brought it there.
     let is_id = repository == "sha256" || reference.bytes().all(|b| b.is_ascii_hexdigit());
     admin_only(is_id, "the ID of an image instead of its name")?;
     let is_stored = reference.to_lowercase().contains(types::image::PREFIX);
     owned(
-        !is_stored || stack.owned.images.contains(repository),
+        !is_stored || images::belongs_to(state, stack, repository),
         "image",
         repository,
         stack,

@@ -9,12 +9,15 @@ use store::{Action, Draft, Key, Kind, Record, State, Table};
 use types::access::{Credential, CredentialKind, Login, Owned, Role, Stack, User, UserAuthority};
 use types::id::{AuthorityId, StackId, UserId};
 use types::route::Route;
-use types::{Annotations, Entropy, Meta, SecretBytes, Service};
+use types::{Annotations, Entropy, Meta, SecretBytes};
 use wire::swarm::v1 as pb;
 
-use super::ownership::{is_within, label_of, plain_volumes, record};
+use super::escalation::privileged_users;
+use super::files::{self, File};
+use super::images::{self, image_of};
+use super::ownership::{plain_volumes, record};
 use super::spec::covers;
-use super::{Result, logins, owner};
+use super::{Result, is_within, label_of, logins, owner};
 use crate::error::ControlError;
 use crate::rules::crud;
 
@@ -291,12 +294,16 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
         record(draft, &request.stack, |owned| {
             adopt(&state, &request.stack, owned)
         })?;
+        // Which services are privileged depends on what the stack has just adopted.
+        let state = draft.state();
+        let images = adoptable_images(state, state.stack(&request.stack).unwrap_or(old));
+        record(draft, &request.stack, |owned| owned.images.extend(images))?;
     }
     let state = draft.state();
     Ok(grants(state, state.stack(&request.stack).unwrap_or(old)))
 }
 
-/// Takes what has the stack's label and no owner, and the volumes and images that only it uses.
+/// Takes what has the stack's label and no owner, and the volumes that only it uses.
 fn adopt(state: &State, stack: &str, owned: &mut Owned) {
     fn free<T: Record>(
         state: &State,
@@ -309,6 +316,15 @@ fn adopt(state: &State, stack: &str, owned: &mut Owned) {
         all.filter(|id| owner(state, |o| ids(o).contains(id)).is_none())
             .collect()
     }
+    fn free_files<T: File>(state: &State, stack: &str, table: &Table<T>) -> Vec<T::Id> {
+        let mut ids = free(state, stack, table, T::ids);
+        ids.retain(|id| {
+            table
+                .get(*id)
+                .is_some_and(|file| files::shared_with(state, &**file).is_none())
+        });
+        ids
+    }
     owned
         .services
         .extend(free(state, stack, state.services(), |o| &o.services));
@@ -317,18 +333,14 @@ fn adopt(state: &State, stack: &str, owned: &mut Owned) {
         .extend(free(state, stack, state.networks(), |o| &o.networks));
     owned
         .secrets
-        .extend(free(state, stack, state.secrets(), |o| &o.secrets));
+        .extend(free_files(state, stack, state.secrets()));
     owned
         .configs
-        .extend(free(state, stack, state.configs(), |o| &o.configs));
+        .extend(free_files(state, stack, state.configs()));
     let (own, others): (Vec<_>, Vec<_>) = state
         .services()
         .iter()
         .partition(|s| owned.services.contains(&s.id));
-    let image_of = |service: &Service| {
-        let image = service.spec.task.container().map_or("", |c| &c.image);
-        types::image::repository(image).to_owned()
-    };
     for service in own {
         for name in plain_volumes(&service.spec) {
             let mut mounts = others.iter().flat_map(|s| volumes::named_volumes(&s.spec));
@@ -337,14 +349,34 @@ fn adopt(state: &State, stack: &str, owned: &mut Owned) {
                 owned.volumes.insert(name.clone());
             }
         }
-        let image = image_of(service);
-        if types::image::is_stored(&image)
-            && !others.iter().any(|other| image_of(other) == image)
-            && owner(state, |o| o.images.contains(&image)).is_none()
-        {
-            owned.images.insert(image);
-        }
     }
+}
+
+/// Returns the repositories of the stored images that the services of a stack run.
+fn repositories<'a>(state: &'a State, stack: &'a Stack) -> impl Iterator<Item = &'a str> {
+    let ids = stack.owned.services.iter();
+    ids.filter_map(|id| state.services().get(*id))
+        .map(|service| types::image::repository(image_of(&service.spec)))
+        .filter(|name| types::image::is_stored(name))
+}
+
+/// Returns the repositories without an owner that only unprivileged services of the stack use.
+fn adoptable_images(state: &State, stack: &Stack) -> Vec<String> {
+    let names: BTreeSet<_> = repositories(state, stack).collect();
+    let adoptable = names.into_iter().filter(|name| {
+        images::recorded_in(state, name).is_none()
+            && !images::is_used_outside(state, stack, name)
+            && privileged_users(state, stack, name).next().is_none()
+    });
+    adoptable.map(str::to_owned).collect()
+}
+
+fn file_names<T: File>(state: &State, stack: &Stack, table: &Table<T>) -> Vec<String> {
+    let own = table
+        .iter()
+        .filter(|file| files::belongs_to(state, stack, &***file));
+    own.map(|file| format!("{} {}", T::KIND, file.name()))
+        .collect()
 }
 
 fn grants(state: &State, stack: &Stack) -> pb::StackGrants {
@@ -356,16 +388,18 @@ fn grants(state: &State, stack: &Stack) -> pb::StackGrants {
     let Owned {
         services,
         networks,
-        secrets,
-        configs,
+        secrets: _,
+        configs: _,
         volumes,
         images,
     } = &stack.owned;
+    let shared = repositories(state, stack).filter(|name| images::belongs_to(state, stack, name));
+    let images: BTreeSet<_> = shared.chain(images.iter().map(String::as_str)).collect();
     let mut objects = [
         names(state.services(), services),
         names(state.networks(), networks),
-        names(state.secrets(), secrets),
-        names(state.configs(), configs),
+        file_names(state, stack, state.secrets()),
+        file_names(state, stack, state.configs()),
         volumes
             .iter()
             .map(|name| format!("volume {name}"))

@@ -8,8 +8,6 @@ use types::ingress::{Console, Settings};
 use super::*;
 use crate::rules::ingress;
 
-const ADMIN: Principal = Principal::Unrestricted;
-
 fn publish(world: &mut World, host: Option<&str>) -> Result<String> {
     let console = host.map(|host| Console {
         host: host.to_owned(),
