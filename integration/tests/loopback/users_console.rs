@@ -42,7 +42,8 @@ impl Published {
         Ok(this)
     }
 
-    /// The status follows the body. `rest` is a path, and more of the command.
+    /// Returns a command that prints the body and then the status. `rest` is a path and further
+    /// arguments.
     fn curl(&self, jar: &str, rest: &str) -> String {
         format!(
             "curl -sS -m20 --noproxy '*' --cacert ca.pem --connect-to ::{}: -b {jar}.jar \
@@ -66,7 +67,7 @@ impl Published {
         self.site.ok(&self.curl(jar, &rest))
     }
 
-    /// Returns the form that has spent the link, and the answer to it.
+    /// Logs in with a new link. Returns the submitted form and the response.
     fn log_in(&self, user: &str) -> Result<(String, String)> {
         let link = self.site.ok(&format!("root user link {user}"))?;
         let path = link.trim().strip_prefix(URL).context("another address")?;
@@ -126,7 +127,7 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
         "belongs to the web console",
     )?;
 
-    // A copy of the cookie is worth nothing after the logout.
+    // A copy of the cookie is invalid after the logout.
     site.ok("cp boss.jar copy.jar")?;
     has(console.post("boss", "/logout", "")?, "logged out");
     has(console.get("copy", "/")?, "not logged in");

@@ -44,7 +44,7 @@ impl Builds {
     }
 }
 
-/// Builds what is due, and pushes it when all builds have succeeded.
+/// Builds the required images, and pushes them once all builds have succeeded.
 pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Result<()> {
     let due = due(Some(client), stack, builds).await?;
     for (service, build) in &due {
@@ -57,7 +57,7 @@ pub(super) async fn run(client: &Client, stack: &Stack, builds: Builds) -> Resul
     Ok(())
 }
 
-/// Says what would be built. No registry is asked about those images afterwards.
+/// Prints the images that would be built, and turns off registry lookups for them.
 pub(super) async fn preview(
     client: Option<&Client>,
     stack: &mut Stack,
@@ -129,7 +129,7 @@ async fn is_available(
     if !has_image || service.pull == Some(Pull::Never) {
         return Ok(false);
     }
-    // A registry that is down must not replace the image that it gave with a local build.
+    // A registry outage must not cause a local build to replace the registry's image.
     let deployed = deploy::services(client, Some(&stack.name)).await?;
     let deployed = deployed.into_iter().find(|s| s.name() == service.name);
     if let Some(mut task) = deployed.and_then(|deployed| deployed.spec?.task)

@@ -19,13 +19,13 @@ use crate::client::{Client, call, lost};
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
 
-/// Most bytes in one message.
+/// Maximum size of one chunk.
 const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Chunks that are read ahead.
 const CHUNKS_MAX: usize = 4;
 
-/// How often a push begins when the leader changes. Each attempt skips what has arrived.
+/// Maximum number of attempts across leader changes. Each skips the blobs that have arrived.
 const ATTEMPTS_MAX: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -97,7 +97,7 @@ fn unusable(source: &str, why: impl Display) -> CliError {
     CliError::Failed(format!("cannot read {source}: {why}"))
 }
 
-/// A file without a name for a whole archive. `/tmp` is often in memory.
+/// Creates an anonymous temporary file for an archive. It avoids `/tmp`, which is often in memory.
 fn spool() -> io::Result<File> {
     match std::env::var_os("TMPDIR") {
         Some(_) => tempfile::tempfile(),
@@ -105,7 +105,7 @@ fn spool() -> io::Result<File> {
     }
 }
 
-/// An archive as an uncompressed file in which one can seek.
+/// Opens an archive as an uncompressed, seekable file.
 fn open(path: &Path) -> io::Result<File> {
     let data: Box<dyn BufRead> = if path == Path::new("-") {
         Box::new(io::stdin().lock())
@@ -173,7 +173,7 @@ async fn push(client: &Client, archive: &mut Archive<File>, manifest: &Manifest)
     Box::pin(attempt(client, archive, manifest)).await
 }
 
-/// Uploads and the commit have no deadline: they take as long as the image is large.
+/// Tries one push. Uploads and the commit have no timeout, since their time depends on the size.
 async fn attempt(
     client: &Client,
     archive: &mut Archive<File>,

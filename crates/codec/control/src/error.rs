@@ -1,4 +1,4 @@
-//! Why a control call was refused. How a gRPC client sees it is the business of who serves it.
+//! The errors of the control API. The server maps them to gRPC status codes.
 
 use store::{ApplyError, Dropped, Kind};
 use validate::Invalid;
@@ -19,9 +19,9 @@ pub enum ControlError {
     /// There is no such object.
     #[error("{kind} {id} not found")]
     NotFound {
-        /// Kind.
+        /// The kind of the object.
         kind: Kind,
-        /// As the caller named it.
+        /// The ID or name that the caller gave.
         id: String,
     },
     /// The present state forbids it.
@@ -30,34 +30,34 @@ pub enum ControlError {
     /// Tasks that are ending still use the object.
     #[error("{0}")]
     StillInUse(String),
-    /// The update would change what never changes.
+    /// The update would change an immutable field.
     #[error("{0}")]
     Immutable(String),
     /// The caller may not do this to this object.
     #[error("{0}")]
     Forbidden(String),
-    /// Not offered.
+    /// The operation is not supported.
     #[error("{0}")]
     Unsupported(String),
-    /// There is one already, and there can be only one.
+    /// The object already exists.
     #[error("{0}")]
     Exists(String),
-    /// The answer does not fit into a message.
+    /// The response does not fit into one message.
     #[error("{0}")]
     TooLarge(String),
     /// Something outside the cluster failed; the same call may succeed later.
     #[error("{0}")]
     Unavailable(String),
-    /// The tables refused the change.
+    /// The cluster state rejected the change.
     #[error(transparent)]
     Store(#[from] Dropped),
-    /// This manager cannot say what the newest state is.
+    /// This manager cannot confirm that its state is current.
     #[error("reading the newest state: {0}")]
     Read(String),
 }
 
 impl ControlError {
-    /// The error that an object of `kind` named `id` does not exist.
+    /// Returns the error for a missing object.
     pub fn not_found(kind: Kind, id: impl ToString) -> Self {
         Self::NotFound {
             kind,

@@ -1,9 +1,9 @@
-//! Tables for the tests of this crate. Never used by production code.
+//! Test fixtures for this crate.
 
 use store::{Action, Object, State, Transaction};
 use types::Timestamp;
 
-/// Tables that hold these objects, which were all made at once.
+/// Returns a cluster state in which one transaction created these objects.
 pub(crate) fn tables(at: Timestamp, objects: impl IntoIterator<Item = Object>) -> State {
     let mut state = State::default();
     let made = Transaction {

@@ -127,7 +127,7 @@ fn header(auth: &Value) -> String {
 /// If the helper failed, or its answer is not JSON.
 pub fn helper_answer(output: &Output, registry: &str) -> Result<Option<String>, String> {
     if !output.status.success() {
-        // A locked key ring or an expired login must not pass for "nobody logged in".
+        // A locked key ring or an expired login is an error, unlike missing credentials.
         return match String::from_utf8_lossy(&output.stdout).trim() {
             said if said.contains("credentials not found") => Ok(None),
             said => Err(format!("{said} ({})", output.status)),

@@ -1,4 +1,4 @@
-//! The decision for one call.
+//! Authorizes and routes one call.
 
 use types::access::{Login, Role};
 use types::{ClusterId, NodeId, NodeRole};
@@ -8,28 +8,28 @@ use crate::table::{CallerKind, Row, Serve, row};
 /// A node as its verified certificate names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// Which node.
+    /// The node's ID.
     pub node_id: NodeId,
-    /// With which rights.
+    /// The role in the certificate.
     pub role: NodeRole,
-    /// Of which cluster.
+    /// The cluster in the certificate.
     pub cluster_id: ClusterId,
 }
 
 /// The other end of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peer {
-    /// Showed no certificate.
+    /// A peer without a certificate.
     Anonymous,
-    /// Showed a certificate that leads to a trusted root.
+    /// A node whose certificate chains to a trusted root.
     Node(Subject),
-    /// Came in through the local socket; carries this node's own identity.
+    /// A client of the local socket, which has this node's identity.
     LocalSocket(Subject),
-    /// Presented a token or a certificate on the port for users.
+    /// A user who presented a token or a certificate.
     User(Login),
 }
 
-/// Whom the peer says it calls for.
+/// The original caller of a forwarded call, according to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forwarded {
     /// A caller that showed no certificate.
@@ -47,17 +47,17 @@ pub struct Call<'a> {
     pub method: &'a str,
     /// The other end of the connection.
     pub peer: Peer,
-    /// Identity passed along, if any. Looked at only if the peer is a manager.
+    /// The forwarded identity. It is ignored unless the peer is a manager.
     pub forwarded: Option<Forwarded>,
-    /// How often the call was passed on already. Looked at only if the peer is a manager.
+    /// How often the call has been forwarded. It is ignored unless the peer is a manager.
     pub hops: usize,
 }
 
-/// What the tables say of a node. A certificate says what the node was when it was signed.
+/// A node's membership in the cluster state, which may have changed since its certificate was
+/// signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Nothing: it was never here, or it is newer than these tables. Those are behind, or came from
-    /// a backup.
+    /// The node never joined, or this state is behind or was restored from an older backup.
     Unknown,
     /// It was removed; its certificates no longer count.
     Removed,
@@ -70,7 +70,7 @@ pub trait ClusterFacts {
     /// The cluster that callers must belong to.
     fn cluster_id(&self) -> ClusterId;
 
-    /// What this manager's tables say of a node.
+    /// Returns a node's membership in this manager's cluster state.
     fn standing(&self, node_id: NodeId) -> Standing;
 
     /// Whether this manager is the leader.
@@ -85,11 +85,11 @@ pub trait ClusterFacts {
 /// On whose behalf a call is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// How it is known.
+    /// How the caller is authenticated.
     pub kind: CallerKind,
     /// Which node it is; `None` without a certificate. On the local socket: this node.
     pub subject: Option<Subject>,
-    /// The manager that passed the call on.
+    /// The manager that forwarded the call.
     pub forwarded_by: Option<NodeId>,
 }
 
@@ -100,17 +100,17 @@ pub enum Route {
     Here,
     /// By the leader, which is another manager.
     Leader,
-    /// By the called manager, once it leads. The manager that passed the call on has learned of
-    /// this one's election before it serves; a call is passed on only once.
+    /// By the called manager, once it is the leader. The forwarding manager learned of the election
+    /// first, and a call is forwarded only once.
     HereOnceLeading,
 }
 
 /// An allowed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// On whose behalf.
+    /// The authenticated caller.
     pub caller: Caller,
-    /// Where.
+    /// Where the call is served.
     pub route: Route,
     /// The row that allowed it.
     pub row: &'static Row,
@@ -119,54 +119,54 @@ pub struct Decision {
 /// Why a call is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// No row.
+    /// The policy table has no row for the method.
     #[error("method {method} is not offered by this manager")]
     UnknownMethod {
         /// Path of the method.
         method: String,
     },
-    /// Another organisation in the certificate.
+    /// The certificate belongs to a different cluster.
     #[error("node {node_id} belongs to cluster {theirs}, this is cluster {ours}")]
     OtherCluster {
-        /// Who.
+        /// The calling node.
         node_id: NodeId,
         /// Cluster in its certificate.
         theirs: ClusterId,
         /// This cluster.
         ours: ClusterId,
     },
-    /// On the list of removed nodes.
+    /// The node was removed.
     #[error("node {node_id} was removed from the cluster; it has to join again with a token")]
     Removed {
-        /// Who.
+        /// The calling node.
         node_id: NodeId,
     },
-    /// Never removed, and yet not in the tables. It keeps what it runs: this manager may have been
-    /// deposed without knowing it.
+    /// The node is neither in the cluster state nor removed. It keeps its tasks, because this
+    /// manager may have lost the leadership without knowing it.
     #[error(
         "node {node_id} is newer than the cluster state of this manager; try again, and if it \
          stays so, the cluster was restored from a backup: let it in with `swarmctl node admit \
          {node_id}`"
     )]
     Stranger {
-        /// Who.
+        /// The calling node.
         node_id: NodeId,
     },
-    /// Its certificate still says manager.
+    /// The node was demoted, although its certificate still names it a manager.
     #[error(
         "node {node_id} is not a manager any more and may not call {method}; use a manager, or \
          wait until the node has renewed its certificate"
     )]
     Demoted {
-        /// Who.
+        /// The calling node.
         node_id: NodeId,
         /// Path of the method.
         method: &'static str,
     },
-    /// The manager that passed the call on is none any more.
+    /// The node that forwarded the call is no longer a manager.
     #[error("node {node_id} passed the call on and is not a manager any more; call another one")]
     Messenger {
-        /// Who.
+        /// The forwarding node.
         node_id: NodeId,
     },
     /// No certificate where one is needed.
@@ -178,21 +178,21 @@ pub enum Denied {
     /// The credential belongs to no user.
     #[error("the token or certificate is not valid: it has expired, or it or its user was removed")]
     UnknownUser,
-    /// The row says no.
+    /// The method does not allow this kind of caller.
     #[error("{kind} may not call {method}")]
     Role {
-        /// How the caller is known.
+        /// How the caller is authenticated.
         kind: CallerKind,
         /// Path of the method.
         method: &'static str,
     },
-    /// An identity was passed along for a method that is never passed on.
+    /// The call has a forwarded identity, but the method is never forwarded.
     #[error("method {method} is answered by the called manager and cannot be forwarded to another")]
     NotForwardable {
         /// Path of the method.
         method: &'static str,
     },
-    /// Passed on once already.
+    /// The call has already been forwarded once.
     #[error(
         "this manager is not the leader, and the call was forwarded once already; leadership is \
          changing, try again"
@@ -205,11 +205,11 @@ pub enum Denied {
 pub enum DeniedKind {
     /// The caller has to show a certificate.
     Unauthenticated,
-    /// The caller is known and may not.
+    /// The caller is authenticated, but not authorized.
     PermissionDenied,
     /// There is no such method.
     Unimplemented,
-    /// The same call may succeed in a moment.
+    /// The same call may succeed later.
     Unavailable,
 }
 
@@ -222,7 +222,7 @@ impl Denied {
         match self {
             Self::UnknownMethod { .. } => DeniedKind::Unimplemented,
             Self::NoCertificate { .. } | Self::UnknownUser => DeniedKind::Unauthenticated,
-            // Whoever called it is not to blame, and finds another.
+            // The caller is not at fault, and should try a different manager.
             Self::Loop | Self::Messenger { .. } | Self::Stranger { .. } => DeniedKind::Unavailable,
             Self::OtherCluster { .. }
             | Self::Removed { .. }
@@ -259,7 +259,7 @@ impl Peer {
         }
     }
 
-    /// Whether this peer's word about other callers counts.
+    /// Returns whether this peer is trusted to forward identities.
     #[must_use]
     pub fn may_forward(&self) -> bool {
         matches!(
@@ -274,8 +274,8 @@ impl Peer {
 
 /// Decides one call: who it is from, whether it is allowed, where it is answered.
 ///
-/// Ask again when the standing of a node has changed: a call that is still being answered may not
-/// be allowed any more.
+/// Call it again for open calls when a node's membership changes, since they may no longer be
+/// allowed.
 ///
 /// # Errors
 /// [`Denied`] with one sentence for the caller.
@@ -302,7 +302,7 @@ fn route(call: &Call<'_>, row: &Row, facts: &dyn ClusterFacts) -> Route {
     }
 }
 
-/// A certificate that says more than the tables is the reason, if there is one.
+/// Returns the most specific reason why a row denies a caller.
 fn refusal(caller: &Caller, row: &'static Row) -> Denied {
     let method = row.method;
     match (caller.kind, caller.subject) {
@@ -368,7 +368,7 @@ fn user(login: Login, facts: &dyn ClusterFacts) -> Result<CallerKind, Denied> {
     Ok(CallerKind::User(role))
 }
 
-/// A manager whose word about another caller counts.
+/// Checks that the forwarding node is still a manager.
 fn check_messenger(
     messenger: &Subject,
     route: Route,
@@ -383,8 +383,8 @@ fn check_messenger(
     }
 }
 
-/// What a node with a certificate is to the manager that answers. One that only passes the call on
-/// leaves that to the leader: its own tables may be behind.
+/// Returns the effective role of a node. A manager that only forwards the call leaves this to the
+/// leader, since its own state may be behind.
 fn kind_of(
     subject: &Subject,
     row: &Row,
@@ -399,8 +399,8 @@ fn kind_of(
     };
     match (facts.standing(node_id), route, row.serve) {
         (Standing::Removed, _, _) => Err(Denied::Removed { node_id }),
-        // Whoever leads has applied everything: a node it does not know is none. Nor was it
-        // removed: such a node is on the list for as long as its certificate lasts.
+        // The leader has applied everything, so this node is not a member. It was not removed
+        // either, because a removed node stays listed until its certificate expires.
         (Standing::Unknown, Route::Here, Serve::Leader | Serve::Read) => {
             Err(Denied::Stranger { node_id })
         }

@@ -1,14 +1,12 @@
-//! Who may call what: one row per RPC, and one function that decides.
+//! The authorization policy: a table with one row per RPC, and the function that applies it.
 //!
-//! A caller is known by the certificate of its connection, or by the local socket it came in
-//! through. A follower passes calls that only the leader answers on to it, together with the
-//! caller's identity; that identity is then held to the same row and the same standing in the
-//! tables as if the caller had come directly. A certificate never gives more than the tables do
-//! now: a demoted manager is a worker, whatever its certificate says.
+//! A caller is identified by the certificate of its connection, a user's credential, or the local
+//! socket. A follower forwards calls to the leader with the caller's identity, and the leader
+//! authorizes them like direct calls. The cluster state overrides a certificate: a demoted manager
+//! is a worker, whatever its certificate says.
 //!
-//! Nothing here reads certificates, metadata or stores: the facts come in, the decision goes out.
-//! An RPC without a row is refused. What a service checks beyond the row (a node reports only its
-//! own tasks) is the service's.
+//! This crate does no I/O. An RPC without a row is denied. Finer checks, such as that a node
+//! reports only its own tasks, are left to each service.
 
 mod console;
 mod decide;

@@ -1,4 +1,4 @@
-//! The table: RPC × kind of caller, and where the RPC is answered.
+//! The policy table: who may call each RPC, and which manager serves it.
 //!
 //! `policy-table.txt` in this crate is this table rendered; a test keeps the two equal.
 
@@ -6,7 +6,7 @@ use std::fmt;
 
 use types::access::Role;
 
-/// How a caller is known.
+/// How a caller is authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallerKind {
     /// No certificate: a node that is about to join.
@@ -24,16 +24,15 @@ pub enum CallerKind {
 /// Which manager answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serve {
-    /// The one that was called, from its own copy of the state. Never passed on.
+    /// The called manager, from its own copy of the state. The call is never forwarded.
     Local,
-    /// The one that was called, and it checks itself whether the caller is still a member of the
-    /// replicated log: that list is newer than the role in the tables, and a member that was taken
-    /// out has to be told so.
+    /// The called manager, which checks raft membership itself. That list is newer than the role in
+    /// the cluster state, and a removed member must be notified.
     Member,
-    /// The leader; others pass the call on to it.
+    /// The leader. Followers forward the call.
     Leader,
-    /// The leader, and the call changes nothing: if the leader falls silent, the manager that
-    /// passed it on asks the next one.
+    /// The leader, for a read-only call. If the leader fails, the follower retries with the next
+    /// one.
     Read,
 }
 
@@ -153,7 +152,7 @@ pub const TABLE: &[Row] = rows! {
         MANAGERS Member: Messages Snapshot SnapshotStatus Identify;
     }
     "swarm.v1.Cluster" {
-        // Answered without a leader: it is asked for when there is none.
+        // Served without a leader, because it is needed to diagnose quorum loss.
         VIEWERS Local: Status;
         // It holds the root's key and all secrets, as the disk of every manager does.
         OPERATORS Read: Backup;
@@ -188,9 +187,9 @@ pub const TABLE: &[Row] = rows! {
     }
     "swarm.v1.Networks" {
         MEMBERS Leader: Watch;
-        // A node confirms only for itself, and the answer to the other says nothing of the task.
+        // A node confirms only for itself, and `AwaitDrain` reveals nothing about the task.
         MEMBERS Leader: Confirm AwaitDrain;
-        // The service itself keeps a node to attachable networks and its own containers.
+        // The service restricts a node to attachable networks and its own containers.
         MEMBERS Leader: Find Attach Detach;
         // A node reports only its own key: the service takes the node from the certificate.
         MEMBERS Leader: ReportDataPath;
@@ -208,7 +207,7 @@ pub const TABLE: &[Row] = rows! {
         DEPLOYERS Leader: Prepare Upload Commit Remove;
         OPERATORS Leader: Prune SetPolicy;
         VIEWERS Read: List Find;
-        // The service itself keeps a worker to the images of its own tasks.
+        // The service restricts a worker to the images of its own tasks.
         MEMBERS Local: Describe Read;
         MANAGERS Local: Replicate Holdings;
         MANAGERS Read: Unused;
@@ -345,7 +344,7 @@ impl Row {
         !self.serve.is_by_leader() && self.least_role() > Some(Role::Viewer)
     }
 
-    /// Whether a manager may pass such a call on with another caller's identity.
+    /// Returns whether a manager may forward this call with the original caller's identity.
     #[must_use]
     pub fn accepts_forwarded(&self) -> bool {
         self.serve.is_by_leader()

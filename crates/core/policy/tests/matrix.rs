@@ -1,5 +1,5 @@
-//! The whole matrix: every RPC × every kind of caller, direct and passed on, recorded as a table,
-//! and compared with the RPCs that `proto/` declares.
+//! Checks every RPC with every kind of caller, both direct and forwarded, against the recorded
+//! table and the RPCs that `proto/` declares.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -373,7 +373,7 @@ fn a_demoted_manager_is_a_worker_whatever_its_certificate_says() {
     for row in TABLE.iter().filter(|row| row.serve != Serve::Member) {
         for facts in [LEADER, FOLLOWER] {
             if row.serve.is_by_leader() && !facts.leader {
-                // Left to the leader: this manager's own tables may be behind.
+                // The leader decides, since this manager's state may be behind.
                 assert!(direct(row.method, Peer::Node(demoted()), facts).is_ok());
                 continue;
             }
@@ -395,7 +395,7 @@ fn a_demoted_manager_is_a_worker_whatever_its_certificate_says() {
 #[test]
 fn members_of_the_log_are_checked_by_the_log_not_by_their_role() {
     for row in TABLE.iter().filter(|row| row.serve == Serve::Member) {
-        // It may have been taken out of the log and must be told so.
+        // A removed raft member must be able to learn of its removal.
         assert!(direct(row.method, Peer::Node(demoted()), FOLLOWER).is_ok());
         assert!(direct(row.method, Peer::Node(worker()), FOLLOWER).is_err());
     }
@@ -422,7 +422,7 @@ fn the_leader_knows_every_node_and_other_managers_may_be_behind() {
 
 #[test]
 fn only_a_node_that_was_removed_is_told_so() {
-    // Agents end their tasks when they hear it, and know it by this code and these words.
+    // Agents recognize this error by its code and text, and then stop their tasks.
     let method = "/docker.swarmkit.v1.Dispatcher/Session";
     for (node, removed) in [(REMOVED, true), (UNKNOWN, false)] {
         let caller = subject(node, NodeRole::Worker);
@@ -472,7 +472,7 @@ fn a_call_is_passed_on_at_most_once() {
             forwarded: None,
             hops: 1,
         };
-        // It may have been elected and not serve yet; it is never asked to pass the call on.
+        // It may have been elected without serving yet, and must not forward the call again.
         let waits = decide(&call, &FOLLOWER).map(|decision| decision.route);
         let expected = row
             .allows(CallerKind::Manager)
@@ -485,7 +485,7 @@ fn a_call_is_passed_on_at_most_once() {
 
 #[test]
 fn what_the_local_socket_may_do_elsewhere_the_node_itself_may_do() {
-    // A follower passes local calls on as its own; the leader sees a manager.
+    // A follower forwards local calls as its own, so the leader sees a manager.
     for row in TABLE.iter().filter(|row| row.serve.is_by_leader()) {
         assert!(!row.allows(CallerKind::LocalSocket) || row.allows(CallerKind::Manager));
     }

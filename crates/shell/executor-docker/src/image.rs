@@ -1,4 +1,4 @@
-//! Getting images onto the node.
+//! Pulls images, and resolves tags to digests.
 
 mod origin;
 
@@ -21,8 +21,7 @@ use types::node::{Platform, UNKNOWN_TAG};
 use crate::engine::{Engine, is_not_found, words};
 use crate::pulled::PulledImages;
 
-/// How long a registry is waited for by somebody who is about to create a service, and can do
-/// without.
+/// Timeout for resolving a tag. A user is waiting, and can create the service without a digest.
 const RESOLVE_MAX: Duration = Duration::from_secs(8);
 
 /// How long a pull may make no progress before it is canceled.
@@ -47,8 +46,8 @@ const DIGEST_TAKEN: &str = "cannot overwrite digest";
 /// When images are pulled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Only what is not on the node. A tag that moved in the registry is not seen; services that
-    /// need that name a digest.
+    /// Pulls only images that the node lacks. A tag that moves in the registry is not noticed, so
+    /// services that need that must name a digest.
     #[default]
     Missing,
     /// Always asks the registry first, except for digests that are on the node. When the registry
@@ -69,14 +68,14 @@ pub(crate) struct Images {
     pulled: Arc<PulledImages>,
 }
 
-/// Held while an image is pulled; tells those who waited for it how the last pull went.
+/// A lock that is held during a pull. It keeps the last result for the tasks that waited.
 type Turn = tokio::sync::Mutex<Option<Pulled>>;
 
 /// A pull that has ended.
 #[derive(Debug)]
 struct Pulled {
     at: Instant,
-    /// Another login may be answered otherwise.
+    /// The result applies only to pulls with the same login.
     login: Option<PullOptions>,
     result: Result<(), ExecError>,
 }
@@ -94,7 +93,7 @@ impl Images {
 
     /// Notes the architecture of the engine's machine, as its kernel names it.
     pub(crate) fn runs_on(&self, machine: &str) {
-        // Of other machines the kernel's name does not tell that of their images.
+        // For other architectures, the kernel's name does not determine the name in images.
         let name = types::node::normal_arch(machine);
         if ["amd64", "arm64", "ppc64le", "riscv64", "s390x"].contains(&name.as_str()) {
             self.architecture.get_or_init(|| name);
@@ -114,9 +113,9 @@ impl Images {
         found.is_some_and(|theirs| !theirs.is_empty() && !is_native(&theirs))
     }
 
-    /// Pulls before the container is created, where the policy says so or the image on the node is
-    /// for another architecture. A failure is not fatal here, since the node may emulate that one:
-    /// it is returned as words for the case that the image is not on the node either.
+    /// Pulls before the container is created, if the policy requires it or the local image is for a
+    /// different architecture. A failure is not fatal, since the node may emulate that
+    /// architecture. The returned message is reported if the image turns out to be missing.
     pub(crate) async fn refresh(
         &self,
         engine: &Engine,
@@ -153,7 +152,7 @@ impl Images {
             %error,
             "using what is on the node, pull failed"
         );
-        // One that broke off is made again if the image is not there.
+        // After a temporary failure, the pull is retried if the image is missing.
         (!error.is_temporary()).then(|| error.to_string())
     }
 
@@ -189,9 +188,9 @@ impl Images {
         })
     }
 
-    /// Pulls, or takes the outcome of a pull that ended while this one waited for its turn: a
-    /// registry that does not answer would otherwise hold up one task after the other. That pull
-    /// may have begun a little earlier, and have missed a tag that moved since.
+    /// Pulls an image, or reuses the result of a pull that ended while this one waited for the
+    /// lock. Otherwise an unresponsive registry would delay each task in turn. The reused pull may
+    /// have started slightly earlier, and missed a tag that has moved since.
     async fn pull_once(
         &self,
         engine: &Engine,
@@ -245,7 +244,7 @@ pub(crate) fn asked_platform(spec: &ContainerSpec) -> String {
         .unwrap_or_default()
 }
 
-/// What makes pulls of one image differ, so that they cannot share a result.
+/// Returns the options that must be equal for two pulls of an image to share a result.
 fn pull_terms(spec: &ContainerSpec) -> (String, bool) {
     (
         asked_platform(spec),
@@ -253,7 +252,7 @@ fn pull_terms(spec: &ContainerSpec) -> (String, bool) {
     )
 }
 
-/// The verdict on an image that is neither here nor to be had.
+/// Returns the error for an image that is missing and cannot be pulled.
 pub(crate) fn not_here(image: &str, error: &str) -> ExecError {
     ExecError::rejected(format!(
         "image {image:?} is not on this node and could not be pulled: {error}"
@@ -410,12 +409,13 @@ async fn resolve(
     }))
 }
 
-/// A platform that an image was built for. Lists also hold what is no image, such as attestations,
-/// for the platform `unknown`.
+/// Converts a platform of an image index. Entries for the platform `unknown`, such as attestations,
+/// are skipped.
 fn platform(found: OciPlatform) -> Option<Platform> {
     let os = found.os.unwrap_or_default();
     let architecture = found.architecture.unwrap_or_default();
-    // Nodes say which ARM they are, images say so elsewhere (swarmkit 2294): any will do.
+    // Nodes include the ARM variant in the architecture and images do not, so accept any (SwarmKit
+    // issue 2294).
     let is_arm = architecture.eq_ignore_ascii_case("arm");
     (os != "unknown").then(|| Platform {
         architecture: if is_arm { String::new() } else { architecture },

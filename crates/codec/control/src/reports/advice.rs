@@ -1,5 +1,4 @@
-//! What can be done about a task that waits or has failed, in sentences with the command to type.
-//! Changes nothing.
+//! Hints for a task that is pending or has failed, each with the command to run.
 
 use allocator::Missing;
 use run_options::{GPU_KIND, RunOptions};
@@ -10,10 +9,9 @@ use types::{Availability, Node, NodeId, NodeState, SlotKey, Task, TaskReason, Ta
 
 use crate::reports::explain::amount;
 
-/// How a machine joins.
 const JOIN: &str = "join another machine (`swarmctl join-token worker` shows how)";
 
-/// What can be done about a task, as the scheduler sees it.
+/// Returns hints for a task, based on the scheduler's explanation.
 pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
     if task.status.state == TaskState::New
         && let Some(unmet) = allocator::unmet(view, &task.service_spec)
@@ -31,7 +29,7 @@ pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
     }
     let short = seen.exhausted.iter().map(shortage);
     let nearest = seen.nearest.as_ref();
-    // Of the room that is coming a task need not know how to do without.
+    // A task that waits for preempted tasks to stop needs no workaround.
     let nearest = nearest.filter(|_| seen.coming.is_empty());
     let rule = match nearest {
         Some(nearest) => on_rule(task, seen, nearest),
@@ -45,7 +43,7 @@ pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
         .collect()
 }
 
-/// What can be done about the way a task has ended, or the one before it while it does not run.
+/// Returns a hint about how a task ended or, if it has not started, how its predecessor did.
 pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
     let ended = match task.status.state {
         TaskState::Running => return None,
@@ -73,8 +71,8 @@ pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
     })
 }
 
-/// Where constraints hold only on nodes that are down or take no tasks, those nodes are the remedy.
-/// People pin a task to where its data is: without the constraint it would start with none.
+/// Suggests bringing a node back if only unavailable nodes satisfy the constraints. Constraints
+/// often pin a task to its data, so removing them would start it without that data.
 fn on_absence(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
     let nodes = view.nodes().iter();
@@ -99,7 +97,8 @@ pub(crate) fn activate(host: &str) -> String {
     format!("`swarmctl node update --availability active {host}` lets {host} take tasks again")
 }
 
-/// A node in a command that people paste. Nodes choose their host names, shell syntax included.
+/// Returns a node's name for a suggested command, or its ID if the name is not safe in a shell.
+/// Nodes choose their own host names.
 pub(crate) fn node_word(hostname: &str, id: NodeId) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
@@ -157,12 +156,12 @@ fn displacing(view: &State, seen: &Explanation) -> Option<String> {
     })
 }
 
-/// What makes the node that comes closest fit, or the task fit there.
+/// Returns how to get the task past the filter that rejects the closest node.
 fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String> {
     let host = node_word(&nearest.example.hostname, nearest.example.node);
     let service = task.service_annotations().name.as_str();
     let update = |flags: &str| format!("`swarmctl service update {flags} {service}`");
-    // A task that was made for its node gains nothing by others.
+    // More nodes do not help a task that was created for one node.
     let join = |or: &str| match seen.node {
         Some(_) => String::new(),
         None => format!("{JOIN}{or}"),
@@ -226,7 +225,7 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
     })
 }
 
-/// The flag that changes what is short.
+/// Returns the flag that changes the reservation of the exhausted resource.
 fn reserve_flag(task: &Task, seen: &Explanation) -> String {
     let options = RunOptions::of(task.spec()).ok().flatten();
     let has_gpus = options.is_some_and(|options| options.gpus.is_some());
@@ -239,7 +238,7 @@ fn reserve_flag(task: &Task, seen: &Explanation) -> String {
     }
 }
 
-/// A text as a shell takes it for one word.
+/// Quotes a text as one shell word.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -1,4 +1,4 @@
-//! What has happened to tasks since a manager started, for its metrics.
+//! Task counters since the start of a manager, for its metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,20 +9,21 @@ use types::TaskState;
 /// Upper bounds of the time that a task takes to start, in seconds.
 const START_BOUNDS: [u64; 8] = [1, 2, 5, 10, 30, 60, 120, 600];
 
-/// Counts that only grow.
+/// Monotonic counters of task starts and failures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Failed tasks of each service that exists.
     pub failures: BTreeMap<String, u64>,
     /// Tasks that have started.
     pub starts: u64,
-    /// How long they took in all.
+    /// The sum of their start times.
     pub start_time: Duration,
     within: [u64; START_BOUNDS.len()],
 }
 
 impl Counters {
-    /// Gives every service a count, so that its first failure is an increase, and forgets the rest.
+    /// Gives every service a counter, so that its first failure is an increase, and drops the
+    /// counters of removed services.
     pub fn follow_services(&mut self, state: &State) {
         let names = state.services().iter().map(|s| &s.spec.annotations.name);
         let counted =

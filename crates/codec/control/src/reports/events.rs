@@ -1,6 +1,6 @@
 //! The latest events of a cluster.
 //!
-//! An event describes one change of one commit, and its ID is the place of that change. So every
+//! An event describes one change of one commit, and its ID is the position of that change. So every
 //! manager has the same IDs without storing anything, and a reader can resume on any of them.
 
 mod describe;
@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 use store::{Commit, State};
 use wire::swarm::v1 as pb;
 
-/// Events of tasks that are kept.
+/// Maximum number of task events.
 const TASK_EVENTS_MAX: usize = 10_000;
 
-/// Other events that are kept. They have their own room, so a crash loop cannot push them out.
+/// Maximum number of other events. They have their own buffer, so a crash loop cannot evict them.
 const OTHER_EVENTS_MAX: usize = 2_000;
 
 const MESSAGE_CHARS_MAX: usize = 500;

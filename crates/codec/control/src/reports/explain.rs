@@ -1,4 +1,4 @@
-//! Why a task is where it is, as `swarmctl task explain` shows it. A pure function of the tables.
+//! Explains the state and placement of a task, for `swarmctl task explain`.
 
 use calendar::LeftOut;
 use scheduler::explain as look;
@@ -8,7 +8,7 @@ use wire::{api, swarm::v1 as pb};
 
 use crate::reports::{advice, network_advice, plan, progress};
 
-/// Earlier tasks of the slot that are listed.
+/// Maximum number of earlier tasks of the slot in a response.
 const HISTORY_MAX: usize = 5;
 
 /// Explains a task.
@@ -67,7 +67,7 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
     reply
 }
 
-/// What the schedule of a job left out because this run goes on.
+/// Describes the scheduled runs of a job that were skipped because this run is still active.
 fn left_out(state: &State, task: &Task) -> Option<String> {
     let service = state.services().get(task.service_id?)?;
     let job = service.job_status?;
@@ -183,7 +183,7 @@ fn history(state: &State, task: &Task) -> Vec<pb::PastTask> {
     past.iter().take(HISTORY_MAX).map(shown).collect()
 }
 
-/// An amount of a resource as people write it: `0.5 CPUs`, `512MiB`, `3 gpu`.
+/// Formats an amount of a resource: `0.5 CPUs`, `512MiB`, `3 gpu`.
 pub(crate) fn amount(resource: &str, amount: i64) -> String {
     match resource {
         "cpu" => format!("{} CPUs", amount as f64 / 1e9),
@@ -192,7 +192,7 @@ pub(crate) fn amount(resource: &str, amount: i64) -> String {
     }
 }
 
-/// In the largest binary unit that leaves a number of one at least, with two digits at most.
+/// Formats bytes in the largest binary unit that fits, with up to two decimals.
 fn memory(bytes: i64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
@@ -240,7 +240,7 @@ fn score(ranked: look::Ranked, strategy: Strategy) -> pb::NodeScore {
     }
 }
 
-/// What ranks a node beside the counts of tasks, in words.
+/// Describes what ranks a node, apart from its task counts.
 fn ranks(ranked: &look::Ranked, strategy: Strategy) -> String {
     let branches = ranked.branches.iter();
     let mut parts: Vec<String> = branches

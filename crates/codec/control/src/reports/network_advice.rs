@@ -1,14 +1,15 @@
-//! What keeps a task from its networks or its published ports, as `task explain` tells it.
+//! Hints about a task's networks and published ports, for `task explain`.
 
 use store::State;
 use types::node::PluginDescription;
 use types::service::PublishMode;
 use types::{Node, NodeState, Task, network_status};
 
-/// Nodes that are named.
+/// Maximum number of nodes that the hints name.
 const NODES_MAX: usize = 3;
 
-/// The trouble of the task's node; while it has none, of the nodes that cannot carry networks.
+/// Returns the network problems of the task's node or, if it is unassigned, of the nodes that do
+/// not support networks.
 pub(crate) fn on(view: &State, task: &Task) -> Vec<String> {
     let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let is_published = ports.any(|port| port.publish_mode == PublishMode::Ingress);

@@ -12,7 +12,7 @@ use wire::swarm::v1 as pb;
 
 use super::census::{Census, NodeTasks, ServiceTasks};
 
-/// Most tasks in an answer.
+/// Maximum number of tasks in a response.
 const TASKS_MAX: usize = 10_000;
 
 /// Answers `Overview.Get`.

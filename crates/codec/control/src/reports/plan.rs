@@ -1,8 +1,7 @@
-//! What creating or updating a service would do: a rehearsal on the present tables.
+//! The dry run of creating or updating a service.
 //!
-//! The change is drafted by the function that carries it out, so whatever that refuses is refused
-//! here in the same words; the scheduler then places the tasks on a copy. The draft is dropped:
-//! nothing is written, proposed or remembered.
+//! The same function drafts the real change, so a dry run fails with the same errors. The scheduler
+//! then places the tasks on a copy of the cluster state, and the draft is discarded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +15,20 @@ use wire::{api, swarm::v1 as pb};
 use crate::error::ControlError;
 use crate::rules::{crud, service};
 
-/// Nodes listed in one answer: more are for tools, which can count tasks themselves.
+/// Maximum number of nodes in a response.
 const NODES_MAX: usize = 200;
 
-/// Displaced tasks listed in one answer.
+/// Maximum number of preempted tasks in a response.
 const DISPLACED_MAX: usize = 50;
 
-/// A change to rehearse.
+/// The change that a dry run previews.
 #[derive(Debug)]
 pub enum Change {
-    /// A new service.
+    /// Creates a service.
     Create(ServiceSpec),
-    /// Another spec for a service.
+    /// Updates the service with this ID.
     Update(String, ServiceSpec),
-    /// The spec before, for a service.
+    /// Rolls back the service with this ID.
     Rollback(String),
 }
 
@@ -55,7 +54,7 @@ impl Change {
     }
 }
 
-/// Rehearses a change.
+/// Previews a change.
 ///
 /// # Errors
 /// If the change itself would be refused.
@@ -90,16 +89,16 @@ pub fn of(
 
 /// A change that was drafted.
 struct Drafted<'a> {
-    /// The service before.
+    /// The service before the change.
     old: Option<&'a Service>,
-    /// The spec after.
+    /// The spec after the change.
     new: Arc<ServiceSpec>,
-    /// Why it can never be carried out; the change itself would be refused then.
+    /// Why the nodes can never run the spec. The real change would be rejected for these reasons.
     impossible: Vec<String>,
 }
 
-/// Drafts a change. One that is refused because nodes can never carry it out is gone on with: a
-/// plan shows what is impossible beside all else.
+/// Drafts a change. A spec that the nodes can never run is not an error here, because the preview
+/// lists those reasons with its other results.
 fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, ControlError> {
     let mut draft = Draft::new(state, now);
     let (old, spec, rollback) = match change {
@@ -111,7 +110,7 @@ fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, C
         }
     };
     let drafted = match old {
-        // The id of a rehearsed service is never seen.
+        // The ID is discarded with the draft.
         None => service::create(
             &mut draft,
             spec.clone(),
@@ -145,7 +144,7 @@ fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, C
     }
 }
 
-/// Why the nodes can never carry a spec out, if nothing else is wrong with it.
+/// Returns why the nodes can never run a spec, if it is otherwise valid.
 fn only_impossible(
     state: &State,
     id: Option<ServiceId>,

@@ -1,4 +1,4 @@
-//! What is wrong with a cluster: one list for the console, the metrics and webhooks.
+//! The problems of a cluster: one list for the console, the metrics and webhooks.
 
 use std::time::Duration;
 
@@ -24,11 +24,11 @@ const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
 /// The managers as one of them sees them.
 #[derive(Debug, Clone, Default)]
 pub struct Managers {
-    /// The members of the log. `reachable` says whether this manager hears of each.
+    /// The raft members. `reachable` is from this manager's point of view.
     pub members: Vec<Member>,
     /// Whether a majority follows a leader.
     pub has_quorum: bool,
-    /// What they report of themselves.
+    /// The problems that managers report about themselves.
     pub problems: Vec<(NodeId, pb::ManagerProblem)>,
 }
 
@@ -41,7 +41,7 @@ impl Managers {
     }
 }
 
-/// What identifies a problem while its message changes.
+/// Returns the key that identifies a problem even if its message changes.
 pub fn key(problem: &Problem) -> String {
     format!(
         "{} {} {}",
@@ -177,8 +177,8 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
     all
 }
 
-/// Since when an update replaces tasks. The time in which a canary waits for a person does not
-/// count. When that ended is not stored, but it was a change of the service.
+/// Returns when an update began to replace tasks, not counting the time in which a canary waited
+/// for promotion. The time of the promotion is not stored, but it updated the service.
 fn working_since(service: &Service) -> Option<Timestamp> {
     let status = service.update_status.as_ref()?;
     match (status.state, status.canary) {

@@ -1,6 +1,4 @@
-//! How far a service has come, in one message: what the waiting command line shows.
-//!
-//! A pure function of the tables; it never waits and never guesses.
+//! The progress of a service, which the command line shows while it waits for convergence.
 
 mod tally;
 
@@ -19,11 +17,11 @@ use tally::{Sign, Slot, Tally};
 /// Rows sent when the client does not say how many it wants.
 const ROWS_DEFAULT: usize = 50;
 
-/// Follows a service through the changes of the tables.
+/// Tracks the progress of a service incrementally.
 #[derive(Debug)]
 pub struct Progress {
     id: ServiceId,
-    /// Its tasks, and the tables in which they were counted. `None` if all are to be counted anew.
+    /// The task counts, and the state that they are from. `None` if a full recount is needed.
     counted: Option<(Tally, Arc<State>)>,
     /// Slots that have changed since.
     changed: BTreeSet<SlotKey>,
@@ -31,7 +29,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Nothing is counted yet.
+    /// Creates a tracker. Its first message counts all tasks.
     pub fn new(id: ServiceId) -> Self {
         Self {
             id,
@@ -41,7 +39,7 @@ impl Progress {
         }
     }
 
-    /// Notes what is to be counted again.
+    /// Marks what a change invalidates.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) if diff.latest().service_id == Some(self.id) => {
@@ -50,7 +48,7 @@ impl Progress {
                 self.has_news = true;
             }
             Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
-            // Tasks are judged by them.
+            // Whether a task is up to date depends on its node.
             Change::Node(diff) => {
                 self.counted = None;
                 // A task that is kept on a node that is down does not change.
@@ -67,19 +65,21 @@ impl Progress {
         self.has_news
     }
 
-    /// Whether the next message takes a look at every task of the service.
+    /// Returns whether the next message recounts every task of the service.
     pub fn counts_anew(&self) -> bool {
         self.counted.is_none()
     }
 
-    /// Lets go of older tables where these, all of whose changes were observed, serve as well.
+    /// Releases the older state if no slot has changed. All changes up to `state` must have been
+    /// observed.
     pub fn keep_up(&mut self, state: &Arc<State>) {
         if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
             *counted = state.clone();
         }
     }
 
-    /// The progress of the service, or its removal, in tables all of whose changes were observed.
+    /// Returns the progress of the service, or reports its removal. All changes up to `state` must
+    /// have been observed.
     pub fn message(&mut self, state: &Arc<State>, rows_max: usize) -> pb::ServiceProgress {
         self.has_news = false;
         let Some(service) = state.services().get(self.id) else {
@@ -113,7 +113,7 @@ impl Progress {
 
 fn records<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc<Task>> {
     let mut records = orchestrator::records(state, service.id, key);
-    // All tasks of a global service have one number.
+    // All tasks of a global service have the same slot number.
     records.retain(|task| SlotKey::of(task) == key);
     records
 }
@@ -192,7 +192,7 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_
         (Phase::Paused, Some(update)) => update.message.clone(),
         (Phase::Failed, _) => rows.why_cut_short().unwrap_or_else(|| rows.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
-            // One that somebody asked for keeps the spec it came from; one that failed forgets it.
+            // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
             match service.previous_spec {
                 None => match update.message.split_once("; update rolled back ") {
                     Some((_, reason)) => format!("the update was rolled back {reason}"),
@@ -205,14 +205,14 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_
     }
 }
 
-/// What a tally means for its service.
+/// Interprets the task counts of a service.
 struct Rows<'a> {
     state: &'a State,
     service: &'a Arc<Service>,
     tally: &'a Tally,
     live: u64,
     desired: u64,
-    /// As in the tally, but none while the service has as many tasks as it wants.
+    /// As in the tally, but zero while the service has the desired number of tasks.
     finished: u64,
     given_up: u64,
 }
@@ -244,7 +244,7 @@ impl<'a> Rows<'a> {
             given_up,
         };
         if is_global {
-            // A node that does not answer at present may have had its task.
+            // A node that is unavailable now may already have run its task.
             rows.desired = rows.desired.max(rows.taken());
         }
         rows
@@ -254,7 +254,7 @@ impl<'a> Rows<'a> {
         let tally = self.tally;
         let scheduled = orchestrator::runs_only_when_due(service);
         if scheduled && self.live == 0 && tally.undecided == 0 && tally.failed == 0 {
-            // Nobody waits for the next time that it is due.
+            // Clients do not wait for the next scheduled run.
             return true;
         }
         match service.spec.mode {
@@ -270,15 +270,15 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// The restart policy has given up slots, and nothing is on its way in the others.
+    /// Returns whether some slots have used up their restarts and all others have settled.
     fn cannot_finish(&self, service: &Service) -> bool {
         let is_job = service.spec.mode.is_job();
         let settled = if is_job { 0 } else { self.tally.settled };
         self.live == settled && self.given_up > 0 && self.taken() == self.desired
     }
 
-    /// Why nothing more is tried although not all attempts are used up in every slot: the run of a
-    /// job has expired, or an update went on over failures that left old tasks running.
+    /// Returns why the service has stopped short although restarts remain: a job exceeded its
+    /// deadline, or an update continued past failures that left old tasks running.
     fn why_cut_short(&self) -> Option<String> {
         let left = &self.tally.left_behind;
         if let Some(failed) = left.values().next() {
@@ -291,7 +291,7 @@ impl<'a> Rows<'a> {
         reason.filter(|_| self.live == 0 && !(self.cannot_finish(self.service) && gave_up_before()))
     }
 
-    /// Slots that have a task, or had one that nothing follows.
+    /// Counts the slots that have a task, or whose last task will not be replaced.
     fn taken(&self) -> u64 {
         self.live + self.tally.completed + self.finished + self.given_up
     }
@@ -311,7 +311,7 @@ impl<'a> Rows<'a> {
         most.map(|(reason, _)| reason.clone()).unwrap_or_default()
     }
 
-    /// The tasks that a user wants to see first.
+    /// Returns the first rows, beginning with the tasks that are not running.
     fn first(&self, limit: usize) -> Vec<pb::TaskProgress> {
         let first = self.tally.live.iter().take(limit);
         let first = first.filter_map(|(_, _, id)| self.state.tasks().get(*id));
@@ -344,8 +344,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Whether a service with one task on every node puts one on this node, as far as its record says:
-/// it is ready, takes tasks and satisfies the constraints.
+/// Returns whether a node is eligible for a task of a global service.
 fn takes_global(node: &Node, service: &Service) -> bool {
     let placement = service.spec.task.placement.as_ref();
     node.status.state == NodeState::Ready
@@ -354,7 +353,7 @@ fn takes_global(node: &Node, service: &Service) -> bool {
         && placement.is_none_or(|p| scheduler::constraint::check_all(&p.constraints, node))
 }
 
-/// Why a task is not further, in words; empty when nothing is in its way.
+/// Returns what blocks a task, or an empty string.
 pub fn reason(task: &Task) -> String {
     if !task.status.err.is_empty() {
         return task.status.err.to_string();
@@ -393,7 +392,7 @@ mod tests {
         task
     }
 
-    /// A service of one slot with these tasks, one after the other.
+    /// Returns the progress of a service whose only slot has had these tasks.
     fn shown(tasks: &[(TaskState, TaskState, &str)]) -> pb::ServiceProgress {
         let tasks = tasks.iter();
         let tasks = tasks.map(|(state, desired, err)| task(*state, *desired, err));
@@ -418,8 +417,8 @@ mod tests {
         of(&tables(Timestamp::ZERO, objects), id, 0)
     }
 
-    /// A service that allows one more attempt, and the states of the tasks of each slot. All that
-    /// ended were dealt with.
+    /// Returns the progress of a service that allows one restart, given the task states of each
+    /// slot. The orchestrator has handled all terminated tasks.
     fn shown_slots(
         condition: RestartCondition,
         mode: ServiceMode,
@@ -456,7 +455,7 @@ mod tests {
         })
     }
 
-    /// One completion is wanted of the service, once.
+    /// Turns the service into a job with one completion.
     fn make_job(service: &mut Service) {
         Arc::make_mut(&mut service.spec).mode = ServiceMode::ReplicatedJob {
             max_concurrent: 1,
@@ -465,7 +464,7 @@ mod tests {
         service.job_status = Some(types::service::JobStatus::default());
     }
 
-    /// A task is made, changed or removed in one of four slots, or the first node is paused or not.
+    /// Returns a random change to a task in one of four slots, or to the first node's availability.
     fn any_change(state: &State, service: &Service, entropy: &mut SeededEntropy) -> Action {
         use TaskState::{Assigned, Complete, Failed, Ready, Running, Shutdown};
         let mut draw = |bound: usize| entropy.below(bound as u64) as usize;
@@ -559,8 +558,8 @@ mod tests {
         );
     }
 
-    /// Whether a service whose only task runs has converged after something else was asked of it,
-    /// and whether that task is up to date.
+    /// Updates a service with one running task. Returns whether it has converged, and whether the
+    /// task is up to date.
     fn asked_anew(edit: impl FnOnce(&mut ServiceSpec)) -> (bool, bool) {
         let mut runs = task(TaskState::Running, TaskState::Running, "");
         runs.node_id = NodeId::from_u128(7);

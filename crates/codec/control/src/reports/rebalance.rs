@@ -1,5 +1,4 @@
-//! `Rebalance`: shows which tasks would be better placed elsewhere, and tells the leader to move
-//! them. The moves themselves are made by a stage of the pipeline.
+//! Plans, starts and stops rebalancing. A stage of the pipeline moves the tasks.
 
 use scheduler::rebalance::{self as planner, Move, Outlook, Scope, Skip};
 use store::{Draft, State};
@@ -12,16 +11,16 @@ use crate::reports::plan::hostname;
 use crate::reports::progress;
 use crate::rules::crud;
 
-/// Moves that are planned when nobody says how many.
+/// Default limit of moves in one request.
 const MOVES_DEFAULT: u32 = 1_000;
 
-/// Most moves in one request: each is a few hundred bytes of the answer.
+/// Maximum number of moves in one request. Each takes a few hundred bytes of the response.
 const MOVES_MAX: u32 = 5_000;
 
-/// Tasks listed of those that were moved and do not run yet.
+/// Maximum number of moved tasks that are listed as not yet running.
 const SETTLING_MAX: usize = 10;
 
-/// What is asked for.
+/// The validated options of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked {
     service: Option<ServiceId>,
@@ -46,7 +45,7 @@ impl Asked {
     }
 }
 
-/// The plan as things stand.
+/// Plans the moves for the current state.
 pub fn plan(state: &State, asked: Asked, now: Timestamp) -> pb::RebalanceResponse {
     let scope = Scope {
         services: asked.service.map(|id| [id].into()),
@@ -75,10 +74,10 @@ pub fn plan(state: &State, asked: Asked, now: Timestamp) -> pb::RebalanceRespons
     }
 }
 
-/// Writes the request down, for as many moves as were planned.
+/// Starts rebalancing, limited to the planned number of moves.
 ///
 /// # Errors
-/// If moves are being made already.
+/// If rebalancing is already in progress.
 pub fn ask(
     draft: &mut Draft,
     asked: Asked,
@@ -104,10 +103,10 @@ pub fn ask(
     write(draft, Some(request))
 }
 
-/// Ends a request, if there is one.
+/// Stops rebalancing, if it is in progress.
 ///
 /// # Errors
-/// If the tables refuse it.
+/// If the cluster state rejects the change.
 pub fn stop(draft: &mut Draft) -> Result<(), ControlError> {
     let is_going_on = |c: &Cluster| c.spec.options.rebalancing.is_some();
     match draft.state().cluster() {
@@ -157,7 +156,7 @@ fn left_out(state: &State, id: ServiceId, why: Skip) -> Option<pb::SkippedServic
     })
 }
 
-/// Tasks that were made since the request and do not run yet.
+/// Returns the tasks that were created since the request and are not running yet.
 fn settling(state: &State, request: &Rebalancing) -> Vec<String> {
     let in_scope = |s: &&std::sync::Arc<Service>| request.service.is_none_or(|only| only == s.id);
     let services = state.services().iter().filter(in_scope);

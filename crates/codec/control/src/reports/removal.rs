@@ -1,5 +1,4 @@
-//! How many tasks of some services or nodes may still run: counted once, then kept up by the
-//! changes.
+//! Tracks the tasks that may still run after a service is removed or a node is drained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -9,11 +8,11 @@ use store::{Change, State};
 use types::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState};
 use wire::swarm::v1 as pb;
 
-/// Most host names in a message.
+/// Maximum number of host names in a message.
 const HOSTNAMES_MAX: usize = 1_000;
 
-/// Most slots in which a replacement that waits is looked for at a time. The others have their turn
-/// when these are done.
+/// Maximum number of slots that one message searches for a pending replacement. Later messages
+/// reach the others.
 const SLOTS_MAX: usize = 1_000;
 
 /// The tasks that a removal or a drain waits for.
@@ -22,12 +21,12 @@ pub struct Removal {
     services: BTreeSet<ServiceId>,
     nodes: BTreeSet<NodeId>,
     on_nodes: BTreeMap<NodeId, u64>,
-    /// Tasks of the nodes that nobody told to stop yet: they go on until their replacements run.
+    /// Tasks on the drained nodes that keep running until their replacements do.
     kept: BTreeSet<(ServiceId, u64, TaskId)>,
 }
 
 impl Removal {
-    /// Counts. An id that nothing can have has no tasks, as an unknown one.
+    /// Counts the tasks. An invalid or unknown ID has none.
     pub fn new(state: &State, request: &pb::WatchRemovalRequest) -> Self {
         let mut removal = Self {
             services: ids(&request.service_ids),
@@ -38,7 +37,7 @@ impl Removal {
         removal
     }
 
-    /// Counts anew, where changes were missed.
+    /// Counts all tasks again, after changes were missed.
     pub fn count(&mut self, state: &State) {
         self.on_nodes.clear();
         self.kept.clear();
@@ -51,7 +50,7 @@ impl Removal {
         }
     }
 
-    /// Follows a change. All since the count must be shown, in order.
+    /// Applies a change. The caller must pass every change since the last count, in order.
     pub fn observe(&mut self, change: &Change) {
         let Change::Task(diff) = change else { return };
         diff.old.iter().for_each(|task| self.remove(task));
@@ -86,7 +85,7 @@ impl Removal {
         self.on_nodes.is_empty()
     }
 
-    /// What is left, with the nodes as they are in these tables.
+    /// Returns the remaining tasks, classified by the state of their nodes.
     pub fn progress(&self, state: &State) -> pb::RemovalProgress {
         let mut progress = pb::RemovalProgress {
             counts_nodes: !self.nodes.is_empty(),
@@ -121,7 +120,7 @@ impl Removal {
         })
     }
 
-    /// Where a task may run, if it is one that is waited for.
+    /// Returns the node of a task that the removal waits for.
     fn node_of(&self, task: &Task) -> Option<NodeId> {
         let of_service = task
             .service_id
@@ -176,7 +175,7 @@ mod tests {
             },
             ..Task::new(TaskId::random(entropy), Arc::default())
         };
-        // Of `docker run`: it stays, and is not waited for.
+        // A container of `docker run` stays, and is not waited for.
         let mut attached = task(0, Some(node), TaskState::Running, "");
         attached.service_id = None;
         Arc::make_mut(&mut attached.service_spec).task.runtime = types::task::Runtime::Attachment {
@@ -212,7 +211,7 @@ mod tests {
         assert_eq!((told.tasks_running, told.replacement), (1, None));
     }
 
-    /// Follows a removal from a node that is ready and one that says nothing of its tasks.
+    /// Tracks a removal from a ready node and from one that does not report.
     fn follow_beside(silent: NodeState) {
         let entropy = &mut SeededEntropy::new(1);
         let [up, down] = [NodeState::Ready, silent].map(|state| {

@@ -1,6 +1,6 @@
 //! CPU and memory in use, as the leader knows them from the reports of nodes.
 //!
-//! Times are spans since any fixed moment, on a clock that never jumps.
+//! Times are durations on a monotonic clock.
 
 mod history;
 
@@ -17,16 +17,16 @@ pub use history::{History, SERIES_MAX};
 /// Time between two samples of a node.
 pub const PERIOD: Duration = Duration::from_secs(5);
 
-/// A report counts for this long.
+/// How long a report stays valid.
 const VALIDITY: Duration = Duration::from_secs(15);
 
-/// Most tasks of all nodes whose history the leader keeps, at 1.5 KiB each.
+/// Maximum number of tasks whose history the leader keeps, at 1.5 KiB each.
 const CLUSTER_SERIES_MAX: usize = 20_000;
 
-/// Most tasks in an answer.
+/// Maximum number of tasks in a response.
 const TASKS_MAX: usize = 10_000;
 
-/// What something uses.
+/// One sample of resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reading {
     /// The mean since the previous sample; 10^9 is one core.
@@ -36,7 +36,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// The message for it.
+    /// Converts the sample to a message about the object with this ID.
     pub fn of(self, id: &dyn ToString) -> pb::UsageReading {
         pb::UsageReading {
             id: id.to_string(),
@@ -74,7 +74,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Takes the report of a node. Figures about tasks of other nodes are ignored.
+    /// Records the report of a node, ignoring the tasks of other nodes.
     pub fn report(
         &mut self,
         state: &State,
@@ -224,7 +224,7 @@ mod tests {
         report.history = own.export(secs(7_199));
         let answer = leader.report(&state, secs(6), NodeId::MIN, &report);
         assert!(!answer.wants_history);
-        // The task is not one of that node.
+        // The task does not belong to that node.
         assert_eq!(leader.task(secs(6), NodeId::MIN, TaskId::MIN), None);
         let points = leader.history(secs(6), Scope::Cluster);
         assert_eq!((points.len(), points[0].age), (119, 119));

@@ -1,11 +1,11 @@
 //! What viewers and deployers may see and change, beyond what the policy table says.
 //!
-//! - [`settle`] judges every change of a draft, whichever call made it, and records what stacks
-//!   own. A change that it does not know is refused to a deployer.
-//! - [`attempt`] makes an edit, and keeps its refusal from telling what its user may not read.
-//! - [`masked`] is the cluster state as a viewer or a deployer may read it.
-//! - [`Principal`] answers for the calls that neither write nor read the state, such as `exec`.
-//! - [`users`] manages users and grants, and [`logins`] their visits to the published console.
+//! - [`settle`] authorizes every change of a draft, and records what stacks own.
+//!   Deployers are denied any kind of change that it does not know.
+//! - [`attempt`] runs an edit, and keeps its error from leaking what the user may not read.
+//! - [`masked`] returns the cluster state as a viewer or a deployer may read it.
+//! - [`Principal`] authorizes the calls that neither write nor read the state, such as `exec`.
+//! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
 
 mod attempt;
 mod escalation;
@@ -59,7 +59,7 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// The principal of a call that a user made, or that no user made.
+    /// Returns the principal for a credential. A call without one is unrestricted.
     ///
     /// # Errors
     /// If the credential is no longer valid.
@@ -102,7 +102,7 @@ impl Principal {
     /// Refuses a service of another stack.
     ///
     /// # Errors
-    /// If it is one.
+    /// If none of a confined principal's stacks owns the service.
     pub fn require_service(&self, state: &State, service: &Service) -> Result<()> {
         let what = ("service", service.spec.annotations.name.as_str());
         self.require(state, what, |owned| owned.services.contains(&service.id))
@@ -142,7 +142,7 @@ impl Principal {
         tasks.try_for_each(|id| self.require_task(state, task::find(state, id)?))
     }
 
-    /// Judges the first message of `Exec/Run`.
+    /// Authorizes the first message of `Exec/Run`.
     ///
     /// # Errors
     /// Unless it is a command in a confined task of the deployer, or deletes one of their volumes.

@@ -1,5 +1,5 @@
-//! Containers that are no tasks, on attachable networks. A node speaks for its own alone, and what
-//! it says is bounded: workers call this.
+//! Attaches standalone containers to attachable networks. Workers make these calls, so a node can
+//! change only its own attachments, and every input is bounded.
 
 use std::sync::Arc;
 
@@ -14,22 +14,22 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Most attachments of one node; a bridge has no more ports.
+/// Maximum number of attachments on one node, which is the port limit of a bridge.
 const PER_NODE_MAX: usize = 1_024;
 
-/// Most aliases of one.
+/// Maximum number of aliases of one attachment.
 const ALIASES_MAX: usize = 64;
 
 /// Longest name (RFC 1035).
 const NAME_BYTES_MAX: usize = 253;
 
-/// Length of an engine's ids.
+/// Length of an engine's IDs.
 const ID_LEN: usize = 64;
 
-/// The network that a name, an id or the beginning of one id means.
+/// Finds a network by name, ID or unique ID prefix.
 ///
 /// # Errors
-/// If it takes no containers.
+/// If the network is not attachable.
 pub fn find<'a>(state: &'a State, wanted: &str) -> Result<Option<&'a Arc<Network>>> {
     let mut begin_so = state.networks().by_id_prefix(wanted);
     let only = begin_so.next().filter(|_| begin_so.next().is_none());
@@ -72,11 +72,11 @@ fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = (&Arc<Task>, Att
     tasks.filter_map(|task| Some((task, Attachment::of(task)?)))
 }
 
-/// Makes the record of a container on a network, or brings it up to date: it has one there, which
-/// keeps its address. The allocator gives that, see [`outcome`].
+/// Creates or updates the attachment of a container to a network. An existing attachment keeps its
+/// address. The allocator assigns the address; see [`outcome`].
 ///
 /// # Errors
-/// If the network takes no containers, or a bound is passed.
+/// If the network is not attachable, or a limit is exceeded.
 pub fn attach(
     draft: &mut Draft,
     node: NodeId,
@@ -119,7 +119,7 @@ pub fn attach(
     Ok(id)
 }
 
-/// Whether a record has an address that will do, or is about to get one.
+/// Returns whether an attachment has, or will get, an address that satisfies the request.
 fn suits(task: &Task, had: &Attachment, wanted: &Attachment) -> bool {
     let held = address(task).map_or(had.address, plain_address);
     !task.status.state.is_terminal() && (wanted.address.is_none() || wanted.address == held)
@@ -129,7 +129,7 @@ fn address(task: &Task) -> Option<&str> {
     Some(task.networks.first()?.addresses.first()?)
 }
 
-/// The address that a record was given, in CIDR notation; `None` while that is open.
+/// Returns the address of an attachment in CIDR notation, or `None` until it is allocated.
 pub fn outcome(state: &State, id: TaskId) -> Option<Result<String>> {
     let Some(task) = state.tasks().get(id) else {
         let text = "the container was detached meanwhile".to_owned();
@@ -142,10 +142,10 @@ pub fn outcome(state: &State, id: TaskId) -> Option<Result<String>> {
     }
 }
 
-/// Removes the records of an endpoint of a node, if there are any.
+/// Removes the attachments of an endpoint on a node, if there are any.
 ///
 /// # Errors
-/// If the tables refuse.
+/// If the cluster state rejects the change.
 pub fn detach(draft: &mut Draft, node: NodeId, endpoint: &str) -> Result<()> {
     let its = of_node(draft.state(), node).filter(|(_, had)| had.endpoint == endpoint);
     let ids: Vec<_> = its.map(|(task, _)| task.id).collect();
@@ -153,7 +153,7 @@ pub fn detach(draft: &mut Draft, node: NodeId, endpoint: &str) -> Result<()> {
         .try_for_each(|id| crud::remove(draft, Key::Task(id)))
 }
 
-/// Why a network that has this record on it is not removed.
+/// Returns the error for removing a network that still has this attachment.
 pub(crate) fn in_use(state: &State, network: &Network, task: &Task) -> ControlError {
     let node = task.node_id.and_then(|id| state.nodes().get(id));
     ControlError::Precondition(format!(

@@ -1,4 +1,5 @@
-//! Backups: the messages of `swarm.v1.Backups`. The rules about operations are in [`backups`].
+//! Handles the requests of `swarm.v1.Backups`: backups, restores and moves of volumes. The crate
+//! `volume-operations` has their rules.
 
 mod target;
 
@@ -22,7 +23,7 @@ use crate::rules::crud;
 /// Maximum length of a text that a node reports, in characters.
 const TEXT_MAX: usize = 2_000;
 
-/// Length of the ID of a snapshot, and the most that is kept of its host name.
+/// Length of a snapshot ID, and the maximum stored length of a snapshot's host name.
 const SNAPSHOT_ID_LEN: usize = 64;
 
 type Result<T> = std::result::Result<T, ControlError>;
@@ -158,7 +159,7 @@ pub fn cancel(draft: &mut Draft, prefix: &str) -> Result<pb::OperationStatus> {
     status_of(draft.state(), operation.id)
 }
 
-/// Advances an operation on the word of its node.
+/// Advances an operation according to its node's report.
 pub fn report(
     draft: &mut Draft,
     node: NodeId,
@@ -176,7 +177,8 @@ pub fn report(
     actions.into_iter().try_for_each(|a| crud::run(draft, a))
 }
 
-/// The active move of this ID, and whether the node is its source.
+/// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
+/// its source.
 pub fn party(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
     let operation = crud::find(state.operations(), id)?;
     match operation.as_move() {
@@ -236,7 +238,7 @@ pub fn operations(state: &State, id: &str) -> Result<Vec<pb::OperationStatus>> {
     Ok(shown.map(|operation| status(state, operation)).collect())
 }
 
-/// Everything that has a schedule or was backed up.
+/// Returns the backup health of everything that has a schedule or was backed up.
 pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
     let row = |health: backups::Health| {
         let problem = health.problem.map(|p| (p.kind.to_owned(), p.message));
@@ -270,7 +272,7 @@ pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
     incoming.flat_map(|one| containers(state, one)).collect()
 }
 
-/// The containers of the tasks that a move takes along.
+/// Returns the container specs of the tasks that follow a moved volume.
 fn containers<'a>(state: &'a State, operation: &Operation) -> Vec<&'a ContainerSpec> {
     let source = operation.as_move().map(|moved| moved.from);
     let there = source.into_iter().flat_map(|n| state.tasks().on_node(n));

@@ -1,4 +1,4 @@
-//! Certificates: who gets one and for which role, before anything is signed, and how it is kept.
+//! Node certificates: authorizes signing requests, and stores the results.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub fn next_role(state: &State, id: NodeId) -> Result<NodeRole> {
     .map_err(|e| ControlError::Forbidden(e.to_string()))
 }
 
-/// The node that comes back with an expired chain and a request, and the role that it has now.
+/// Authenticates a node by its expired certificate. Returns its ID and its current role.
 pub fn returning(
     state: &State,
     cluster: &Cluster,
@@ -73,7 +73,7 @@ pub fn returning(
     }
 }
 
-/// Refuses to keep what was signed before a rotation of the root took its latest step.
+/// Rejects a certificate that was signed before the latest step of a root rotation.
 pub fn check_signer(state: &State, signed_in: &Cluster) -> Result<()> {
     let then = &signed_in.root_ca;
     match state.cluster().map(|cluster| &cluster.root_ca) {
@@ -105,8 +105,8 @@ pub fn new_node(
     }
 }
 
-/// Enters nodes that the tables do not know as workers: those that are named, and those of
-/// `waiting` that are still unknown. Each is asked to renew, so that its certificate is recorded.
+/// Adds unknown nodes as workers, both the `named` and the `waiting` ones. Each is asked to renew
+/// its certificate, so that the cluster state has it.
 pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<Vec<NodeId>> {
     let mut ids = waiting.to_vec();
     ids.retain(|id| !crate::rules::node::is_removed(draft.state(), *id));
@@ -138,9 +138,8 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
     Ok(admitted)
 }
 
-/// Managers of another kind speak another protocol among themselves. A stock Docker Engine with
-/// the manager token would become a member of the log that never answers; it is told so before
-/// it is given a certificate.
+/// Rejects a stock Docker Engine that joins as a manager. Its managers use a different protocol, so
+/// it would become a raft member that never responds.
 pub fn check_suits(role: NodeRole, is_own: bool) -> Result<()> {
     if is_own || role == NodeRole::Worker {
         return Ok(());
@@ -150,7 +149,7 @@ pub fn check_suits(role: NodeRole, is_own: bool) -> Result<()> {
     Err(ControlError::Precondition(text.into()))
 }
 
-/// What the tables keep of a certificate that was signed.
+/// Returns the record of an issued certificate.
 pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certificate {
     Certificate {
         role,
@@ -163,7 +162,7 @@ pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certi
     }
 }
 
-/// Keeps the next certificate of a node.
+/// Stores a node's new certificate.
 pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<Arc<Node>> {
     let found = draft.state().nodes().get(id);
     let found = found.ok_or_else(|| ControlError::not_found(store::Kind::Node, id))?;
@@ -174,7 +173,8 @@ pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<
     crud::update(draft, node, State::nodes)
 }
 
-/// Keeps a certificate for a new key, and the key that its node has until the answer arrives.
+/// Stores a certificate for a new key, and the previous key, which the node uses until it receives
+/// the response.
 pub fn renew(
     draft: &mut Draft,
     id: NodeId,
@@ -189,8 +189,8 @@ pub fn renew(
     store(draft, id, certificate)
 }
 
-/// Adds a node. A machine that got no answer asks again with the same request, and is given the
-/// node of its first attempt, so that no record stays behind that nobody comes for.
+/// Adds a joining node. A repeated request returns the node of the first attempt, so a lost
+/// response leaves no unused record.
 pub fn enter(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     node.data_path.must_encrypt = crate::rules::data_path::must_encrypt(draft.state());
     let is_same = |known: &&Arc<Node>| {
@@ -206,10 +206,11 @@ pub fn enter(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     }
 }
 
-/// Certificates count in whole seconds.
+/// The validity of a certificate is rounded to whole seconds.
 const ROUNDING: Duration = Duration::from_secs(2);
 
-/// The life of certificates that are issued now, at most: an external authority sets its own.
+/// Returns the maximum lifetime of new certificates. It is unbounded with an external CA, which
+/// sets its own.
 pub fn life(state: &State) -> Duration {
     let is_external =
         |c: &Arc<Cluster>| !authorities(&c.spec.ca, Signer::of(&c.root_ca).certificate).is_empty();
@@ -220,7 +221,8 @@ pub fn life(state: &State) -> Duration {
     set.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
-/// Whether a node's certificate is for longer: by its own span, so that no clock matters.
+/// Returns whether a node's certificate has a longer lifetime than this. The result does not depend
+/// on a clock.
 pub fn outlives(node: &Node, life: Duration) -> bool {
     let chain = NodeChain::parse(&String::from_utf8_lossy(&node.certificate.certificate));
     let identity = chain.ok().and_then(|chain| chain.claimed_identity().ok());
@@ -229,7 +231,7 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
         && identity.is_some_and(|i| i.not_after.since(i.not_before) > longest)
 }
 
-/// Which nodes one leader has yet to look at since the life of certificates was shortened.
+/// The nodes that a leader still has to check after the certificate lifetime was shortened.
 #[derive(Debug, Default)]
 pub struct Shortening {
     /// The setting when it was last read.
@@ -251,7 +253,7 @@ impl Shortening {
         Some((id, node.is_some_and(|node| outlives(node, limit))))
     }
 
-    /// The next node was dealt with.
+    /// Continues with the next node.
     pub fn advance(&mut self) {
         self.queue.pop_front();
     }

@@ -1,7 +1,7 @@
-//! Whether a series of changes would be accepted, found out before the first one is made.
+//! Validates a series of changes, such as a stack deployment, before any is applied.
 //!
-//! Each change is drafted by the function that carries it out, after those before it, so that two
-//! services that want one port or wait for each other are found. The draft is dropped.
+//! The changes are drafted in order by the functions that apply them. That finds conflicts between
+//! them, such as a duplicate port or a dependency cycle. The draft is then discarded.
 
 use prost::Message;
 use store::{Draft, Record, State, Table};
@@ -16,28 +16,29 @@ use crate::rules::{crud, objects, service};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Most changes of one series, and most bytes: the draft holds them all.
+/// Limits of one series, because the draft holds all its changes in memory.
 const CHANGES_MAX: usize = 20_000;
 const BYTES_MAX: usize = 256 << 20;
 
-/// Most refusals, and most warnings, in an answer.
+/// Maximum number of errors, and of warnings, in a response.
 const SENTENCES_MAX: usize = 50;
 
 /// Tries changes one after the other.
 pub struct Checker {
     draft: Draft,
-    /// The ids that it draws are never seen.
+    /// The IDs that it generates are discarded with the draft.
     entropy: SeededEntropy,
     changes: usize,
     bytes: usize,
-    /// A network, secret or config was refused: services would only be told that it is missing.
+    /// A network, secret or config was rejected. Services are skipped, since they would only report
+    /// it as missing.
     lacks_part: bool,
     principal: Principal,
     answer: pb::CheckChangesResponse,
 }
 
 impl Checker {
-    /// Begins with the tables as they are.
+    /// Starts from the given cluster state.
     pub fn new(state: &State, now: Timestamp) -> Self {
         Self {
             draft: Draft::new(state, now),
@@ -50,14 +51,14 @@ impl Checker {
         }
     }
 
-    /// Holds the changes to what a principal may do.
+    /// Also authorizes each change for a principal.
     #[must_use]
     pub fn on_behalf_of(self, principal: Principal) -> Self {
         Self { principal, ..self }
     }
 
-    /// Begins with what a client could list, where no manager does the check. Objects that this
-    /// version cannot read are left out.
+    /// Starts from the objects that a client has listed, for managers that cannot run the check.
+    /// Objects that this version cannot read are skipped.
     pub fn with_listed(listed: Listed, now: Timestamp) -> Self {
         let mut checker = Self::new(&State::default(), now);
         checker.load(listed.nodes, State::nodes);
@@ -111,7 +112,7 @@ impl Checker {
         Ok(())
     }
 
-    /// What was found.
+    /// Returns the errors and warnings.
     pub fn finish(self) -> pb::CheckChangesResponse {
         self.answer
     }
@@ -165,7 +166,7 @@ impl Checker {
     }
 }
 
-/// What a client has read of a cluster.
+/// The objects that a client has listed.
 #[derive(Debug, Default)]
 pub struct Listed {
     /// All nodes.
@@ -193,7 +194,7 @@ fn subject(change: &Change) -> String {
     format!("{kind} {}", annotations.as_ref().map_or("", |a| &a.name))
 }
 
-/// Id and version of the object of exactly this name.
+/// Returns the ID and version of the object with exactly this name.
 fn named<T: Record>(table: &Table<T>, name: &str) -> Option<(String, u64)> {
     let found = table.by_name(name).find(|row| row.name() == name)?;
     Some((found.id().to_string(), found.meta().version))
@@ -204,7 +205,7 @@ fn id_of<T: Record>(table: &Table<T>, name: &str) -> Result<String> {
     Ok(id)
 }
 
-/// Completes references that have a name alone.
+/// Adds the IDs to references that have only a name.
 fn fill_in_ids(state: &State, spec: &mut api::ServiceSpec) -> Result<()> {
     use api::config_reference::Target;
     use api::privileges::credential_spec::Source;

@@ -51,7 +51,7 @@ fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
     targets.any(|target| {
         let by_id = target.parse().ok().and_then(|id| state.networks().get(id));
         let network = by_id.or_else(|| state.networks().by_name(target).next());
-        // One that the same deploy creates is not known yet.
+        // A network that the same deployment creates is not known yet.
         network.is_none_or(|network| network.has_external_ipv6())
     })
 }

@@ -41,7 +41,7 @@ pub fn shown(cluster: &Cluster) -> api::Cluster {
 }
 
 /// Changes settings and rotates join tokens and the unlock key.
-/// What settings ask of the root is for [`crate::rules::rotation`].
+/// [`crate::rules::rotation`] handles the CA settings.
 pub fn update(
     draft: &mut Draft,
     id: &str,
@@ -72,7 +72,7 @@ pub fn update(
     crud::update(draft, cluster, State::clusters)
 }
 
-/// A join token for a root with a new secret.
+/// Generates a join token for a root certificate.
 pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
     let mut secret = [0; 16];
     for half in secret.chunks_exact_mut(8) {
@@ -81,8 +81,7 @@ pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
     JoinToken::new(root_pem, secret).to_string()
 }
 
-/// The ticks of the log are what the program was built and tested with; they are shown, and a
-/// client that leaves them out leaves them as they are.
+/// Rejects changes to the raft ticks, which are fixed. A client may omit them.
 fn keep_ticks(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
     let ticks = [
         (
@@ -123,7 +122,7 @@ fn unsupported(field: &str, what: &str) -> ControlError {
     ControlError::Unsupported(format!("{field}: {what} is not offered by this version"))
 }
 
-/// How many objects the tables hold.
+/// Counts the objects in the cluster state.
 pub fn counts(state: &State) -> wire::swarm::v1::StoreCounts {
     wire::swarm::v1::StoreCounts {
         nodes: state.nodes().len() as u64,

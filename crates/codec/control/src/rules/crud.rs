@@ -1,4 +1,4 @@
-//! What creating, reading and removing is for every kind of object.
+//! Create, read, update and remove operations that all kinds of object share.
 
 use std::str::FromStr;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use store::{Action, Draft, Key, Object, Record, State, Step, Table};
 
 use crate::error::ControlError;
 
-/// From so many objects of a kind on, two characters name none of them anyway.
+/// Table size from which new IDs are clustered. A two-character prefix is ambiguous by then anyway.
 const NEIGHBOURS_FROM_ROWS: usize = 4_096;
 
-/// Transactions after which new ids begin otherwise.
+/// Number of transactions after which new IDs get a different prefix.
 const NEIGHBOURS_VERSIONS: u64 = 512;
 
 /// Reads an id that a caller gave.
@@ -48,16 +48,16 @@ where
 /// Adds an action to the draft.
 ///
 /// # Errors
-/// If it does not fit.
+/// If the cluster state rejects it.
 pub fn run(draft: &mut Draft, action: Action) -> Result<(), ControlError> {
     Ok(draft.add(Step::unguarded(action))?)
 }
 
-/// Where the new ids of a large table lie: near its newest. A scattered one costs every manager a
-/// way down the tree that no cache holds, and a copy of that way.
+/// Returns the value near which a large table's new IDs are generated. A random ID would make every
+/// manager load and copy an uncached path of the tree.
 pub fn place_of_ids<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) -> Option<u128> {
     let state = draft.state();
-    // By the golden ratio, which spreads consecutive numbers evenly.
+    // Multiplying by the golden ratio spreads consecutive numbers evenly.
     let scattered = (state.version() / NEIGHBOURS_VERSIONS).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (table(state).len() >= NEIGHBOURS_FROM_ROWS).then_some(u128::from(scattered) << 63)
 }
@@ -65,7 +65,7 @@ pub fn place_of_ids<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) ->
 /// Creates an object and returns it as stored.
 ///
 /// # Errors
-/// If it does not fit.
+/// If the cluster state rejects it.
 pub fn create<T: Record>(
     draft: &mut Draft,
     row: T,
@@ -82,7 +82,7 @@ where
 /// Updates an object that is still at the version the caller read, and returns it as stored.
 ///
 /// # Errors
-/// If it does not fit.
+/// If the cluster state rejects it.
 pub fn update<T: Record>(
     draft: &mut Draft,
     row: T,

@@ -97,7 +97,7 @@ pub fn report(
         .tunnel
         .as_ref()
         .map(|it| tunnel(&state, known, it, now));
-    // Every node reports them, so below their level they are no reason to refuse.
+    // Every node reports its links, so they are ignored, not rejected, below their feature level.
     let links = report
         .links
         .as_ref()
@@ -175,8 +175,8 @@ fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> 
 
 /// The key that peers are to accept from a node.
 ///
-/// A node that has lost its key cannot wait. One that rotates it waits until every node that is not
-/// down would hear of the change: the tasks of a stopped daemon keep their connections.
+/// A node that has lost its key cannot wait. A rotation waits until every node that is not down can
+/// be notified, so that the tasks of a stopped daemon keep their connections.
 fn published_key(
     state: &State,
     stored: Option<&Tunnel>,
@@ -230,7 +230,8 @@ pub fn set_encryption(draft: &mut Draft, request: &pb::SetEncryptionRequest) -> 
     set_mode(draft, wanted).map(|()| true)
 }
 
-/// Even force leaves no task behind that would continue to send cleartext.
+/// Rejects nodes that cannot encrypt. Force allows them only if none of their tasks would keep
+/// sending cleartext.
 fn check_nodes(state: &State, is_forced: bool) -> Result<()> {
     let is_used = |node: &Node| {
         let mut tasks = state.tasks().on_node(node.id);
@@ -270,7 +271,7 @@ fn set_mode(draft: &mut Draft, mode: TrafficEncryption) -> Result<()> {
     Ok(())
 }
 
-/// Has every node replace its key.
+/// Asks every node to rotate its key.
 ///
 /// # Errors
 /// If nothing is encrypted.
@@ -284,7 +285,7 @@ pub fn rotate_keys(draft: &mut Draft) -> Result<()> {
     crud::update(draft, cluster, State::clusters).map(drop)
 }
 
-/// What is encrypted, and with which keys.
+/// Returns the encryption mode, and the key status of each node.
 pub fn status(state: &State) -> pb::EncryptionStatus {
     let settings = EncryptionSettings::of(state);
     let shown = |node: &Node| pb::NodeEncryption {

@@ -1,4 +1,4 @@
-//! Removes workers that have been down for long and hold no data, if the cluster is set to.
+//! Automatically removes workers that have been down for a configured time and hold no data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub fn set_limit(draft: &mut Draft, limit: Duration) -> Result<bool> {
     Ok(true)
 }
 
-/// After how long nodes are removed, if they are.
+/// Returns how long a node may be down, or `None` if automatic removal is off.
 pub fn limit(state: &State) -> Option<Duration> {
     state.cluster()?.remove_down_nodes_after
 }
@@ -78,7 +78,7 @@ fn holds_nothing(state: &State, node: NodeId) -> bool {
         && !state.claims().iter().any(|claim| claim.node == node)
 }
 
-/// Since when one leader has seen each node down.
+/// Tracks how long the current leader has seen each node down.
 #[derive(Debug, Default)]
 pub struct DownNodes(BTreeMap<NodeId, (u64, Duration)>);
 

@@ -1,4 +1,4 @@
-//! List filters: values of one field are alternatives, fields narrow each other down.
+//! List filters. An object must match at least one value of every field that is set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use types::Labels;
 pub struct Common<'a> {
     /// Exact names, regardless of case.
     pub names: &'a [String],
-    /// Beginnings of names, regardless of case.
+    /// Name prefixes, regardless of case.
     pub name_prefixes: &'a [String],
-    /// Beginnings of ids.
+    /// ID prefixes.
     pub id_prefixes: &'a [String],
     /// Labels; an empty value matches every value.
     pub labels: Option<&'a BTreeMap<String, String>>,
@@ -50,8 +50,8 @@ impl Common<'_> {
     }
 }
 
-/// Alternative prefixes, sorted, none of which begins with another: however many a caller gives, no
-/// object is found twice and a match costs one binary search.
+/// A sorted set of prefixes, none of which begins with another. So no object is found twice, and a
+/// match costs one binary search.
 pub(crate) struct Prefixes(Vec<String>);
 
 impl Prefixes {
@@ -59,12 +59,12 @@ impl Prefixes {
         let mut all: Vec<_> = given.into_iter().collect();
         all.sort_unstable();
         all.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
-        // What is left of them beside the empty one admits everything, as none at all do.
+        // An empty prefix has absorbed all others, and is the same as no filter.
         all.retain(|prefix| !prefix.is_empty());
         Self(all)
     }
 
-    /// Whether any text is kept out.
+    /// Returns whether the filter excludes anything.
     pub(crate) fn narrows(&self) -> bool {
         !self.0.is_empty()
     }
@@ -73,7 +73,7 @@ impl Prefixes {
         self.0.iter()
     }
 
-    /// Whether a text passes. It is made only if that matters.
+    /// Returns whether a text matches. The text is computed only if it is needed.
     pub(crate) fn admit(&self, text: impl FnOnce() -> String) -> bool {
         if !self.narrows() {
             return true;

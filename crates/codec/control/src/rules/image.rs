@@ -18,10 +18,10 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Most services that are named for one image.
+/// Maximum number of services that are listed for one image.
 const SERVICES_SHOWN_MAX: usize = 10;
 
-/// Fewest digits of an ID that select an image.
+/// Minimum length of an ID prefix that selects an image.
 const ID_PREFIX_MIN: usize = 4;
 
 /// Longest name of an operating system or an architecture.
@@ -96,7 +96,7 @@ pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
     Err(ControlError::Argument(why))
 }
 
-/// The pushed image that a name means. With a digest, it may be one that has lost its name.
+/// Finds a pushed image by name. With a digest, it also finds an untagged one.
 pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
     let wanted = image::qualified(name);
     let digest = name.split_once('@').map(|(_, digest)| digest);
@@ -177,7 +177,7 @@ fn delete<'a>(
     Ok(answer)
 }
 
-/// Deletes an image. One that is in use can only lose its name.
+/// Deletes an image. An image that is in use can only be untagged.
 pub fn remove(
     draft: &mut Draft,
     request: &pb::RemoveImageRequest,
@@ -205,7 +205,7 @@ pub fn remove(
     )))
 }
 
-/// The image of a name, or else the only one whose ID begins so.
+/// Finds an image by name, or by a unique ID prefix.
 fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
     if let Some(image) = named(state, name) {
         return Ok(image);
@@ -245,8 +245,8 @@ pub fn set_policy(draft: &mut Draft, keep_images: bool) -> Result<bool> {
     Ok(true)
 }
 
-/// The registry images of services that should have a copy and have none. An image without a digest
-/// has no one meaning, so it is not copied.
+/// Returns the registry images that still need a copy. Only images with a digest are copied, since
+/// a tag can move.
 pub fn copies_due(state: &State) -> BTreeMap<&str, &ContainerSpec> {
     if !state.cluster().is_some_and(|cluster| cluster.keep_images) {
         return BTreeMap::new();
@@ -277,7 +277,7 @@ pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredI
     images.filter(move |image| named.contains(image.reference().as_str()))
 }
 
-/// All images by name, with the number of `holdings` that have the whole of each.
+/// Lists all images by name, each with the number of `holdings` that contain all its blobs.
 pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary> {
     let users = Users::of(state);
     let summary = |image: &Arc<StoredImage>| {

@@ -25,10 +25,10 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Most routes of one service.
+/// Maximum number of routes of one service.
 const ROUTES_MAX: usize = 100;
 
-/// Most problems that are kept of one proxy, and most characters of each.
+/// Limits of the problems that are stored for one proxy.
 const PROBLEMS_MAX: usize = 16;
 const PROBLEM_CHARS_MAX: usize = 400;
 
@@ -198,7 +198,7 @@ pub(crate) fn stop_orders(draft: &mut Draft) -> Result<()> {
     crud::run(draft, Action::Update(ingress.into()))
 }
 
-/// Stores what a node says about its proxy.
+/// Stores a node's report about its proxy.
 pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Result<()> {
     let is_digest = report.fingerprint.len() <= 64;
     let (Ok(address), true) = (report.address.parse(), is_digest) else {
@@ -318,7 +318,7 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<()> {
     }
 }
 
-/// What is allowed, but has no effect yet.
+/// Warns of routes while the ingress is disabled.
 pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let is_idle = !spec.options.routes.is_empty() && state.enabled_ingress().is_none();
     is_idle.then(|| "routes have no effect until you run `swarmctl ingress enable`".to_owned())

@@ -1,4 +1,4 @@
-//! The unlock key follows the setting: there is one exactly while managers are locked.
+//! Autolock: the cluster has an unlock key exactly while the setting is on.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use types::{Cluster, Entropy};
 use crate::error::ControlError;
 use crate::rules::crud;
 
-/// Metadata of `UpdateCluster`: the key to use if the update needs a new one. A client that has
-/// shown it beforehand cannot lock its owner out, whatever becomes of the call.
+/// Metadata of `UpdateCluster`: the key to use if the update needs a new one. The client prints it
+/// first, so a lost response cannot lock the user out.
 pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
 
-/// Metadata of the answer to `GetUnlockKey` from a leader that would use such a key. Those of 0.2.0
-/// ignore it and generate their own.
+/// Metadata of the `GetUnlockKey` response of a leader that accepts a chosen key. Leaders of 0.2.0
+/// ignore that key and generate their own.
 pub const TAKES_KEY_METADATA: &str = "swarm-takes-unlock-key";
 
-/// Replaces the key that an update in this draft has generated, if it has, by the client's.
+/// Replaces a key that the update has just generated with the client's key.
 /// `before` is the key from before the update.
 pub fn use_chosen(
     draft: &mut Draft,
@@ -34,7 +34,7 @@ pub fn use_chosen(
     crud::update(draft, cluster, State::clusters)
 }
 
-/// Makes, keeps, replaces or drops the key of a cluster whose spec was just changed.
+/// Generates, keeps, rotates or removes the unlock key after a change of the cluster spec.
 pub(crate) fn follow_spec(
     cluster: &mut Cluster,
     rotate: bool,

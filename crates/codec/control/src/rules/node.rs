@@ -1,4 +1,4 @@
-//! Nodes.
+//! Lists, updates and removes nodes.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// is behind (SwarmKit: 7 days).
 const BLACKLIST_MARGIN: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
 
-/// Tasks given up in one transaction: their statuses fit into a log entry.
+/// Maximum number of tasks that one transaction orphans, so that it fits into a log entry.
 const ORPHANS_MAX: usize = 2_000;
 
-/// A node as API clients see it, with its part in the replicated log.
+/// Converts a node for API clients, with its raft status.
 pub fn shown(node: &Node, members: &[Member]) -> api::Node {
     let mut shown = api::Node::from(node);
     shown.manager_status = member_of(members, node.id).map(|m| api::ManagerStatus {
@@ -89,15 +89,15 @@ pub fn update(
     crud::update(draft, node, State::nodes)
 }
 
-/// Asks a node for a new certificate: it is told in its session, or when it has one again.
+/// Asks a node to renew its certificate. It is notified in its current or next session.
 pub fn rotate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     node.certificate.state = IssuanceState::Rotate;
     crud::update(draft, node, State::nodes)
 }
 
-/// Makes the role of a node follow what is asked for: the role manager does, when nothing is in the
-/// way. What certificate it has says another role, so it is asked for a new one in the same breath.
+/// Applies a node's desired role, for the role manager. The node is also asked to renew its
+/// certificate, which names the old role.
 pub fn follow_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
     let Some(node) = draft.state().nodes().get(id) else {
         return Ok(());
@@ -113,13 +113,13 @@ pub fn follow_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> 
     crud::update(draft, node, State::nodes).map(drop)
 }
 
-/// Whether a node was removed: its certificates count no more.
+/// Returns whether a node was removed, which revokes its certificates.
 pub fn is_removed(state: &State, id: NodeId) -> bool {
     let removed = state.cluster().map(|c| &c.blacklisted_certificates);
     removed.is_some_and(|r| !r.is_empty() && r.contains_key(&id.to_string()))
 }
 
-/// What the tables say of a node, for the gate.
+/// Returns a node's membership, for the authorization layer.
 pub fn standing(state: &State, id: NodeId) -> Standing {
     if state.cluster().is_none() {
         return Standing::Unknown;
@@ -131,8 +131,8 @@ pub fn standing(state: &State, id: NodeId) -> Standing {
     node.map_or(Standing::Unknown, |node| Standing::Known(node.role))
 }
 
-/// A stock Docker Engine speaks another protocol between managers than ours. It is known by its
-/// description, which lacks our marker.
+/// Rejects the promotion of a stock Docker Engine, whose managers use a different protocol. Its
+/// description lacks swarmd's marker.
 fn check_promotion(node: &Node) -> Result<()> {
     let text = match &node.description {
         _ if node.spec.membership != Membership::Accepted => {
@@ -164,7 +164,7 @@ fn check_demotion(state: &State, node: &Node, members: &[Member]) -> Result<()> 
     check_quorum(node, members)
 }
 
-/// Refuses to lose a member of the log without whom the others could not decide.
+/// Rejects the removal of a raft member that the quorum needs.
 fn check_quorum(node: &Node, members: &[Member]) -> Result<()> {
     if member_of(members, node.id).is_some() && !survives_without(members, node.id) {
         let text = "can't remove member from the raft: this would result in a loss of quorum; \
@@ -174,8 +174,8 @@ fn check_quorum(node: &Node, members: &[Member]) -> Result<()> {
     Ok(())
 }
 
-/// Removes a node: its certificate is refused from now on, its tasks are given up. Returns whether
-/// it is removed: a node with more tasks than one transaction takes needs several.
+/// Removes a node, revokes its certificate and orphans its tasks. Returns `false` if it has more
+/// tasks than fit into one transaction; call it again then.
 pub fn remove(
     draft: &mut Draft,
     id: &str,
@@ -210,7 +210,7 @@ pub fn remove(
     if !force {
         crate::rules::volume::check_node_removal(draft.state(), &node)?;
     }
-    // One that is being demoted votes until it has left the log.
+    // A manager that is being demoted votes until it has left the raft group.
     check_quorum(&node, members)?;
     if !orphan_tasks(draft, &node, now)? {
         return Ok(false);
@@ -225,7 +225,7 @@ fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
         return Ok(());
     };
     let mut cluster = types::Cluster::clone(&cluster);
-    // An earlier certificate outlasts the newest one where lives were shortened in between.
+    // An earlier certificate may outlast the newest one if the lifetime was shortened in between.
     let life = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
     let longest = now.plus(life.max(types::defaults::NODE_CERT_EXPIRY));
     let expiry = certificate_expiry(node).map_or(longest, |newest| newest.max(longest));
@@ -244,7 +244,7 @@ fn certificate_expiry(node: &Node) -> Option<Timestamp> {
     Some(chain.claimed_identity().ok()?.not_after)
 }
 
-/// Gives tasks up, as many as one transaction takes. Returns whether those were all.
+/// Orphans as many tasks as fit into one transaction. Returns whether that was all of them.
 fn orphan_tasks(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<bool> {
     let live: Vec<_> = draft
         .state()

@@ -130,7 +130,7 @@ pub fn remove_config(draft: &mut Draft, id: &str) -> Result<()> {
     crud::remove(draft, Key::Config(config.id))
 }
 
-/// Creates a network, with a subnet and a number on the wire that no other has.
+/// Creates a network, and allocates its subnet and VXLAN ID.
 pub fn create_network(
     draft: &mut Draft,
     spec: NetworkSpec,
@@ -182,7 +182,7 @@ pub fn remove_network(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
         );
         return Err(ControlError::Precondition(text));
     }
-    // A node that is down stops its tasks when it is back, and may never be.
+    // A node that is down stops its tasks only when it returns, which may never happen.
     let is_there = |node| {
         let node = draft.state().nodes().get(node);
         node.is_some_and(|node| node.status.state != NodeState::Down)
@@ -305,7 +305,7 @@ pub fn configs<'a>(
     common.select(state.configs())
 }
 
-/// Extensions and resources are named by tools, in any way that is text.
+/// Tools name extensions and resources, so any printable text is allowed.
 fn required_name(annotations: &Annotations) -> Result<()> {
     validate::counts(annotations, None)?;
     let why = match annotations.name.as_str() {

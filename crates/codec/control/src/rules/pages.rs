@@ -1,4 +1,4 @@
-//! Lists of tasks in pages, each made when it is asked for.
+//! Paginated task lists. Each page is built on demand.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use crate::error::ControlError;
 use crate::rules::crud;
 use crate::rules::task::TaskFilter;
 
-/// Tasks in one message of a list.
+/// Default number of tasks in a page.
 const PAGE_DEFAULT: usize = 500;
 
-/// Most tasks in one message.
+/// Maximum number of tasks in a page.
 const PAGE_MAX: usize = 2_000;
 
-/// A message is not filled further than this: clients accept 4 MiB, and one task more is under
-/// the 1.5 MiB that a spec may have.
+/// Size at which a page is full. Clients accept 4 MiB, and the last task adds less than the 1.5 MiB
+/// that a spec may have.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The tasks that pass a filter in one version of the tables.
+/// The tasks that match a filter in one version of the cluster state.
 pub struct Pages {
     tasks: std::vec::IntoIter<Arc<Task>>,
     version: u64,
@@ -36,7 +36,7 @@ impl Pages {
     /// Finds the tasks.
     ///
     /// # Errors
-    /// If the task to go on after has no valid id, or another order is asked for with it.
+    /// If `after_task_id` is invalid, or is combined with an order other than by ID.
     pub fn new(state: &State, request: pb::StreamTasksRequest) -> Result<Self, ControlError> {
         let order = request.order();
         let after = match request.after_task_id.as_str() {
@@ -122,7 +122,7 @@ fn sorted(
     by_slot.map(|(_, task)| task).collect()
 }
 
-/// What a table shows of a task.
+/// Returns only the fields of a task that a table shows.
 fn brief(task: &Task) -> api::Task {
     let runtime = task.spec().container().map(|container| {
         api::task_spec::Runtime::Container(api::ContainerSpec {

@@ -1,4 +1,4 @@
-//! A cluster that is taken for lost: whether it is, and the tables that a backup of it becomes.
+//! Disaster recovery: checks that a cluster has lost its quorum, and restores a state backup.
 
 use store::{Action, Draft, Key, State};
 use types::cluster::RootCa;
@@ -10,7 +10,7 @@ use crate::error::ControlError;
 use crate::rules::certificate::{issued, new_node};
 use crate::rules::crud;
 
-/// Why a cluster is not lost.
+/// Evidence that a cluster is still running.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Alive {
     /// It has a leader.
@@ -21,7 +21,7 @@ pub enum Alive {
         /// Its address.
         addr: String,
     },
-    /// It has gone on without this manager.
+    /// It has continued without this manager.
     #[error("the manager at {0} says that this node is not a manager of its cluster (any more)")]
     Excluded(String),
     /// A manager runs and trusts a different root, so it cannot be asked.
@@ -35,8 +35,9 @@ pub enum Alive {
     Unverified(String),
 }
 
-/// Whether a majority agrees, as far as the manager on `own` knows: a leader hears of everybody,
-/// and steps down when it hears of too few; others know that they hear of a leader.
+/// Returns whether the cluster has a quorum, as the manager on `own` sees it. The leader counts the
+/// reachable voters. For a follower it is enough that there is a leader, which would otherwise step
+/// down.
 pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
     let Some(leader) = members.iter().find(|m| m.leader) else {
         return false;
@@ -46,7 +47,7 @@ pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
     leader.node_id != own || reachable > voters.count() / 2
 }
 
-/// What the status of the manager at `addr` says against a cluster of node `own` alone.
+/// Returns why the status of the manager at `addr` forbids node `own` to force a new cluster.
 pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<Alive> {
     let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
     let leader = member(&status.leader_node_id).filter(|_| status.has_quorum)?;
@@ -65,9 +66,9 @@ pub fn first_manager(id: NodeId, chain: &[u8], availability: Availability) -> No
     new_node(id, NodeRole::Manager, availability, certificate, 0)
 }
 
-/// The tables of a backup with one more manager, or with one of its nodes as that manager: that one
-/// keeps its labels, its tasks, and its availability unless it is to be paused or drained. In a
-/// `drill` they become another cluster's, with its root and tokens: no node of the first is let in.
+/// Returns the state of a backup with `manager` added. If the backup has that node, it keeps its
+/// labels and tasks, and its availability unless `manager` is paused or drained. A `drill` gets a
+/// different cluster ID, root CA and join tokens, so no node of the original can join.
 pub fn restored(
     backup: &State,
     manager: Node,
@@ -79,7 +80,7 @@ pub fn restored(
     for operation in backup.operations().iter().filter(|o| o.is_active()) {
         crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
     }
-    // The backups of a drill must not pass for those of the real cluster.
+    // A drill must not write backups that could be mistaken for those of the real cluster.
     for target in backup.targets().iter().filter(|_| drill.is_some()) {
         let mut target = types::Target::clone(target);
         target.is_read_only = true;
@@ -87,7 +88,7 @@ pub fn restored(
     }
     if drill.is_some() {
         crate::rules::ingress::stop_orders(&mut draft)?;
-        // All its nodes are down, which must not wake anybody.
+        // All nodes of a drill are down, which must not trigger alerts.
         for webhook in backup.webhooks().iter() {
             crud::remove(&mut draft, Key::Webhook(webhook.id))?;
         }

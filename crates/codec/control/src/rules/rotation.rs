@@ -1,5 +1,5 @@
-//! The root of the cluster: what a change of the settings asks of it, and the steps of a rotation
-//! as changes of the tables. The state machine is [`pki::rotation`].
+//! Root CA rotation: interprets new CA settings, and applies each step to the cluster state. The
+//! state machine is [`pki::rotation`].
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// What new settings ask for.
+/// The change of the root CA that new settings request.
 #[derive(Debug)]
 pub enum Wish {
     /// These roots, which need no new signature.
     Roots(RootCa),
-    /// A rotation to a root that the cluster makes.
+    /// A rotation to a root that the cluster generates.
     Fresh,
     /// A rotation to this certificate, with its key unless only an external authority has that.
     Successor(Vec<u8>, SecretBytes),
@@ -32,7 +32,7 @@ fn refused(why: impl ToString) -> ControlError {
     ControlError::Argument(why.to_string())
 }
 
-/// Whether settings ask for anything of the root or of external authorities.
+/// Returns whether new settings affect the root CA or external CAs.
 pub fn is_concerned(old: &CaConfig, new: &CaConfig) -> bool {
     old.force_rotate != new.force_rotate
         || old.external_cas != new.external_cas
@@ -46,8 +46,8 @@ pub fn authorities<'a>(config: &'a CaConfig, root: &[u8]) -> Vec<&'a ExternalCa>
     config.external_cas.iter().filter(signs).collect()
 }
 
-/// Reads new settings. Certificate and key in them are an order and not kept, and each external
-/// authority is made to name its root.
+/// Interprets new CA settings. It removes the signing certificate and key from them, since those
+/// are not stored, and fills in the root of each external CA.
 pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp) -> Result<Wish> {
     if state.feature_level() < ROOT_ROTATION {
         return Err(ControlError::Precondition(format!(
@@ -96,8 +96,8 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
     Ok(Wish::Successor(given, key))
 }
 
-/// The roots after one that the cluster has is given again: the trusted one takes a rotation back,
-/// and either may gain its key, or leave it to an external authority.
+/// Handles a root that the cluster already has. Giving the trusted root reverts a rotation. Either
+/// root may also get its key, or leave signing to an external CA.
 fn with_known_root(
     roots: &RootCa,
     given: &[u8],
@@ -142,8 +142,8 @@ fn check_unused(state: &State, roots: &RootCa, given: &[u8]) -> Result<()> {
     }
 }
 
-/// Puts roots that were made for the present version of the cluster into it. Join tokens stay: the
-/// same transaction may have rotated them.
+/// Stores roots that were prepared for the current version of the cluster object. It keeps the join
+/// tokens, which the same transaction may have rotated.
 pub fn install(draft: &mut Draft, cluster: &Cluster, roots: RootCa) -> Result<Arc<Cluster>> {
     debug_assert_eq!(roots.ca_cert, cluster.root_ca.ca_cert);
     let mut cluster = cluster.clone();
@@ -165,7 +165,7 @@ pub fn ask(draft: &mut Draft, nodes: &[NodeId]) -> Result<()> {
     Ok(())
 }
 
-/// Ends a phase of the rotation if every node follows, and says which one it was.
+/// Completes the current phase if every node has reached its goal, and returns that phase.
 pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Phase>> {
     let Some(old) = draft.state().cluster().cloned() else {
         return Ok(None);
@@ -188,7 +188,7 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
     Ok(Some(phase))
 }
 
-/// What every node is to report: the root to trust, and the one that signs.
+/// Returns the trust root and the issuer that every node should report.
 pub fn tls_info(cluster: &Cluster) -> Option<TlsInfo> {
     let issuer = Issuer::of(Signer::of(&cluster.root_ca).certificate).ok()?;
     Some(TlsInfo {

@@ -1,4 +1,4 @@
-//! Canary updates and autoscaling: what a spec may ask for, and the calls about them.
+//! Canary updates and autoscaling: validation, promotion and status.
 
 use autoscale::{Controller, Decision, Outcomes, Report, RouteTraffic};
 use store::{Draft, State};
@@ -12,7 +12,7 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Refuses options that could never act.
+/// Rejects options that could never take effect.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
     let options = &spec.options;
     if !options.needs_scaling_level() {
@@ -65,7 +65,7 @@ pub fn keep_replicas(old: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
     }
 }
 
-/// What is allowed, but may surprise.
+/// Warns of the limits of scaling to zero.
 pub(crate) fn warning(spec: &ServiceSpec) -> Option<String> {
     let text = "at zero replicas, only a request to a route wakes the service, and only while the \
                 managers have a quorum; calls to its name or its published ports fail";
@@ -78,7 +78,7 @@ pub fn promote(draft: &mut Draft, id: &str) -> Result<u64> {
     promote_version(draft, id, None)
 }
 
-/// The same, unless the service has changed since the version that the caller has seen.
+/// Like [`promote`], but fails if the service has changed since `version`.
 pub fn promote_version(draft: &mut Draft, id: &str, version: Option<u64>) -> Result<u64> {
     let mut service = Service::clone(crud::find(draft.state().services(), id)?);
     service.meta.version = version.unwrap_or(service.meta.version);
@@ -93,7 +93,7 @@ pub fn promote_version(draft: &mut Draft, id: &str, version: Option<u64>) -> Res
     Ok(crud::update(draft, service, State::services)?.meta.version)
 }
 
-/// Reads the report of a node, without the rows that name nothing.
+/// Converts a node's traffic report, skipping rows with invalid IDs.
 pub fn report(report: pb::TrafficReport) -> Report {
     let outcomes = |responses, errors| Outcomes { responses, errors };
     let routes = report.routes.into_iter().filter_map(|row| {

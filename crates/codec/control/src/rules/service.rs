@@ -1,4 +1,4 @@
-//! Services.
+//! Creates, updates, lists and removes services.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,21 +72,21 @@ pub fn create(
     crud::create(draft, service, State::services)
 }
 
-/// What an update of a service asks for.
+/// A request to update or roll back a service.
 #[derive(Debug)]
 pub struct Update {
     /// The service, by id.
     pub id: String,
     /// Version of the object the caller read.
     pub version: u64,
-    /// The new spec; ignored when going back.
+    /// The new spec. A rollback ignores it.
     pub spec: ServiceSpec,
-    /// Go back to the previous spec.
+    /// Whether to roll back to the previous spec.
     pub rollback: bool,
 }
 
 impl Update {
-    /// Another spec for a service as it is.
+    /// Returns an update of the service's current version to a new spec.
     pub fn to(service: &Service, spec: ServiceSpec) -> Self {
         Self {
             id: service.id.to_string(),
@@ -96,7 +96,7 @@ impl Update {
         }
     }
 
-    /// The way back of a service as it is.
+    /// Returns a rollback of the service's current version.
     pub fn back(service: &Service) -> Self {
         Self {
             rollback: true,
@@ -128,7 +128,7 @@ pub(crate) fn apply_update(
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
-    // It numbers what begins here; a clock may be behind the tables.
+    // The transaction's time identifies the update. The clock may be behind the cluster state.
     let moment = draft.state().time();
     if update.rollback {
         take_back(draft.state(), &mut service, moment)?;
@@ -147,7 +147,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     validate::counts(spec, Some(&old.spec))?;
     validate::service(spec)?;
     check_level(state, spec)?;
-    // Not wrong in itself, and yet not to be had: clients of SwarmKit expect this code.
+    // SwarmKit's clients expect this error code for a change of an immutable field.
     validate::service_update(&old.spec, spec)
         .map_err(|e| ControlError::Unsupported(e.to_string()))?;
     validate::service_refs(state, Some(old.id), spec)?;
@@ -158,7 +158,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 
-/// Refuses what an older manager would carry out as something else, should it lead.
+/// Rejects settings that an older manager would misinterpret if it became the leader.
 fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     if let Some(what) = validate::lenient_part(spec) {
         crud::require_level(state, types::level::LENIENT_SPECS, what)?;
@@ -192,7 +192,7 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     }
 }
 
-/// What is allowed and hardly meant.
+/// Returns warnings for settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let problems = validate::service_warnings(spec).into_iter();
     let problems = problems.chain(validate::doubtful(state, id, spec));
@@ -203,7 +203,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     problems.chain(volume::warnings(state, id, spec)).collect()
 }
 
-/// SwarmKit's answers have no place for warnings.
+/// Logs the warnings, because SwarmKit's responses have no field for them.
 fn warn(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     for problem in warnings(state, id, spec) {
         let service = &spec.annotations.name;
@@ -220,7 +220,7 @@ fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
             service.spec.annotations.name
         )));
     };
-    // What it refers to may have been removed, and its ports taken, since it was the present one.
+    // Objects that the previous spec refers to may have been removed, and its ports taken.
     validate::service_refs(state, Some(service.id), &previous).map_err(|e| {
         ControlError::Precondition(format!(
             "service {} cannot go back to its previous spec: {e}; make what it needs again, or \
@@ -242,7 +242,7 @@ fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()>
     Ok(())
 }
 
-/// Removes a service; its tasks follow.
+/// Removes a service. The orchestrator then removes its tasks.
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = crud::find(draft.state().services(), id)?.id;
     crud::remove(draft, Key::Service(id))
@@ -300,7 +300,7 @@ pub fn select(state: &State, filters: &api::list_services_request::Filters) -> V
         .collect()
 }
 
-/// Name of what a service runs, as filters have it.
+/// Returns the name of a service's runtime, as filters spell it.
 pub fn runtime_name(spec: &ServiceSpec) -> &str {
     match &spec.task.runtime {
         types::Runtime::Container(_) => "container",
@@ -314,7 +314,7 @@ pub fn statuses(
     state: &State,
     services: &[String],
 ) -> Vec<api::list_service_statuses_response::ServiceStatus> {
-    // Counting takes a look at every task, and callers may name a service many times.
+    // Counting visits every task, and callers may name a service many times.
     let mut counted = BTreeMap::new();
     let once = |id| {
         counted
@@ -342,10 +342,10 @@ fn status(state: &State, id: &str) -> api::list_service_statuses_response::Servi
     status
 }
 
-/// Tasks of a service by what matters to users.
+/// The task counts of a service.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
-    /// Wanted.
+    /// Tasks that should run.
     pub desired: u64,
     /// Observed running.
     pub running: u64,
@@ -391,7 +391,7 @@ impl Counts {
     }
 }
 
-/// Names of the services in a list, for messages that say who is in the way.
+/// Returns the names of services, for error messages.
 pub fn names<'a>(services: impl Iterator<Item = &'a Arc<Service>>) -> Vec<String> {
     services.map(|s| s.spec.annotations.name.clone()).collect()
 }

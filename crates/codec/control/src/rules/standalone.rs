@@ -1,4 +1,4 @@
-//! The tasks that stand for [standalone containers](types::standalone).
+//! The tasks that represent [standalone containers](types::standalone).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::rules::{crud, task};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Longest name. Engines have no limit; this is that of a name in DNS.
+/// Maximum length of a name, as in DNS. Engines have no limit.
 const NAME_LEN_MAX: usize = 253;
 
 /// The task of the container that has this name, or is about to have it.
@@ -22,10 +22,10 @@ pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     tasks.find(|task| task.is_standalone() && task.is_runnable() && task.name() == name)
 }
 
-/// Makes the task of a container, for the scheduler to place.
+/// Creates the task of a container, for the scheduler to place.
 ///
 /// # Errors
-/// If the request is unsound, or the name is taken.
+/// If the request is invalid, or the name is taken.
 pub fn place(
     draft: &mut Draft,
     request: pb::PlaceContainerRequest,
@@ -41,7 +41,7 @@ pub fn place(
     validate::counts(&annotations, None)?;
     validate::counts(&spec, None)?;
     validate::standalone(&spec)?;
-    // It may have been removed meanwhile, which frees as much.
+    // If the old task is already gone, its resources are free as well.
     if let Ok(old) = find(draft.state(), &request.replaces) {
         let old = replaced(old);
         crud::run(draft, Action::Update(Object::from(old)))?;
@@ -55,10 +55,10 @@ pub fn place(
     Ok(id)
 }
 
-/// Gives the task of a container another name.
+/// Renames the task of a container.
 ///
 /// # Errors
-/// If there is no such task, or the name is unsound or taken.
+/// If there is no such task, or the name is invalid or taken.
 pub fn rename(draft: &mut Draft, request: &pb::RenameContainerRequest) -> Result<()> {
     check_name(draft.state(), &request.name)?;
     let mut task = Task::clone(find(draft.state(), &request.task_id)?);
@@ -77,7 +77,7 @@ fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
     task.is_standalone().then_some(task).ok_or_else(of_service)
 }
 
-/// The rule of Docker's engines, and their words, which scripts look for.
+/// Validates a name with Docker's rule and error messages, which scripts look for.
 fn check_name(state: &State, name: &str) -> Result<()> {
     let is_inner = |b: u8| b.is_ascii_alphanumeric() || b"_.-".contains(&b);
     let is_sound = name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -100,7 +100,7 @@ fn check_name(state: &State, name: &str) -> Result<()> {
     )))
 }
 
-/// A task that is in no other's way, by its ports, its reservations or its labels.
+/// Returns the task changed so that its ports, reservations and labels block no other task.
 fn replaced(task: &Task) -> Task {
     let mut spec = ServiceSpec::clone(&task.service_spec);
     (spec.endpoint, spec.task.resources.reservations) = (None, None);

@@ -1,4 +1,4 @@
-//! Tasks.
+//! Finds, filters and removes tasks.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,13 +27,13 @@ pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
         .ok_or_else(|| ControlError::not_found(Kind::Task, id))
 }
 
-/// Removes a task's record; its service makes another one, its node stops it.
+/// Removes a task. Its node stops it, and the orchestrator replaces it.
 pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
     let id = find(draft.state(), id)?.id;
     crud::run(draft, Action::Remove(Key::Task(id)))
 }
 
-/// Why a task that is kept on a node that is down does not run.
+/// Returns why a task waits for a node that is down, if it does.
 pub fn stranded(state: &State, task: &Task) -> Option<String> {
     let is_kept = task.service_id.is_some() && state.is_stranded(task);
     let node = state.node_name(task.node_id.filter(|_| is_kept)?);
@@ -45,8 +45,8 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
     })
 }
 
-/// A task as clients see it. Its node reported its status, so that cannot say that the node is
-/// down.
+/// Returns a task for API clients. If its node is down, this adds an error that the node itself
+/// cannot report.
 pub fn shown<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
     let Some(why) = stranded(state, task) else {
         return Cow::Borrowed(task);
@@ -70,7 +70,7 @@ pub struct TaskFilter {
 impl TaskFilter {
     /// Reads the filters of a request.
     pub fn new(mut filters: api::list_tasks_request::Filters) -> Self {
-        // An id that no object can have matches nothing, as an unknown one does.
+        // An invalid ID matches nothing, like an unknown one.
         let services = filters
             .service_ids
             .iter()
@@ -95,7 +95,6 @@ impl TaskFilter {
         }
     }
 
-    /// Those of the tasks that pass.
     fn passing<'a>(
         &'a self,
         state: &'a State,
@@ -108,7 +107,7 @@ impl TaskFilter {
         })
     }
 
-    /// Whether a task passes, up to date or not.
+    /// Applies all filters except `up_to_date`.
     fn matches(&self, task: &Task) -> bool {
         let f = &self.filters;
         (self.names.is_empty() || self.names.contains(&task_name(task)))
@@ -119,7 +118,7 @@ impl TaskFilter {
             && one_of(&f.node_ids, &self.nodes, task.node_id)
             && (f.desired_states.is_empty() || self.desired.contains(&task.desired_state))
             && any(&f.runtimes, |r| r == runtime_name(&task.service_spec))
-            // Who lists or awaits the tasks of a node does not mean the containers of `docker run`.
+            // The containers of `docker run` are listed only by runtime or by ID.
             && (!task.is_unmanaged() || !f.runtimes.is_empty() || self.ids.narrows())
     }
 
@@ -129,7 +128,7 @@ impl TaskFilter {
         crate::rules::filter::has_labels(labels, &self.filters.labels)
     }
 
-    /// Tasks that pass, reading no more than the narrowest index offers.
+    /// Returns the matching tasks, using the most selective index.
     pub fn select<'a>(&'a self, state: &'a State) -> Vec<&'a Arc<Task>> {
         if let Some(tasks) = self.of_named_slot(state) {
             return self.passing(state, tasks.into_values()).collect();
@@ -150,7 +149,7 @@ impl TaskFilter {
         self.passing(state, candidates).collect()
     }
 
-    /// All tasks that can pass, where one numbered slot of one service is asked for by name.
+    /// Returns the candidates if the name filter selects one numbered slot of one service.
     fn of_named_slot<'a>(&self, state: &'a State) -> Option<BTreeMap<TaskId, &'a Arc<Task>>> {
         let mut prefixes = self.name_prefixes.iter();
         let (Some(prefix), None, 1) = (prefixes.next(), prefixes.next(), self.services.len())
@@ -166,10 +165,10 @@ impl TaskFilter {
         Some(tasks.map(|task| (task.id, task)).collect())
     }
 
-    /// All tasks that pass, as one message carries them.
+    /// Returns all matching tasks in one message.
     ///
     /// # Errors
-    /// If they do not fit into one; it is not made then.
+    /// If they do not fit into one message.
     pub fn list(&self, state: &State) -> Result<api::ListTasksResponse> {
         let found = self.select(state);
         let (count, mut bytes) = (found.len(), 0);
@@ -193,14 +192,13 @@ fn one_of<T: Ord>(asked: &[String], known: &BTreeSet<T>, have: Option<T>) -> boo
     asked.is_empty() || have.is_some_and(|have| known.contains(&have))
 }
 
-/// Judges the tasks of many services, by the service and the version that a task was made from: so
-/// each version is compared once.
+/// Caches the spec comparison for each service and spec version.
 #[derive(Default)]
 struct Judges<'a>(BTreeMap<(ServiceId, Option<u64>), Judge<'a>>);
 
 impl<'a> Judges<'a> {
-    /// Whether a task is as its service asks. It may be of an earlier version: who changes only the
-    /// number of replicas makes another version too.
+    /// Returns whether a task matches its service's spec. Its version may be older, because scaling
+    /// also creates a version.
     fn is_up_to_date(&mut self, state: &'a State, task: &Arc<Task>) -> bool {
         let service = task.service_id.and_then(|id| state.services().get(id));
         let Some(service) = service else {
@@ -223,8 +221,8 @@ mod tests {
     use super::*;
     use crate::testing::tables;
 
-    /// Whether the only task of a service, which runs, passes as up to date after something else
-    /// was asked of the service.
+    /// Updates a service with one running task, and returns whether the task is listed as up to
+    /// date.
     fn passes_after(edit: impl FnOnce(&mut ServiceSpec)) -> bool {
         let mut task = executor::testing::task("web", |_| {});
         task.status.state = TaskState::Running;

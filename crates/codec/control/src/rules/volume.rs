@@ -1,4 +1,4 @@
-//! Local volumes: what operators and nodes change about claims and inventories.
+//! Local volumes: pinning, releasing, and the inventories that nodes report.
 
 mod check;
 mod list;
@@ -39,7 +39,7 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
     if policy == VolumePolicy::Pin
         && let Some(problem) = problems::first_divergence(state)
     {
-        // Its next restart would exchange the data that it has for another copy.
+        // With pinning, that task's next restart would switch it to a different copy of the data.
         return refuse(&problem.message, &problem.hint);
     }
     let cluster = Cluster {
@@ -134,7 +134,7 @@ pub fn pin(
         None => Action::Create(claim.into()),
     };
     crud::run(draft, action)?;
-    // A task that waits for the missing volume was told not to create it.
+    // A task that waits for the missing volume was assigned with the order not to create it.
     let waits = |task: &Task| request.allow_empty && task.status.state < TaskState::Ready;
     let users = Users::of(&state, name).tasks.into_iter();
     let users = users
@@ -214,7 +214,7 @@ fn check_release(state: &State, name: &str, nodes: &BTreeSet<NodeId>, users: &Us
     }
 }
 
-/// What removes every trace of a volume's copies on some nodes.
+/// Returns the actions that remove a volume from the claims and inventories of some nodes.
 fn forget(state: &State, name: &str, nodes: &BTreeSet<NodeId>) -> Vec<Action> {
     let claims = state.claims_of(name).filter_map(|claim| {
         if nodes.contains(&claim.node) {
@@ -231,7 +231,7 @@ fn forget(state: &State, name: &str, nodes: &BTreeSet<NodeId>) -> Vec<Action> {
     claims.chain(inventories).collect()
 }
 
-/// Has tasks replaced without counting against their restart policies. Returns their names.
+/// Evicts tasks without counting against their restart policies. Returns their names.
 fn evict<'a>(draft: &mut Draft, tasks: impl Iterator<Item = &'a Arc<Task>>) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for task in tasks.filter(|task| task.is_runnable()) {

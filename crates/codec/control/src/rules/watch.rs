@@ -1,4 +1,4 @@
-//! Which changes a watcher is shown, and in which messages.
+//! Filters changes for the Watch API, and batches them into messages.
 
 use prost::Message;
 use store::{Change, Commit, Diff, Kind};
@@ -7,11 +7,11 @@ use wire::api::object::Object as Shown;
 
 use crate::error::ControlError;
 
-/// A message is not filled further than this: clients accept 4 MiB. One event alone may have more,
-/// an object before and after, each under the 1.5 MiB that a transaction may have.
+/// Size limit of a message, since clients accept 4 MiB. A single event may exceed it: it has the
+/// old and the new object, each under the 1.5 MiB of a transaction.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
-/// What a watcher asked for, ready to match.
+/// The parsed filters of a watch request.
 pub struct Interest {
     entries: Vec<(Option<Kind>, i32, Vec<api::select_by::By>)>,
     include_old: bool,
@@ -62,15 +62,15 @@ impl Interest {
         })
     }
 
-    /// What the watcher is told of a transaction.
+    /// Returns the messages for a commit.
     pub fn messages(&self, commit: &Commit) -> Vec<api::WatchMessage> {
         let events = commit.changes.iter().filter_map(|c| self.event(c));
         in_messages(events, commit.version)
     }
 }
 
-/// The events of one transaction in messages that every client takes. Only the last one has the
-/// version: a watcher that resumes from what it has seen misses none of them.
+/// Splits the events of one transaction into messages. Only the last has the version, so a watcher
+/// that resumes from a version misses no event.
 fn in_messages(
     events: impl Iterator<Item = api::watch_message::Event>,
     version: u64,
@@ -203,7 +203,7 @@ fn id_and_name(change: &Change) -> (String, String) {
     }
 }
 
-/// Selections that only some kinds have; they never match the others.
+/// Applies the selectors that exist only for some kinds. They never match other kinds.
 fn selects_more(by: &api::select_by::By, change: &Change) -> bool {
     use api::select_by::By;
     match (by, change) {

@@ -1,4 +1,4 @@
-//! Webhooks, and when they are told that the list of problems has changed.
+//! Webhooks, and when they are notified of changes to the list of problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use crate::rules::crud;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
-/// Most webhooks of a cluster.
+/// Maximum number of webhooks in a cluster.
 const WEBHOOKS_MAX: usize = 10;
 const URL_BYTES_MAX: usize = 2_048;
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// The webhook of a name.
+/// Finds a webhook by name.
 pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Webhook>> {
     let found = state.webhooks().by_name(name).next();
     found.ok_or_else(|| ControlError::not_found(Kind::Webhook, name))
@@ -59,7 +59,7 @@ pub fn remove(draft: &mut Draft, name: &str) -> Result<()> {
     crud::remove(draft, Key::Webhook(id))
 }
 
-/// Records what a webhook has been told, unless it was removed meanwhile.
+/// Records the problems that were reported to a webhook, unless it has been removed.
 pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -> Result<()> {
     let Some(old) = draft.state().webhooks().get(id) else {
         return Ok(());
@@ -71,8 +71,8 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
     crud::run(draft, Action::Update(new.into()))
 }
 
-/// Since when each problem has differed from what one webhook was told. A new leader begins with
-/// none, which only delays a report.
+/// Tracks when each unreported change to the problems began, for one webhook. A new leader starts
+/// with none, which only delays a notification.
 #[derive(Debug, Default)]
 pub struct Pending(BTreeMap<Difference, Timestamp>);
 

@@ -1,4 +1,4 @@
-//! Turns a change into an event, if users want to hear of it.
+//! Converts a change to an event, if it is of interest to users.
 
 use store::{Change, Diff, State};
 use types::ingress::HostCertificate;

@@ -1,5 +1,5 @@
-//! What the slots of a service add up to. Each slot counts by itself, so one that has changed is
-//! taken out as it was and put in as it is, and the others are not looked at.
+//! The task counts of a service. Slots are counted independently, so a change only subtracts the
+//! old state of its slot and adds the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +12,11 @@ use types::{Service, SlotKey, Task, TaskId, TaskState};
 /// The tasks of a service, counted.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Tally {
-    /// Tasks that are meant to run and have not ended, as they are shown: those that do not run
-    /// yet come first.
+    /// Tasks that should run and have not terminated, in display order: running tasks come last.
     pub(super) live: BTreeSet<(bool, u64, TaskId)>,
-    /// Why those that do not run are not further, and of how many that is said.
+    /// The number of tasks that each reason blocks.
     pub(super) reasons: BTreeMap<String, u64>,
-    /// Tasks that are meant to run, but for the completions of a job.
+    /// Tasks that should run, except for the completions of a job.
     pub(super) wanted: u64,
     pub(super) running: u64,
     /// Completions of a job.
@@ -26,17 +25,17 @@ pub(super) struct Tally {
     pub(super) up_to_date: u64,
     /// Tasks that run and that no update is going to replace.
     pub(super) settled: u64,
-    /// Tasks that have ended and were not dealt with yet: they may be replaced at once.
+    /// Terminated tasks that the orchestrator has not handled yet, and may replace at once.
     pub(super) undecided: u64,
-    /// Slots that stay empty because their last task did what it had to. Not those of jobs.
+    /// Slots that stay empty because their last task completed. Jobs have none.
     pub(super) finished: u64,
-    /// Slots that stay empty for lack of attempts, with their last tasks.
+    /// Slots that have used up their restarts, with their last tasks.
     pub(super) given_up: BTreeMap<SlotKey, Arc<Task>>,
     /// Outdated tasks that keep running, with the failed tasks that were to replace them.
     pub(super) left_behind: BTreeMap<TaskId, Arc<Task>>,
 }
 
-/// Whether tasks are put into a tally or taken out of it.
+/// Whether tasks are added or subtracted.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Sign {
     Plus,
@@ -60,7 +59,7 @@ impl Sign {
 }
 
 impl Tally {
-    /// Counts the slots that these are all the records of.
+    /// Counts whole slots. `tasks` must contain all tasks of each slot.
     pub(super) fn count(
         &mut self,
         sign: Sign,
@@ -143,29 +142,29 @@ impl Slot<'_> {
         self.service.spec.mode.is_job() && task.status.has_finished()
     }
 
-    /// Whether a task failed with what the service asks for now. A change of the number of
-    /// replicas makes a new spec version and leaves tasks as they are.
+    /// Returns whether a task failed with the current task spec. Scaling creates a new spec version
+    /// without changing tasks.
     fn is_failure(&self, task: &Task) -> bool {
         (task.status.has_failed() || task.status.err.starts_with(DEADLINE_EXCEEDED))
             && (task.spec_version == Some(self.service.spec_version)
                 || task.service_spec.task == self.service.spec.task)
     }
 
-    /// What failed here and is still on record.
+    /// Returns the failed tasks in the slot's history.
     pub(super) fn failures(&self) -> impl Iterator<Item = &Task> {
         self.of_this_run().filter(|task| self.is_failure(task))
     }
 
-    /// Its key, if it may stay empty. Where something lives, or a job has only completions, nothing
-    /// was given up.
+    /// Returns the slot's key if it may stay empty: it has no live task, and not only completions
+    /// of a job.
     fn ended(&self) -> Option<SlotKey> {
         let mut records = self.records.iter();
         let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
         (!self.of_this_run().any(is_live)).then(|| SlotKey::of(ended))
     }
 
-    /// Why a task is not further. Where the one before it failed, that is what the user has to
-    /// know: the task itself only waits for its turn to fail again.
+    /// Returns what blocks a task. For a task that waits to restart, the last failure is more
+    /// useful than its own status.
     pub(super) fn reason(&self, task: &Task) -> String {
         if let Some(why) = crate::rules::task::stranded(self.state, task) {
             return why;
@@ -187,8 +186,8 @@ fn is_live(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
 }
 
-/// Whether a task that nothing follows did what it had to. One that is to be restarted whatever
-/// happens never has: its attempts are used up.
+/// Returns whether the last task of a slot completed as intended. With the restart condition `any`,
+/// it has used up its restarts instead.
 fn is_finished(task: &Task) -> bool {
     let restart = task.spec().restart.as_ref();
     let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);

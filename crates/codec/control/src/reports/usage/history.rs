@@ -1,4 +1,5 @@
-//! The last hour of one machine and its tasks. The node has one, and the leader a copy.
+//! One hour of usage history for a machine and its tasks. The node keeps it, and the leader has a
+//! copy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,16 +12,16 @@ use super::Reading;
 const STEP_SECS: u64 = 30;
 const STEPS: u32 = 120;
 
-/// Most tasks of a node whose history is kept.
+/// Maximum number of tasks on a node whose history is kept.
 pub const SERIES_MAX: usize = 1_000;
 
-/// The step of a moment on a clock that never jumps. Its zero is an hour into the steps, so that a
-/// new leader can place older points.
+/// Converts a monotonic time to a step number. The numbers are offset by one hour, so that a new
+/// leader can store points from before its start.
 fn step(now: Duration) -> u32 {
     u32::try_from(now.as_secs() / STEP_SECS + u64::from(STEPS)).unwrap_or(u32::MAX)
 }
 
-/// Small units, because there are 120 for each task.
+/// A compact sample, because each task has 120 of them.
 #[derive(Debug, Clone, Copy)]
 struct Point {
     step: u32,
@@ -112,7 +113,7 @@ impl History {
         series.add(step(now), reading);
     }
 
-    /// Drops what is older than an hour, and the tasks beyond a number, those that ended first.
+    /// Drops points older than an hour, and the least recently active tasks beyond `series_max`.
     pub fn trim(&mut self, now: Duration, series_max: usize) {
         self.machine.expire(step(now));
         self.tasks.retain(|_, series| {
@@ -130,7 +131,7 @@ impl History {
         }
     }
 
-    /// All of it, for a new leader.
+    /// Exports all series, for a new leader.
     pub fn export(&self, now: Duration) -> Vec<pb::UsageSeries> {
         let one = |task_id, series: &Series| pb::UsageSeries {
             task_id,

@@ -1,16 +1,16 @@
-//! Makes an edit on behalf of a principal.
+//! Runs an edit on behalf of a principal.
 //!
-//! [`settle`] judges what an edit has changed. An edit that fails or changes nothing gives it
-//! nothing to judge, and yet its answer may quote any object, or tell whether a guess at a secret
-//! was right. So a confined principal gets such an answer only from the masked state.
+//! [`settle`] authorizes the changes of an edit. An edit that fails or changes nothing has none,
+//! but its response may still quote any object, or confirm a guess at a secret. So a confined
+//! principal gets such a response only from the masked state.
 
 use store::{Draft, State};
 
 use super::{Principal, Result, forbid, masked, settle};
 
-/// What has become of an edit.
+/// The result of an edit, and whether its principal may see it.
 pub enum Outcome<R, F> {
-    /// The principal may be told this.
+    /// The principal may see this result.
     Told(Result<R>),
     /// The draft must be dropped, and the principal gets the answer of the replay.
     Withheld(Box<Replay<F>>),
@@ -24,7 +24,7 @@ pub struct Replay<F> {
     was_refused: bool,
 }
 
-/// Makes an edit and judges it in the same draft, so that nothing can change in between.
+/// Runs an edit and authorizes it in the same draft, so that nothing can change in between.
 pub fn attempt<R, F>(draft: &mut Draft, principal: Principal, edit: F) -> Outcome<R, F>
 where
     F: FnOnce(&mut Draft) -> Result<R> + Clone,
@@ -56,10 +56,10 @@ fn judged<R>(
 }
 
 impl<F> Replay<F> {
-    /// Makes the edit again on the masked state, which costs a pass over all objects.
+    /// Repeats the edit on the masked state, which costs a pass over all objects.
     ///
     /// # Errors
-    /// The refusal there, or one without a cause if only the real state gives cause for one.
+    /// The error of that run, or a generic one if the edit fails only on the real state.
     pub fn answer<R>(self) -> Result<R>
     where
         F: FnOnce(&mut Draft) -> Result<R>,

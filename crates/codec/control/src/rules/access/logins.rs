@@ -17,7 +17,7 @@ use crate::rules::crud;
 const LINK_LIFE: Duration = Duration::from_secs(15 * 60);
 const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// Makes a link, and writes it to `url`.
+/// Issues a login link, and writes it to `url`.
 pub(super) fn link(
     state: &State,
     url: &mut String,

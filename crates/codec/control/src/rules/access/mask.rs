@@ -1,6 +1,6 @@
-//! The cluster state without what may be secret.
+//! A copy of the cluster state without sensitive values.
 //!
-//! Reads of viewers and deployers are answered from this copy, so no answer can hold what it lacks.
+//! Viewers and deployers read only this copy, so no response can leak what it omits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub struct Masked {
     state: Arc<State>,
     /// The tasks that it was made from.
     source: TaskTable,
-    /// The services that were left unmasked.
+    /// The principal's services, of which only the registry logins are hidden.
     own_services: BTreeSet<ServiceId>,
     specs: Specs,
 }
@@ -41,7 +41,7 @@ impl Masked {
     }
 
     /// Masks another version of the state. Only the tasks that differ are masked again, unless the
-    /// principal owns other services than this one was made for.
+    /// set of the principal's services has changed.
     #[must_use]
     pub fn follow(&self, state: &State, principal: &Principal) -> Self {
         let mut mask = Mask::new(state, principal);
@@ -211,7 +211,7 @@ impl<'a> Mask<'a> {
         Arc::new(config)
     }
 
-    /// `None` for what is left out, which is every kind that is not named here.
+    /// Masks an object. Kinds that are not listed here are omitted.
     fn object(&mut self, object: Object) -> Option<Object> {
         Some(match object {
             Object::Service(row) => Object::Service(self.service(&row)),
@@ -261,7 +261,7 @@ impl<'a> Mask<'a> {
     }
 }
 
-/// Takes out of an event what a health check or a backup has printed.
+/// Removes the output of a health check or a backup from an event.
 pub fn mask_event(event: &mut wire::swarm::v1::Event) {
     let quotes = event.action == "failed" && event.kind != "task";
     let end = event.message.find(": ").filter(|_| quotes);
@@ -275,7 +275,7 @@ fn without_output(text: &str) -> &str {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// A spec without the places where people put passwords.
+/// Hides the fields of a spec that commonly contain passwords.
 fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let hide = |value: &mut String| HIDDEN.clone_into(value);
     let mut spec = spec.clone();

@@ -1,8 +1,8 @@
-//! Judges the changes of a draft, and records what stacks own.
+//! Authorizes the changes of a draft, and records what stacks own.
 //!
-//! The stack label of a new object asks for an owner. From then on only the record counts: changing
-//! the label moves nothing. The names of a deployer's new objects must begin with the stack's name,
-//! so that they take no name that another stack will want; a name never gives access.
+//! The stack label of a new object selects its owner, and changing the label later moves nothing.
+//! The names of a deployer's new objects must begin with the stack's name, so that they cannot take
+//! another stack's names. A name alone never gives access.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use super::{
 use crate::error::ControlError;
 use crate::rules::crud;
 
-/// Most objects of one stack. Its record is written whole with each new one.
+/// Maximum number of objects in one stack. Each new one rewrites the whole record.
 const OBJECTS_MAX: usize = 5_000;
 
-/// Judges the changes of a draft from the one at `from` on, and adds the records of ownership that
-/// they need. `before` is the state without these changes.
+/// Authorizes the changes of a draft, starting at index `from`, and records the owners of new
+/// objects. `before` is the state without these changes.
 ///
 /// # Errors
 /// If the principal may not make one of them. The draft must then be dropped.
@@ -45,7 +45,7 @@ pub fn settle(draft: &mut Draft, before: &State, from: usize, principal: &Princi
     changes.iter().try_for_each(|change| judge.change(change))
 }
 
-/// Refuses a spec with which an admin gave a service more than a deployer could.
+/// Rejects a spec that has admin-only settings.
 pub(super) fn confined(state: &State, stack: &Stack, spec: &ServiceSpec) -> Result<()> {
     spec::service(state, stack, spec).or_else(|why| {
         let name = &spec.annotations.name;
@@ -136,7 +136,7 @@ impl Judge<'_> {
         }
     }
 
-    /// The name of the stack that an object belongs to. A new one is recorded.
+    /// Authorizes a change to an object, and returns its stack. A new object is recorded there.
     fn place<T: Record>(
         &mut self,
         diff: &Diff<T>,
@@ -150,7 +150,7 @@ impl Judge<'_> {
             let stack = owner(self.before, |o| ids(o).contains(&id));
             return Ok(stack.map(|stack| stack.name().to_owned()));
         }
-        // Without a label, a deployer's object goes to the stack that its name asks for.
+        // Without a label, the name of a deployer's object selects its stack.
         let mut stacks = self.before.stacks().iter().filter(|s| principal.has(s));
         let stack = match label_of(&**row) {
             Some(label) => stacks.find(|stack| stack.name() == label),
@@ -202,7 +202,7 @@ impl Judge<'_> {
         Ok(Some(stack.name().to_owned()))
     }
 
-    /// Holds the new form of a deployer's object to a rule.
+    /// Checks a deployer's new or updated object against a rule.
     fn check<T: Record>(
         &self,
         stack: Option<String>,
@@ -243,7 +243,7 @@ impl Judge<'_> {
                 state.node_name(node.id)
             ));
         }
-        // Else the deployer could have the admin's spec rolled back to, with data of their own.
+        // Otherwise the deployer could trigger a rollback to the admin's spec, with their own data.
         if let Some((old, stack)) = diff
             .old
             .as_ref()
@@ -266,7 +266,7 @@ impl Judge<'_> {
         })
     }
 
-    /// Gives a stack a volume that nothing knows. Where it may exist even so, only an admin may.
+    /// Gives an unknown volume to a stack. If a node may have it unreported, only an admin can.
     fn claim(&mut self, stack: &str, volume: &str) -> Result<()> {
         let before = self.before;
         let mut nodes = before.nodes().iter();
@@ -344,7 +344,7 @@ impl Judge<'_> {
                 return self.claim(stack.name(), volume);
             }
         }
-        // The cluster state has an empty name, which no stack owns.
+        // A backup of the cluster state has an empty volume name, which no stack owns.
         self.principal.require_volume(before, volume)
     }
 
@@ -381,7 +381,7 @@ fn check_label(state: &State, service: &Service) -> Result<()> {
     }
 }
 
-/// Keeps an admin from running, unawares, an image that the deployers of another stack can replace.
+/// Keeps an admin from running an image that the deployers of another stack can replace.
 fn foreign_image(state: &State, stack: Option<&str>, diff: &Diff<Service>) -> Result<()> {
     let image_of = |service: &Option<Arc<Service>>| {
         Some(service.as_ref()?.spec.task.container()?.image.clone())

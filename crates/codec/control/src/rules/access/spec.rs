@@ -1,7 +1,7 @@
 //! Every field of a service, classified for deployers.
 //!
-//! No pattern here has `..`, so a new field does not compile until it is bound to `_`, which says
-//! that it gives no access to a node or to another stack, or is checked.
+//! No pattern here has `..`, so a new field does not compile until it is checked or bound to `_`.
+//! Use `_` only for a field that gives no access to a node or to another stack.
 
 use run_options::RunOptions;
 use store::{State, Table};
@@ -25,7 +25,7 @@ use super::images;
 /// Why a spec is not for deployers.
 pub(super) type Verdict = Result<(), String>;
 
-/// Labels below these mean something to managers, nodes or engines.
+/// Label prefixes that managers, nodes or engines interpret.
 const RESERVED: [&str; 5] = [
     "swarm.",
     "escaped.swarm.",
@@ -350,7 +350,7 @@ fn image(state: &State, stack: &Stack, reference: &str) -> Verdict {
 fn run(options: &RunOptions) -> Verdict {
     #[rustfmt::skip]
     let RunOptions {
-        // `permissions` judges these.
+        // Checked through `permissions` below.
         privileged: _, devices: _, device_cgroup_rules: _, gpus: _, security: _, pid: _, ipc: _,
         uts: _, userns: _, cgroupns: _,
         runtime,

@@ -21,11 +21,11 @@ use super::{Result, is_within, label_of, logins, owner};
 use crate::error::ControlError;
 use crate::rules::crud;
 
-/// Most users, and most stacks. Every call of a user looks through them.
+/// Maximum number of users, and of stacks. Every call of a user scans them.
 const USERS_MAX: usize = 500;
-/// Most valid credentials of one user.
+/// Maximum number of valid credentials of one user.
 const CREDENTIALS_MAX: usize = 20;
-/// Most hosts, and most ports, of one stack.
+/// Maximum number of hosts, and of ports, that one stack can be granted.
 const GRANTS_MAX: usize = 1_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 const NAME_BYTES_MAX: usize = 63;
@@ -156,7 +156,7 @@ pub fn remove(draft: &mut Draft, name: &str) -> Result<()> {
     crud::remove(draft, Key::User(id))
 }
 
-/// Makes a token, a certificate or a link, and stores its digest.
+/// Issues a token, a certificate or a link, and stores its digest.
 pub fn issue(
     draft: &mut Draft,
     request: &pb::IssueCredentialRequest,
@@ -190,7 +190,7 @@ pub(super) fn secret(entropy: &mut dyn Entropy) -> [u8; 32] {
     secret
 }
 
-/// Makes a credential for the port for users, and puts what its holder needs into the answer.
+/// Issues a token or a client certificate, and writes it to the response.
 fn for_port(
     state: &State,
     (user, request): (&str, &pb::IssueCredentialRequest),
@@ -239,7 +239,7 @@ pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Resul
     crud::update(draft, user, State::users).map(|user| summary(&user))
 }
 
-/// Changes what a stack may use. A request that changes nothing shows it.
+/// Changes the grants of a stack, and returns them. An empty request only reads them.
 pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackGrants> {
     let state = draft.state().clone();
     let Some(old) = state.stack(&request.stack) else {
@@ -303,7 +303,7 @@ pub fn grant(draft: &mut Draft, request: &pb::GrantRequest) -> Result<pb::StackG
     Ok(grants(state, state.stack(&request.stack).unwrap_or(old)))
 }
 
-/// Takes what has the stack's label and no owner, and the volumes that only it uses.
+/// Adopts the unowned objects with the stack's label, and the volumes that only the stack uses.
 fn adopt(state: &State, stack: &str, owned: &mut Owned) {
     fn free<T: Record>(
         state: &State,

@@ -164,7 +164,7 @@ pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Re
     crud::run(draft, Action::Update(target.into()))
 }
 
-/// Forgets a target that nothing uses.
+/// Removes a target that is not in use.
 pub fn remove_target(draft: &mut Draft, name: &str) -> Result<()> {
     let state = draft.state().clone();
     let target = find(&state, name)?;

@@ -196,7 +196,7 @@ fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_
     assert_eq!(underlay.destination(id(2), host), None);
 }
 
-/// A node that follows the news and rotates its key as the daemon does.
+/// A node that follows network updates and rotates its key as the daemon does.
 struct Machine {
     n: u8,
     key: u8,

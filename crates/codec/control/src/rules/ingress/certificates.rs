@@ -1,4 +1,4 @@
-//! Which certificates the leader is to get, what the next step is for each, and how it is stored.
+//! Schedules the certificate orders of routed hosts, and stores their results.
 //!
 //! The manager and the simulator carry out a step, commit its result and ask again. So an order and
 //! its key are committed before the CA issues anything, and a new leader completes the same order.
@@ -54,7 +54,7 @@ pub enum Step {
     },
 }
 
-/// Who signs for a host without a secret, or why nobody does.
+/// Returns the issuer for a host without a certificate secret, or why it has none.
 pub(super) fn source(ingress: &Ingress, host: &str) -> std::result::Result<Source, &'static str> {
     if is_private(host) {
         Ok(Source::Local)
@@ -69,7 +69,7 @@ pub(super) fn source(ingress: &Ingress, host: &str) -> std::result::Result<Sourc
     }
 }
 
-/// The row of a host.
+/// Returns the certificate record of a host.
 pub fn row<'a>(state: &'a State, host: &str) -> Option<&'a HostCertificate> {
     state
         .host_certificates()
@@ -132,7 +132,7 @@ pub fn schedule(state: &State) -> Vec<(Timestamp, String, Step)> {
     due
 }
 
-/// Rows that are of no more use: of nodes that were removed, and expired ones without a route.
+/// Returns the records to delete: unused proxies, and expired certificates without a route.
 pub fn obsolete(state: &State, now: Timestamp) -> Vec<Key> {
     let hosts = hosts(state);
     let certificates = state.host_certificates().iter().filter(|row| {

@@ -13,15 +13,15 @@ use super::{Result, all_routes, invalid, secret_certificate};
 use crate::error::ControlError;
 use crate::rules::crud;
 
-/// What lists and metrics call it in the place of a service.
+/// The service name of the console in lists and metrics.
 pub(super) const NAME: &str = "console";
 
-/// Where it is published, whether or not the ingress is enabled.
+/// Returns where the console is published, even if the ingress is disabled.
 pub fn published(state: &State) -> Option<&Console> {
     state.ingress()?.console.as_ref()
 }
 
-/// Its address without a final slash.
+/// Returns the console's URL without a trailing slash.
 pub(crate) fn url(state: &State) -> Option<String> {
     let host = &published(state)?.host;
     Some(match state.ingress()?.settings.https_port {
@@ -30,7 +30,7 @@ pub(crate) fn url(state: &State) -> Option<String> {
     })
 }
 
-/// The managers that get its requests.
+/// Returns the managers that serve the console.
 pub(super) fn servers(state: &State) -> impl Iterator<Item = NodeId> {
     let nodes = state.proxies().iter().flat_map(|p| state.nodes().get(p.id));
     let managers = nodes.filter(|node| node.role == NodeRole::Manager);

@@ -1,4 +1,4 @@
-//! What operators are told about the ingress and its routes.
+//! The status of the ingress and its routes.
 
 use std::time::Duration;
 

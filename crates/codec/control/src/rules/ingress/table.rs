@@ -1,4 +1,4 @@
-//! What the proxy of each node is told.
+//! Builds the routing table for the proxy of each node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

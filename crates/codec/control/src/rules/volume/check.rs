@@ -1,4 +1,4 @@
-//! What volumes forbid, and what they make doubtful.
+//! Validates the volumes of a service spec, and warns of risky ones.
 
 use std::sync::Arc;
 
@@ -129,7 +129,7 @@ fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<
     })
 }
 
-/// What the volumes of a spec allow, but the user hardly means.
+/// Returns warnings for volume settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     if !volumes::has_claims(spec) {
         return Vec::new();

@@ -23,7 +23,7 @@ pub(super) struct User<'a> {
     pub(super) waits: bool,
 }
 
-/// Who uses one volume.
+/// The services and tasks that use one volume.
 #[derive(Debug, Default)]
 pub(super) struct Users<'a> {
     pub(super) services: BTreeSet<&'a str>,

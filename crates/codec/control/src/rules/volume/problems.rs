@@ -1,4 +1,4 @@
-//! What is wrong with volumes, and what an operator can do about it.
+//! The problems of volumes, with hints for fixing them.
 
 use store::State;
 use types::{Availability, Claim, NodeId, Task, TaskState};
@@ -106,8 +106,8 @@ pub(super) fn on_conflict(conflict: &Conflict) -> String {
     }
 }
 
-/// Whether the node has reported that a volume is gone which it had. An older report may simply
-/// not know the volume yet.
+/// Returns whether the node has reported that a claimed volume is gone. A report that is older than
+/// the claim does not count.
 pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let inventory = state.inventories().get(claim.node);
     let is_newer = |version| version > claim.meta.version;
@@ -142,7 +142,7 @@ fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     Some(problem("left-behind", message, hint))
 }
 
-/// A task that uses another copy than the claimed one, to which its replacement will go.
+/// Reports a task that uses a different copy from the claimed one, which its replacement will use.
 fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::VolumeProblem> {
     let task = Some(user.task).filter(|task| user.waits && task.is_runnable())?;
     let claim = state.claim(volume, user.slot?)?;
@@ -160,7 +160,7 @@ fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::Volume
     Some(problem("diverged", message, hint))
 }
 
-/// The first task that uses another copy than the claimed one.
+/// Reports the first task that uses a different copy from the claimed one.
 pub(super) fn first_divergence(state: &State) -> Option<pb::VolumeProblem> {
     let all = Users::of_all(state);
     let mut tasks = all
