@@ -76,8 +76,8 @@ impl Site {
     }
 
     pub(crate) fn refuses(&self, script: &str, words: &str) -> Result<()> {
-        let said = self.run(script)?.refused(1)?;
-        anyhow::ensure!(said.contains(words), "{script}: {said}");
+        let error = self.run(script)?.refused(1)?;
+        anyhow::ensure!(error.contains(words), "{script}: {error}");
         Ok(())
     }
 
@@ -225,8 +225,8 @@ fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> 
         "as ci image push --file {}",
         archive(&site.cluster, &[b"second"])?
     );
-    let said = site.run(&push)?.refused(1)?;
-    let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").heard(&said)?;
+    let error = site.run(&push)?.refused(1)?;
+    let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").heard(&error)?;
     adopt.with(&["shop"]).run(&mut site.cluster, 0)?;
     site.eventually(&push)
 }

@@ -20,13 +20,13 @@ impl Published {
     fn new() -> Result<Self> {
         let mut site = Site::new()?;
         let worker = site.cluster.join(0, integration::Role::Worker, &[])?;
-        let said = site.run("root user link eye")?.refused(1)?;
-        let publish = advice("run `swarmctl console publish HOST` first").heard(&said)?;
-        let said = site.run("root console publish a.internal")?.refused(1)?;
+        let output = site.run("root user link eye")?.refused(1)?;
+        let publish = advice("run `swarmctl console publish HOST` first").heard(&output)?;
+        let output = site.run("root console publish a.internal")?.refused(1)?;
         // A simulated node does not say that it has a proxy, so the command waits for none.
         site.eventually("root ingress enable --http-port=18080 --https-port=18443")?;
         advice("needs the ingress\nhint: run `swarmctl ingress enable`")
-            .heard(&said)?
+            .heard(&output)?
             .run(&mut site.cluster, 0)?;
         let url = publish
             .with(&["console.internal"])
@@ -167,9 +167,9 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
             };
             let allows = console_row(path).is_some_and(|r| r.allows(CallerKind::User(role)));
             let target = format!("{path}?id={id}&slot=0");
-            let said = console.status(user, &target)?;
+            let output = console.status(user, &target)?;
             let status = if allows { " 200" } else { " 403" };
-            assert!(said.ends_with(status), "{user} {path}: {said}");
+            assert!(output.ends_with(status), "{user} {path}: {output}");
             if role == Role::Viewer {
                 assert!(
                     console.status("nobody", &target)?.ends_with(" 403"),
@@ -177,8 +177,8 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
                 );
             }
             if !allows {
-                let said = console.post(user, path, &console.scale_form("shop_web")?)?;
-                assert!(said.ends_with(" 403"), "{user} {path}: {said}");
+                let output = console.post(user, path, &console.scale_form("shop_web")?)?;
+                assert!(output.ends_with(" 403"), "{user} {path}: {output}");
             }
         }
     }

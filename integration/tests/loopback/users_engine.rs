@@ -60,24 +60,28 @@ fn every_caller_gets_the_routes_of_the_table_and_no_others() -> Result<()> {
         ] {
             let call = curl(&site, user, &target.replace("NOW", "'$(date +%s.%N)'"));
             let body = if method == "POST" { "-d '['" } else { "" };
-            let said = site.ok(&format!("{call} -X {method} {body} -w ' %{{http_code}}'"))?;
+            let output = site.ok(&format!("{call} -X {method} {body} -w ' %{{http_code}}'"))?;
             let is_refused = decide_engine(route, caller).is_none();
             assert_eq!(
-                said.ends_with(" 403"),
+                output.ends_with(" 403"),
                 is_refused,
-                "{user} {request}: {said}"
+                "{user} {request}: {output}"
             );
             // The second is `canary` in Base64.
-            let has_value = said.contains("canary") || said.contains("Y2FuYXJ5");
+            let has_value = output.contains("canary") || output.contains("Y2FuYXJ5");
             let is_confined = matches!(user, "eye" | "ci");
-            assert!(!(is_confined && has_value), "{user} {request}: {said}");
+            assert!(!(is_confined && has_value), "{user} {request}: {output}");
             assert!(
-                user == "boss" || !said.contains("SWMTKN"),
+                user == "boss" || !output.contains("SWMTKN"),
                 "{user} {request}"
             );
             if route == "Events" {
-                assert!(said.contains("other"), "{user}: {said}");
-                assert_eq!(said.contains("secret"), !user.is_empty(), "{user}: {said}");
+                assert!(output.contains("other"), "{user}: {output}");
+                assert_eq!(
+                    output.contains("secret"),
+                    !user.is_empty(),
+                    "{user}: {output}"
+                );
             }
         }
     }
@@ -106,8 +110,11 @@ fn a_manager_that_has_missed_a_removal_gives_the_user_no_engine() -> Result<()> 
     site.cluster.start(1, &["run"])?;
     // It still knows the user, and shows what it knew before the removal.
     site.eventually(&format!("{} -f", curl(&site, "boss", "/info")))?;
-    let said = site.ok(&engine)?;
-    assert!(said.contains("cannot reach a leader to confirm"), "{said}");
+    let output = site.ok(&engine)?;
+    assert!(
+        output.contains("cannot reach a leader to confirm"),
+        "{output}"
+    );
     let events = site.run(&curl(&site, "boss", "/events"))?;
     const CURL_TIMED_OUT: i32 = 28;
     assert_ne!(events.code, CURL_TIMED_OUT, "the connection stays open");

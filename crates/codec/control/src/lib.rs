@@ -42,4 +42,5 @@ pub use rules::{
 
 /// Largest answer, in bytes. Clients that were written for SwarmKit accept 4 MiB unless they are
 /// told otherwise, ours take this much.
+// RENAME: RESPONSE_BYTES_MAX
 pub const ANSWER_BYTES_MAX: usize = 60 << 20;

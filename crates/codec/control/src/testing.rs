@@ -4,7 +4,7 @@ use store::{Action, Object, State, Transaction};
 use types::Timestamp;
 
 /// Returns a cluster state in which one transaction created these objects.
-pub(crate) fn tables(at: Timestamp, objects: impl IntoIterator<Item = Object>) -> State {
+pub(crate) fn state_with(at: Timestamp, objects: impl IntoIterator<Item = Object>) -> State {
     let mut state = State::default();
     let made = Transaction {
         version: 1,

@@ -129,8 +129,8 @@ pub fn helper_answer(output: &Output, registry: &str) -> Result<Option<String>, 
     if !output.status.success() {
         // A locked key ring or an expired login is an error, unlike missing credentials.
         return match String::from_utf8_lossy(&output.stdout).trim() {
-            said if said.contains("credentials not found") => Ok(None),
-            said => Err(format!("{said} ({})", output.status)),
+            message if message.contains("credentials not found") => Ok(None),
+            message => Err(format!("{message} ({})", output.status)),
         };
     }
     let answer: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;

@@ -56,6 +56,7 @@ pub struct Call<'a> {
 /// A node's membership in the cluster state, which may have changed since its certificate was
 /// signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// RENAME: NodeMembership
 pub enum Standing {
     /// The node never joined, or this state is behind or was restored from an older backup.
     Unknown,
@@ -71,7 +72,7 @@ pub trait ClusterFacts {
     fn cluster_id(&self) -> ClusterId;
 
     /// Returns a node's membership in this manager's cluster state.
-    fn standing(&self, node_id: NodeId) -> Standing;
+    fn membership(&self, node_id: NodeId) -> Standing;
 
     /// Whether this manager is the leader.
     fn is_leader(&self) -> bool;
@@ -148,7 +149,7 @@ pub enum Denied {
          stays so, the cluster was restored from a backup: let it in with `swarmctl node admit \
          {node_id}`"
     )]
-    Stranger {
+    UnknownNode {
         /// The calling node.
         node_id: NodeId,
     },
@@ -165,7 +166,7 @@ pub enum Denied {
     },
     /// The node that forwarded the call is no longer a manager.
     #[error("node {node_id} passed the call on and is not a manager any more; call another one")]
-    Messenger {
+    InvalidForwarder {
         /// The forwarding node.
         node_id: NodeId,
     },
@@ -223,7 +224,9 @@ impl Denied {
             Self::UnknownMethod { .. } => DeniedKind::Unimplemented,
             Self::NoCertificate { .. } | Self::UnknownUser => DeniedKind::Unauthenticated,
             // The caller is not at fault, and should try a different manager.
-            Self::Loop | Self::Messenger { .. } | Self::Stranger { .. } => DeniedKind::Unavailable,
+            Self::Loop | Self::InvalidForwarder { .. } | Self::UnknownNode { .. } => {
+                DeniedKind::Unavailable
+            }
             Self::OtherCluster { .. }
             | Self::Removed { .. }
             | Self::Demoted { .. }
@@ -328,7 +331,7 @@ fn caller(
         return Err(Denied::NotForwardable { method: row.method });
     }
     let forwarded_by = match &call.peer {
-        Peer::Node(messenger) => Some(check_messenger(messenger, route, facts)?),
+        Peer::Node(forwarder) => Some(check_forwarder(forwarder, route, facts)?),
         Peer::Anonymous | Peer::LocalSocket(_) | Peer::User(_) => None,
     };
     let (kind, subject) = match forwarded {
@@ -369,16 +372,16 @@ fn user(login: Login, facts: &dyn ClusterFacts) -> Result<CallerKind, Denied> {
 }
 
 /// Checks that the forwarding node is still a manager.
-fn check_messenger(
-    messenger: &Subject,
+fn check_forwarder(
+    forwarder: &Subject,
     route: Route,
     facts: &dyn ClusterFacts,
 ) -> Result<NodeId, Denied> {
-    let node_id = messenger.node_id;
-    check_cluster(messenger, facts)?;
-    match (facts.standing(node_id), route) {
+    let node_id = forwarder.node_id;
+    check_cluster(forwarder, facts)?;
+    match (facts.membership(node_id), route) {
         (Standing::Removed | Standing::Known(NodeRole::Worker), _)
-        | (Standing::Unknown, Route::Here) => Err(Denied::Messenger { node_id }),
+        | (Standing::Unknown, Route::Here) => Err(Denied::InvalidForwarder { node_id }),
         _ => Ok(node_id),
     }
 }
@@ -397,12 +400,12 @@ fn kind_of(
         NodeRole::Worker => CallerKind::Worker,
         NodeRole::Manager => CallerKind::Manager,
     };
-    match (facts.standing(node_id), route, row.serve) {
+    match (facts.membership(node_id), route, row.serve) {
         (Standing::Removed, _, _) => Err(Denied::Removed { node_id }),
         // The leader has applied everything, so this node is not a member. It was not removed
         // either, because a removed node stays listed until its certificate expires.
         (Standing::Unknown, Route::Here, Serve::Leader | Serve::Read) => {
-            Err(Denied::Stranger { node_id })
+            Err(Denied::UnknownNode { node_id })
         }
         (_, _, Serve::Member) | (_, Route::Leader, _) => Ok(certified),
         (Standing::Known(NodeRole::Worker), _, _) => Ok(CallerKind::Worker),

@@ -27,7 +27,7 @@ impl ClusterFacts for Facts {
     fn cluster_id(&self) -> ClusterId {
         ClusterId::from_u128(OURS).expect("not zero")
     }
-    fn standing(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> Standing {
         match node_id.get() {
             REMOVED => Standing::Removed,
             UNKNOWN => Standing::Unknown,
@@ -71,7 +71,7 @@ fn demoted() -> Subject {
     subject(DEMOTED, NodeRole::Manager)
 }
 
-fn stranger(role: NodeRole) -> Subject {
+fn of_other_cluster(role: NodeRole) -> Subject {
     Subject {
         cluster_id: ClusterId::from_u128(OURS + 1).expect("not zero"),
         ..subject(3, role)
@@ -100,7 +100,7 @@ fn direct(method: &str, peer: Peer, facts: Facts) -> Result<Decision, Denied> {
     )
 }
 
-fn passed_on(method: &str, forwarded: Forwarded, facts: Facts) -> Result<Decision, Denied> {
+fn via_follower(method: &str, forwarded: Forwarded, facts: Facts) -> Result<Decision, Denied> {
     let peer = Peer::Node(manager());
     decide(
         &Call {
@@ -302,7 +302,7 @@ fn every_cell_is_decided_by_its_row_on_leader_and_follower() {
 }
 
 #[test]
-fn a_caller_that_was_passed_on_is_held_to_the_same_row() {
+fn a_forwarded_caller_is_checked_against_the_same_row() {
     let callers = [
         (CallerKind::Anonymous, Forwarded::Anonymous),
         (CallerKind::Worker, Forwarded::Node(worker())),
@@ -313,7 +313,7 @@ fn a_caller_that_was_passed_on_is_held_to_the_same_row() {
     ];
     for row in TABLE {
         for (kind, forwarded) in callers {
-            let answer = passed_on(row.method, forwarded, LEADER);
+            let answer = via_follower(row.method, forwarded, LEADER);
             let expected = row.accepts_forwarded() && row.allows(kind);
             assert_eq!(answer.is_ok(), expected, "{} {kind:?}", row.method);
             let Ok(Decision { caller, route, .. }) = answer else {
@@ -329,7 +329,7 @@ fn a_caller_that_was_passed_on_is_held_to_the_same_row() {
 fn removed_nodes_and_other_clusters_are_refused_everywhere() {
     for row in TABLE {
         for role in [NodeRole::Worker, NodeRole::Manager] {
-            let (gone, other) = (subject(REMOVED, role), stranger(role));
+            let (gone, other) = (subject(REMOVED, role), of_other_cluster(role));
             let refused = |subject| direct(row.method, Peer::Node(subject), LEADER);
             assert!(
                 matches!(refused(gone), Err(Denied::Removed { .. })),
@@ -342,7 +342,7 @@ fn removed_nodes_and_other_clusters_are_refused_everywhere() {
                 row.method
             );
             if row.accepts_forwarded() {
-                let refused = |subject| passed_on(row.method, Forwarded::Node(subject), LEADER);
+                let refused = |subject| via_follower(row.method, Forwarded::Node(subject), LEADER);
                 assert!(matches!(refused(gone), Err(Denied::Removed { .. })));
                 assert!(matches!(refused(other), Err(Denied::OtherCluster { .. })));
             }
@@ -351,7 +351,7 @@ fn removed_nodes_and_other_clusters_are_refused_everywhere() {
 }
 
 #[test]
-fn only_who_is_a_manager_now_can_speak_for_others() {
+fn only_a_current_manager_can_forward() {
     for node in [REMOVED, DEMOTED, UNKNOWN] {
         for row in TABLE.iter().filter(|row| row.accepts_forwarded()) {
             let call = Call {
@@ -361,7 +361,10 @@ fn only_who_is_a_manager_now_can_speak_for_others() {
                 hops: 1,
             };
             let refused = decide(&call, &LEADER).expect_err(row.method);
-            assert!(matches!(refused, Denied::Messenger { .. }), "{refused}");
+            assert!(
+                matches!(refused, Denied::InvalidForwarder { .. }),
+                "{refused}"
+            );
             // The caller itself is not to blame: it tries another manager.
             assert_eq!(refused.kind(), DeniedKind::Unavailable);
         }
@@ -379,7 +382,7 @@ fn a_demoted_manager_is_a_worker_whatever_its_certificate_says() {
             }
             let mut answers = vec![direct(row.method, Peer::Node(demoted()), facts)];
             if row.accepts_forwarded() {
-                answers.push(passed_on(row.method, Forwarded::Node(demoted()), facts));
+                answers.push(via_follower(row.method, Forwarded::Node(demoted()), facts));
             }
             for answer in answers {
                 match answer {
@@ -393,7 +396,7 @@ fn a_demoted_manager_is_a_worker_whatever_its_certificate_says() {
 }
 
 #[test]
-fn members_of_the_log_are_checked_by_the_log_not_by_their_role() {
+fn raft_calls_are_checked_by_raft_membership_not_by_role() {
     for row in TABLE.iter().filter(|row| row.serve == Serve::Member) {
         // A removed raft member must be able to learn of its removal.
         assert!(direct(row.method, Peer::Node(demoted()), FOLLOWER).is_ok());
@@ -407,7 +410,7 @@ fn the_leader_knows_every_node_and_other_managers_may_be_behind() {
         let new = Peer::Node(subject(UNKNOWN, NodeRole::Manager));
         let refused = matches!(
             direct(row.method, new, LEADER),
-            Err(Denied::Stranger { .. })
+            Err(Denied::UnknownNode { .. })
         );
         assert_eq!(refused, row.serve.is_by_leader(), "{}", row.method);
         let behind = direct(row.method, new, FOLLOWER);
@@ -421,14 +424,14 @@ fn the_leader_knows_every_node_and_other_managers_may_be_behind() {
 }
 
 #[test]
-fn only_a_node_that_was_removed_is_told_so() {
+fn only_a_removed_node_gets_the_removal_error() {
     // Agents recognize this error by its code and text, and then stop their tasks.
     let method = "/docker.swarmkit.v1.Dispatcher/Session";
     for (node, removed) in [(REMOVED, true), (UNKNOWN, false)] {
         let caller = subject(node, NodeRole::Worker);
         for answer in [
             direct(method, Peer::Node(caller), LEADER),
-            passed_on(method, Forwarded::Node(caller), LEADER),
+            via_follower(method, Forwarded::Node(caller), LEADER),
         ] {
             let denied = answer.expect_err("refused");
             let says_removed = denied.to_string().contains("was removed from the cluster");
@@ -439,7 +442,7 @@ fn only_a_node_that_was_removed_is_told_so() {
 }
 
 #[test]
-fn only_a_managers_word_about_another_caller_counts() {
+fn forwarded_identities_from_other_peers_are_ignored() {
     let forged = Some(Forwarded::Node(manager()));
     for row in TABLE {
         for kind in [
@@ -464,7 +467,7 @@ fn only_a_managers_word_about_another_caller_counts() {
 }
 
 #[test]
-fn a_call_is_passed_on_at_most_once() {
+fn a_call_is_forwarded_at_most_once() {
     for row in TABLE.iter().filter(|row| row.serve.is_by_leader()) {
         let call = Call {
             method: row.method,
@@ -533,7 +536,7 @@ fn every_role_is_held_to_every_row_whether_it_calls_directly_or_is_forwarded() {
                 let answer = direct(row.method, Peer::User(login(role)), facts);
                 assert_eq!(answer.is_ok(), expected, "{} {role}", row.method);
             }
-            let forwarded = passed_on(row.method, Forwarded::User(login(role)), LEADER);
+            let forwarded = via_follower(row.method, Forwarded::User(login(role)), LEADER);
             let expected = (expected && row.accepts_forwarded()).then_some(CallerKind::User(role));
             assert_eq!(
                 forwarded.ok().map(|d| d.caller.kind),
@@ -554,7 +557,7 @@ fn every_role_is_held_to_every_row_whether_it_calls_directly_or_is_forwarded() {
 }
 
 #[test]
-fn a_user_cannot_speak_for_anybody_else() {
+fn a_user_cannot_forward_an_identity() {
     let peer = Peer::User(login(Role::Viewer));
     for forwarded in [
         Forwarded::User(login(Role::Admin)),

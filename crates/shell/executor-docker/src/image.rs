@@ -22,7 +22,7 @@ use crate::engine::{Engine, is_not_found, words};
 use crate::pulled::PulledImages;
 
 /// Timeout for resolving a tag. A user is waiting, and can create the service without a digest.
-const RESOLVE_MAX: Duration = Duration::from_secs(8);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long a pull may make no progress before it is canceled.
 const STALL_TIME_MAX: Duration = Duration::from_secs(120);
@@ -59,7 +59,7 @@ pub enum PullPolicy {
 #[derive(Debug)]
 pub(crate) struct Images {
     /// One lock per image that is being pulled: ten tasks of one service make one pull.
-    pulls: Mutex<HashMap<String, Arc<Turn>>>,
+    pulls: Mutex<HashMap<String, Arc<PullLock>>>,
     /// The engine's architecture, as images name it.
     architecture: OnceLock<String>,
     pub(crate) loader: crate::stored::Loader,
@@ -69,11 +69,11 @@ pub(crate) struct Images {
 }
 
 /// A lock that is held during a pull. It keeps the last result for the tasks that waited.
-type Turn = tokio::sync::Mutex<Option<Pulled>>;
+type PullLock = tokio::sync::Mutex<Option<LastPull>>;
 
 /// A pull that has ended.
 #[derive(Debug)]
-struct Pulled {
+struct LastPull {
     at: Instant,
     /// The result applies only to pulls with the same login.
     login: Option<PullOptions>,
@@ -198,8 +198,8 @@ impl Images {
         policy: PullPolicy,
     ) -> Result<(), ExecError> {
         let asked = Instant::now();
-        let turn = self.turn(&format!("{} {:?}", spec.image, pull_terms(spec)));
-        let mut last = turn.lock().await;
+        let pull_lock = self.pull_lock(&format!("{} {:?}", spec.image, pull_key(spec)));
+        let mut last = pull_lock.lock().await;
         if let Some(pulled) = &*last
             && pulled.at >= asked
             && pulled.login == spec.pull_options
@@ -213,7 +213,7 @@ impl Images {
         }
         let pull = Box::pin(self.obtain(engine, spec));
         let result = self.pulled.track(engine, &spec.image, pull).await;
-        *last = Some(Pulled {
+        *last = Some(LastPull {
             at: Instant::now(),
             login: spec.pull_options.clone(),
             result: result.clone(),
@@ -221,9 +221,9 @@ impl Images {
         result
     }
 
-    fn turn(&self, image: &str) -> Arc<Turn> {
+    fn pull_lock(&self, image: &str) -> Arc<PullLock> {
         let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
-        pulls.retain(|_, turn| Arc::strong_count(turn) > 1);
+        pulls.retain(|_, pull_lock| Arc::strong_count(pull_lock) > 1);
         Arc::clone(pulls.entry(image.to_owned()).or_default())
     }
 }
@@ -245,7 +245,7 @@ pub(crate) fn asked_platform(spec: &ContainerSpec) -> String {
 }
 
 /// Returns the options that must be equal for two pulls of an image to share a result.
-fn pull_terms(spec: &ContainerSpec) -> (String, bool) {
+fn pull_key(spec: &ContainerSpec) -> (String, bool) {
     (
         asked_platform(spec),
         options(spec).pull == Some(Pull::Never),
@@ -307,7 +307,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         };
         let step = step.map_err(|error| match engine.failed("pulling the image", &error) {
             ExecError::Rejected(_) => refused(&spec.image, words(&error)),
-            broke_off => broke_off,
+            interrupted => interrupted,
         })?;
         if let Some(detail) = step.error_detail {
             let why = detail.message;
@@ -384,8 +384,8 @@ async fn resolve(
     let credentials = credentials(login, image).map_err(ExecError::rejected)?;
     let docker = engine.docker();
     let answer = docker.inspect_registry_image(image, credentials);
-    let answer = tokio::time::timeout(RESOLVE_MAX, answer).await;
-    let silent = || format!("no answer within {} seconds", RESOLVE_MAX.as_secs());
+    let answer = tokio::time::timeout(RESOLVE_TIMEOUT, answer).await;
+    let silent = || format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs());
     let found = answer
         .map_err(|_| silent())
         .and_then(|answer| answer.map_err(|error| words(&error)));

@@ -12,39 +12,39 @@ use crate::reports::explain::amount;
 const JOIN: &str = "join another machine (`swarmctl join-token worker` shows how)";
 
 /// Returns hints for a task, based on the scheduler's explanation.
-pub(crate) fn on(view: &State, task: &Task, seen: &Explanation) -> Vec<String> {
+pub(crate) fn hints(view: &State, task: &Task, explanation: &Explanation) -> Vec<String> {
     if task.status.state == TaskState::New
         && let Some(unmet) = allocator::unmet(view, &task.service_spec)
     {
-        return on_order(task, &unmet).into_iter().collect();
+        return dependency_hint(task, &unmet).into_iter().collect();
     }
     if let Some(hint) = crate::rules::volume::hint(view, task) {
         return vec![hint];
     }
-    if seen.suitable > 0 {
+    if explanation.suitable > 0 {
         return Vec::new();
     }
-    if let Some(away) = on_absence(view, task) {
+    if let Some(away) = unavailable_node_hint(view, task) {
         return vec![away];
     }
-    let short = seen.exhausted.iter().map(shortage);
-    let nearest = seen.nearest.as_ref();
+    let short = explanation.exhausted.iter().map(shortage);
+    let nearest = explanation.nearest.as_ref();
     // A task that waits for preempted tasks to stop needs no workaround.
-    let nearest = nearest.filter(|_| seen.coming.is_empty());
+    let nearest = nearest.filter(|_| explanation.coming.is_empty());
     let rule = match nearest {
-        Some(nearest) => on_rule(task, seen, nearest),
-        None if seen.evaluated == 0 => Some(format!("the cluster has no nodes: {JOIN}")),
+        Some(nearest) => filter_hint(task, explanation, nearest),
+        None if explanation.evaluated == 0 => Some(format!("the cluster has no nodes: {JOIN}")),
         None => None,
     };
     short
-        .chain(coming(seen))
-        .chain(displacing(view, seen))
+        .chain(coming(explanation))
+        .chain(preemption_hint(view, explanation))
         .chain(rule)
         .collect()
 }
 
 /// Returns a hint about how a task ended or, if it has not started, how its predecessor did.
-pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
+pub(crate) fn termination_hint(view: &State, task: &Task) -> Option<String> {
     let ended = match task.status.state {
         TaskState::Running => return None,
         state if state.is_terminal() => task,
@@ -73,7 +73,7 @@ pub(crate) fn on_end(view: &State, task: &Task) -> Option<String> {
 
 /// Suggests bringing a node back if only unavailable nodes satisfy the constraints. Constraints
 /// often pin a task to its data, so removing them would start it without that data.
-fn on_absence(view: &State, task: &Task) -> Option<String> {
+fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
     let nodes = view.nodes().iter();
     let meant: Vec<_> = nodes
@@ -86,7 +86,7 @@ fn on_absence(view: &State, task: &Task) -> Option<String> {
         return None;
     }
     let node = meant.into_iter().max_by_key(|node| is_ready(node))?;
-    let host = node_word(node.hostname(), node.id);
+    let host = node_argument(node.hostname(), node.id);
     Some(match is_ready(node) {
         true => activate(&host),
         false => format!("{host} meets its constraints and is down: start swarmd there"),
@@ -99,7 +99,7 @@ pub(crate) fn activate(host: &str) -> String {
 
 /// Returns a node's name for a suggested command, or its ID if the name is not safe in a shell.
 /// Nodes choose their own host names.
-pub(crate) fn node_word(hostname: &str, id: NodeId) -> String {
+pub(crate) fn node_argument(hostname: &str, id: NodeId) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match hostname.starts_with(char::is_alphanumeric) && hostname.chars().all(is_plain) {
         true => hostname.to_owned(),
@@ -107,7 +107,7 @@ pub(crate) fn node_word(hostname: &str, id: NodeId) -> String {
     }
 }
 
-fn on_order(task: &Task, unmet: &allocator::Unmet) -> Option<String> {
+fn dependency_hint(task: &Task, unmet: &allocator::Unmet) -> Option<String> {
     let (own, other) = (&task.service_annotations().name, &unmet.service);
     let first = match unmet.missing {
         Missing::Service => format!("create service {other}"),
@@ -133,8 +133,8 @@ fn shortage(short: &Exhausted) -> String {
     format!("it reserves {wanted}{of}; the most that is free on one node is {free}")
 }
 
-fn coming(seen: &Explanation) -> impl Iterator<Item = String> {
-    seen.coming.iter().map(|room| {
+fn coming(explanation: &Explanation) -> impl Iterator<Item = String> {
+    explanation.coming.iter().map(|room| {
         let tasks = match room.ending.len() {
             1 => "a task".to_owned(),
             n => format!("{n} tasks"),
@@ -146,9 +146,9 @@ fn coming(seen: &Explanation) -> impl Iterator<Item = String> {
     })
 }
 
-fn displacing(view: &State, seen: &Explanation) -> Option<String> {
+fn preemption_hint(view: &State, explanation: &Explanation) -> Option<String> {
     let preempts = |c: &types::Cluster| c.spec.options.preemption;
-    let may_displace = !seen.exhausted.is_empty() && seen.priority > 0;
+    let may_displace = !explanation.exhausted.is_empty() && explanation.priority > 0;
     let off = may_displace && !view.cluster().is_some_and(|c| preempts(c));
     off.then(|| {
         "`swarmctl cluster update --preemption on` lets it displace tasks of lower priority"
@@ -157,12 +157,12 @@ fn displacing(view: &State, seen: &Explanation) -> Option<String> {
 }
 
 /// Returns how to get the task past the filter that rejects the closest node.
-fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String> {
-    let host = node_word(&nearest.example.hostname, nearest.example.node);
+fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Option<String> {
+    let host = node_argument(&nearest.example.hostname, nearest.example.node);
     let service = task.service_annotations().name.as_str();
     let update = |flags: &str| format!("`swarmctl service update {flags} {service}`");
     // More nodes do not help a task that was created for one node.
-    let join = |or: &str| match seen.node {
+    let join = |or: &str| match explanation.node {
         Some(_) => String::new(),
         None => format!("{JOIN}{or}"),
     };
@@ -211,7 +211,7 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
         Filter::Resources => format!(
             "{}free room on a node, or let it reserve less ({})",
             join(", "),
-            update(&reserve_flag(task, seen))
+            update(&reserve_flag(task, explanation))
         ),
         Filter::HostPorts => format!(
             "{}each node has a port only once: publish another one, or run fewer replicas",
@@ -226,10 +226,14 @@ fn on_rule(task: &Task, seen: &Explanation, nearest: &Nearest) -> Option<String>
 }
 
 /// Returns the flag that changes the reservation of the exhausted resource.
-fn reserve_flag(task: &Task, seen: &Explanation) -> String {
+fn reserve_flag(task: &Task, explanation: &Explanation) -> String {
     let options = RunOptions::of(task.spec()).ok().flatten();
     let has_gpus = options.is_some_and(|options| options.gpus.is_some());
-    match seen.exhausted.first().map(|e| (&*e.resource, e.free_max)) {
+    match explanation
+        .exhausted
+        .first()
+        .map(|e| (&*e.resource, e.free_max))
+    {
         Some(("cpu", _)) => "--reserve-cpu CORES".to_owned(),
         Some(("memory", _)) | None => "--reserve-memory SIZE".to_owned(),
         Some((GPU_KIND, _)) if has_gpus => "--gpus COUNT".to_owned(),
@@ -251,7 +255,7 @@ mod tests {
     use types::{NodeSpec, ServiceSpec, Timestamp};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     fn advice(nodes: impl Fn(&mut Node), spec: impl Fn(&mut ServiceSpec)) -> Vec<String> {
         let mut task = executor::testing::task_of("web", spec);
@@ -266,10 +270,10 @@ mod tests {
         }));
         nodes(&mut node);
         let id = task.id;
-        let state = tables(Timestamp::from_secs(1), [node.into(), task.into()]);
+        let state = state_with(Timestamp::from_secs(1), [node.into(), task.into()]);
         let task = state.tasks().get(id).unwrap();
-        let seen = scheduler::explain::task(&state, id, Timestamp::from_secs(2)).unwrap();
-        on(&state, task, &seen)
+        let explanation = scheduler::explain::task(&state, id, Timestamp::from_secs(2)).unwrap();
+        hints(&state, task, &explanation)
     }
 
     fn constrained(expression: &str) -> impl Fn(&mut ServiceSpec) {
@@ -280,12 +284,12 @@ mod tests {
     }
 
     #[test]
-    fn a_label_that_is_missing_can_be_set_or_done_without() {
-        let said = advice(|_| {}, constrained("node.labels.disk == ssd"));
+    fn suggests_adding_a_missing_label_or_removing_the_constraint() {
+        let found = advice(|_| {}, constrained("node.labels.disk == ssd"));
         let expected = "`swarmctl node update --label-add 'disk=ssd' rack1` makes it hold for \
                         rack1; `swarmctl service update --constraint-rm \
                         'node.labels.disk == ssd' web` does without it";
-        assert_eq!(said, [expected]);
+        assert_eq!(found, [expected]);
     }
 
     #[test]
@@ -295,14 +299,14 @@ mod tests {
             "node.labels.a==x*",
             "node.labels.a==/x/",
         ] {
-            let said = advice(|_| {}, constrained(expression));
+            let found = advice(|_| {}, constrained(expression));
             let drop = format!("`swarmctl service update --constraint-rm '{expression}' web`");
-            assert_eq!(said, [format!("{drop} does without it")]);
+            assert_eq!(found, [format!("{drop} does without it")]);
         }
     }
 
     #[test]
-    fn every_rule_that_refuses_says_what_to_do() {
+    fn every_filter_has_a_hint() {
         let drained = advice(|n| n.spec.availability = Availability::Drain, |_| {});
         assert!(drained[0].starts_with("`swarmctl node update --availability active rack1`"));
         let down = advice(|n| n.status.state = NodeState::Down, |_| {});
@@ -332,9 +336,9 @@ mod tests {
     #[test]
     fn a_task_that_is_pinned_to_a_node_that_is_down_keeps_its_constraint() {
         let down = |node: &mut Node| node.status.state = NodeState::Down;
-        let said = advice(down, constrained("node.hostname==rack1"));
+        let found = advice(down, constrained("node.hostname==rack1"));
         assert_eq!(
-            said,
+            found,
             ["rack1 meets its constraints and is down: start swarmd there"]
         );
     }
@@ -342,7 +346,7 @@ mod tests {
     #[test]
     fn a_host_name_that_a_shell_would_read_is_not_proposed() {
         for name in ["", "a; b", "$(a)", "--force"] {
-            assert_eq!(node_word(name, NodeId::MAX), NodeId::MAX.to_string());
+            assert_eq!(node_argument(name, NodeId::MAX), NodeId::MAX.to_string());
         }
     }
 }

@@ -19,9 +19,9 @@ const OTHER_EVENTS_MAX: usize = 2_000;
 const MESSAGE_CHARS_MAX: usize = 500;
 
 /// A version, and the index of a change in its commit.
-type Place = (u64, u32);
+type Position = (u64, u32);
 
-fn place(id: Option<pb::EventId>) -> Place {
+fn position_of(id: Option<pb::EventId>) -> Position {
     id.map_or((0, 0), |id| (id.version, id.index))
 }
 
@@ -31,7 +31,7 @@ pub struct EventLog {
     tasks: VecDeque<pb::Event>,
     others: VecDeque<pb::Event>,
     /// Events up to here may be missing.
-    lost: Place,
+    lost: Position,
     version: u64,
 }
 
@@ -70,14 +70,16 @@ impl EventLog {
             };
             kept.push_back(event);
             if kept.len() > limit {
-                self.lost = self.lost.max(place(kept.pop_front().and_then(|e| e.id)));
+                self.lost = self
+                    .lost
+                    .max(position_of(kept.pop_front().and_then(|e| e.id)));
             }
         }
     }
 
     /// The events that a request asks for, oldest first.
     pub fn read(&self, request: &pb::WatchEventsRequest) -> pb::EventBatch {
-        let after = place(request.after);
+        let after = position_of(request.after);
         let is_wanted = |event: &&pb::Event| {
             let filter = request.filter.as_ref();
             event.at_ns >= request.since_ns && filter.is_none_or(|f| matches(f, event))
@@ -85,10 +87,10 @@ impl EventLog {
         let tail = request.tail.map_or(usize::MAX, |tail| tail as usize);
         let mut events = Vec::new();
         for kept in [&self.tasks, &self.others] {
-            let newer = kept.iter().rev().take_while(|e| place(e.id) > after);
+            let newer = kept.iter().rev().take_while(|e| position_of(e.id) > after);
             events.extend(newer.filter(is_wanted).take(tail));
         }
-        events.sort_by_key(|event| place(event.id));
+        events.sort_by_key(|event| position_of(event.id));
         let first = events.len().saturating_sub(tail);
         // The reader may come from a manager that is ahead of this one.
         let (version, index) = after.max((self.version, u32::MAX));
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_change_is_not_news_about_nodes_and_skipped_commits_are_a_gap() {
+    fn a_leader_change_has_no_node_events_and_skipped_commits_are_a_gap() {
         let (mut log, ready) = (EventLog::default(), NodeState::Ready);
         add(&mut log, 1, vec![node(ready, NodeState::Unknown)]);
         add(&mut log, 2, vec![node(NodeState::Unknown, ready)]);

@@ -1,7 +1,7 @@
 //! Explains the state and placement of a task, for `swarmctl task explain`.
 
 use calendar::LeftOut;
-use scheduler::explain as look;
+use scheduler::explain as scheduling;
 use store::State;
 use types::{NodeId, SlotKey, Strategy, Task, TaskState, Timestamp};
 use wire::{api, swarm::v1 as pb};
@@ -15,7 +15,7 @@ const HISTORY_MAX: usize = 5;
 pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb::ExplainResponse {
     // The filters would find the ports and reservations of a standby taken by its predecessor.
     let stands_by = task.is_active() && state.predecessor(task).is_some();
-    let seen = look::task(state, task.id, now).filter(|_| !stands_by);
+    let explanation = scheduling::task(state, task.id, now).filter(|_| !stands_by);
     let hostname = |id: NodeId| plan::hostname(state, id);
     let until = orchestrator::delayed_until(state, task, now).filter(|at| *at > now);
     let mut reply = pb::ExplainResponse {
@@ -37,38 +37,38 @@ pub fn of(state: &State, task: &Task, examples_max: usize, now: Timestamp) -> pb
         }),
         ..Default::default()
     };
-    if let Some(mut seen) = seen {
+    if let Some(mut explanation) = explanation {
         let examples = if examples_max == 0 {
-            look::EXAMPLES_MAX
+            scheduling::EXAMPLES_MAX
         } else {
             examples_max
         };
-        reply.nodes_total = count(seen.evaluated);
-        reply.nodes_fit = count(seen.suitable);
-        reply.hints = advice::on(state, task, &seen);
-        reply.strategy = seen.strategy.to_string();
-        reply.priority = u32::from(seen.priority);
-        reply.nearest = seen.nearest.take().map(nearest);
-        let strategy = seen.strategy;
-        reply.filters = seen
+        reply.nodes_total = count(explanation.evaluated);
+        reply.nodes_fit = count(explanation.suitable);
+        reply.hints = advice::hints(state, task, &explanation);
+        reply.strategy = explanation.strategy.to_string();
+        reply.priority = u32::from(explanation.priority);
+        reply.nearest = explanation.nearest.take().map(nearest);
+        let strategy = explanation.strategy;
+        reply.filters = explanation
             .filtered
             .into_iter()
             .map(|f| verdict(f, examples))
             .collect();
-        reply.candidates = seen
+        reply.candidates = explanation
             .ranked
             .into_iter()
             .map(|r| score(r, strategy))
             .collect();
     }
-    reply.hints.splice(..0, network_advice::on(state, task));
-    reply.hints.extend(advice::on_end(state, task));
-    reply.hints.extend(left_out(state, task));
+    reply.hints.splice(..0, network_advice::hints(state, task));
+    reply.hints.extend(advice::termination_hint(state, task));
+    reply.hints.extend(skipped_runs(state, task));
     reply
 }
 
 /// Describes the scheduled runs of a job that were skipped because this run is still active.
-fn left_out(state: &State, task: &Task) -> Option<String> {
+fn skipped_runs(state: &State, task: &Task) -> Option<String> {
     let service = state.services().get(task.service_id?)?;
     let job = service.job_status?;
     if task.status.state.is_terminal() || task.job_iteration != Some(job.iteration) {
@@ -78,9 +78,9 @@ fn left_out(state: &State, task: &Task) -> Option<String> {
     let tasks = state.tasks().of_service(service.id);
     let of_run = tasks.filter(|t| t.job_iteration == task.job_iteration);
     let begun = of_run.map(|t| t.meta.created_at).min()?;
-    let left_out = LeftOut::of(schedule, begun, job.last_execution)?;
+    let skipped_runs = LeftOut::of(schedule, begun, job.last_execution)?;
     Some(format!(
-        "{left_out}; --schedule-concurrency replace ends this run for the next one, allow lets \
+        "{skipped_runs}; --schedule-concurrency replace ends this run for the next one, allow lets \
          them overlap"
     ))
 }
@@ -205,8 +205,8 @@ fn memory(bytes: i64) -> String {
     format!("{rounded}{}", UNITS[unit])
 }
 
-fn verdict(filtered: look::Filtered, examples_max: usize) -> pb::FilterVerdict {
-    let refusal = |e: look::Example| pb::NodeRefusal {
+fn verdict(filtered: scheduling::Filtered, examples_max: usize) -> pb::FilterVerdict {
+    let refusal = |e: scheduling::Example| pb::NodeRefusal {
         node_id: e.node.to_string(),
         hostname: e.hostname,
         reason: e.detail,
@@ -223,7 +223,7 @@ fn verdict(filtered: look::Filtered, examples_max: usize) -> pb::FilterVerdict {
     }
 }
 
-fn score(ranked: look::Ranked, strategy: Strategy) -> pb::NodeScore {
+fn score(ranked: scheduling::Ranked, strategy: Strategy) -> pb::NodeScore {
     pb::NodeScore {
         reason: ranks(&ranked, strategy),
         self_reported: (ranked.holds_image == Some(true))
@@ -241,7 +241,7 @@ fn score(ranked: look::Ranked, strategy: Strategy) -> pb::NodeScore {
 }
 
 /// Describes what ranks a node, apart from its task counts.
-fn ranks(ranked: &look::Ranked, strategy: Strategy) -> String {
+fn ranks(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
     let branches = ranked.branches.iter();
     let mut parts: Vec<String> = branches
         .map(|(name, tasks)| format!("{tasks} in branch {name:?}"))
@@ -257,7 +257,7 @@ fn ranks(ranked: &look::Ranked, strategy: Strategy) -> String {
     parts.join("; ")
 }
 
-fn nearest(nearest: look::Nearest) -> pb::NearestNode {
+fn nearest(nearest: scheduling::Nearest) -> pb::NearestNode {
     pb::NearestNode {
         filter: nearest.filter.name().to_owned(),
         node: Some(pb::NodeRefusal {
@@ -271,10 +271,10 @@ fn nearest(nearest: look::Nearest) -> pb::NearestNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     #[test]
-    fn a_run_that_is_in_the_way_of_its_schedule_says_what_was_left_out_and_what_to_do() {
+    fn explains_skipped_runs_of_a_scheduled_job() {
         let mut task = executor::testing::task_of("backup", |spec| {
             spec.mode = types::ServiceMode::GlobalJob;
             spec.options.schedule = Some(types::options::Schedule::of("* * * * *"));
@@ -289,16 +289,19 @@ mod tests {
             ..types::Service::new(task.service_id.unwrap(), spec)
         };
         let (id, created) = (task.id, Timestamp::from_secs(61));
-        let state = tables(created, [service.into(), task.into()]);
+        let state = state_with(created, [service.into(), task.into()]);
         let task = state.tasks().get(id).unwrap();
         let hints = of(&state, task, 0, Timestamp::from_secs(181)).hints;
-        let left_out = "left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over";
-        assert!(hints.iter().any(|h| h.starts_with(left_out)), "{hints:?}");
+        let skipped_runs = "left out: 2 runs, last due 1970-01-01T00:03:00Z: this run was not over";
+        assert!(
+            hints.iter().any(|h| h.starts_with(skipped_runs)),
+            "{hints:?}"
+        );
         assert!(hints.iter().any(|h| h.contains("--schedule-concurrency")));
     }
 
     #[test]
-    fn clients_are_told_the_reason_where_state_and_sentence_do_not_show_it() {
+    fn includes_the_stated_reason() {
         let mut task = executor::testing::task("web", |_| {});
         task.status.state = TaskState::Shutdown;
         task.status.stated_reason = Some(types::TaskReason::Interrupted);
@@ -307,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_held_says_what_for_and_until_when() {
+    fn explains_why_and_until_when_a_task_is_delayed() {
         let at = Timestamp::from_secs;
         let ended = |state| {
             let mut old = executor::testing::task("web", |_| {});
@@ -326,9 +329,9 @@ mod tests {
             let spec = types::ServiceSpec::clone(&held.service_spec);
             let service = types::Service::new(held.service_id.unwrap(), spec);
             let id = held.id;
-            let state = tables(at(100), [service.into(), old.into(), held.into()]);
-            let said = of(&state, state.tasks().get(id).unwrap(), 0, at(now));
-            (said.summary, said.not_before_ns / 1_000_000_000)
+            let state = state_with(at(100), [service.into(), old.into(), held.into()]);
+            let found = of(&state, state.tasks().get(id).unwrap(), 0, at(now));
+            (found.summary, found.not_before_ns / 1_000_000_000)
         };
         let delay = "ready: waiting for the restart delay".to_owned();
         assert_eq!(explained(ended(TaskState::Failed), 101), (delay, 105));
@@ -337,13 +340,13 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_waits_for_a_service_that_does_not_exist_says_how_to_go_on() {
+    fn a_missing_dependency_has_a_hint() {
         let mut task = executor::testing::task_of("app", |spec| {
             spec.options.depends_on = vec!["db".parse().unwrap()];
         });
         task.status.state = TaskState::New;
         let id = task.id;
-        let state = tables(Timestamp::from_secs(1), [task.into()]);
+        let state = state_with(Timestamp::from_secs(1), [task.into()]);
         let hints = of(&state, state.tasks().get(id).unwrap(), 0, Timestamp::ZERO).hints;
         let expected = "create service db, or start without it: `swarmctl service update \
                         --depends-on-rm db app`";
@@ -351,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_what_people_write() {
+    fn formats_amounts_with_units() {
         assert_eq!(amount("cpu", 500_000_000), "0.5 CPUs");
         assert_eq!(amount("memory", 512 << 20), "512MiB");
         assert_eq!(amount("memory", 3 << 29), "1.5GiB");

@@ -10,7 +10,7 @@ const NODES_MAX: usize = 3;
 
 /// Returns the network problems of the task's node or, if it is unassigned, of the nodes that do
 /// not support networks.
-pub(crate) fn on(view: &State, task: &Task) -> Vec<String> {
+pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
     let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let is_published = ports.any(|port| port.publish_mode == PublishMode::Ingress);
     let is_attached = !task.networks.is_empty();
@@ -25,7 +25,7 @@ pub(crate) fn on(view: &State, task: &Task) -> Vec<String> {
         .nodes()
         .iter()
         .filter(|node| node.status.state != NodeState::Down && matters(node));
-    let troubles = nodes.filter_map(|node| {
+    let problems = nodes.filter_map(|node| {
         let trouble = network_status::trouble(node)?;
         Some(format!("node {}: {trouble}", node.hostname()))
     });
@@ -35,7 +35,7 @@ pub(crate) fn on(view: &State, task: &Task) -> Vec<String> {
          is not with --network-add"
             .to_owned()
     });
-    troubles.take(NODES_MAX).chain(closed).collect()
+    problems.take(NODES_MAX).chain(closed).collect()
 }
 
 fn carries_networks(node: &Node) -> bool {

@@ -23,6 +23,7 @@ const DISPLACED_MAX: usize = 50;
 
 /// The change that a dry run previews.
 #[derive(Debug)]
+// RENAME: PlannedChange
 pub enum Change {
     /// Creates a service.
     Create(ServiceSpec),
@@ -68,7 +69,7 @@ pub fn of(
         new,
         impossible,
     } = draft(state, change, now)?;
-    let seen = scheduler::simulate(state, &new, now);
+    let simulation = scheduler::simulate(state, &new, now);
     let mut reply = pb::PlanServiceResponse {
         service_id: old.map(|s| s.id.to_string()).unwrap_or_default(),
         service_name: new.annotations.name.clone(),
@@ -81,9 +82,9 @@ pub fn of(
         warnings: service::warnings(state, old.map(|s| s.id), &new),
         ..Default::default()
     };
-    count(&mut reply, &seen);
-    place(&mut reply, state, old.map(|s| s.id), &seen);
-    displace(&mut reply, state, &seen.displaced);
+    count(&mut reply, &simulation);
+    place(&mut reply, state, old.map(|s| s.id), &simulation);
+    displace(&mut reply, state, &simulation.displaced);
     Ok(reply)
 }
 
@@ -150,20 +151,21 @@ fn only_impossible(
     id: Option<ServiceId>,
     spec: &ServiceSpec,
 ) -> Option<Vec<String>> {
-    let sound = validate::service(spec).is_ok() && validate::service_refs(state, id, spec).is_ok();
+    let is_valid =
+        validate::service(spec).is_ok() && validate::service_refs(state, id, spec).is_ok();
     let problems = validate::impossible(state, id, spec);
     let texts = problems.iter().map(ToString::to_string);
-    (sound && !problems.is_empty()).then(|| texts.collect())
+    (is_valid && !problems.is_empty()).then(|| texts.collect())
 }
 
-fn count(reply: &mut pb::PlanServiceResponse, seen: &Simulation) {
-    let replaced = seen.outcomes.iter().filter(|o| o.replaces.is_some());
+fn count(reply: &mut pb::PlanServiceResponse, simulation: &Simulation) {
+    let replaced = simulation.outcomes.iter().filter(|o| o.replaces.is_some());
     reply.tasks_replaced = replaced.count() as u64;
-    reply.tasks_created = seen.outcomes.len() as u64 - reply.tasks_replaced;
-    reply.tasks_kept = seen.kept as u64;
-    reply.tasks_stopped = seen.surplus as u64;
+    reply.tasks_created = simulation.outcomes.len() as u64 - reply.tasks_replaced;
+    reply.tasks_kept = simulation.kept as u64;
+    reply.tasks_stopped = simulation.surplus as u64;
     let mut waiting: BTreeMap<&str, u64> = BTreeMap::new();
-    for outcome in seen.outcomes.iter().filter(|o| o.node.is_none()) {
+    for outcome in simulation.outcomes.iter().filter(|o| o.node.is_none()) {
         *waiting.entry(&outcome.reason).or_default() += 1;
     }
     let waits = waiting.into_iter().map(|(reason, tasks)| pb::PlannedWait {
@@ -177,7 +179,7 @@ fn place(
     reply: &mut pb::PlanServiceResponse,
     state: &State,
     known: Option<ServiceId>,
-    seen: &Simulation,
+    simulation: &Simulation,
 ) {
     let mut nodes: BTreeMap<NodeId, pb::PlannedNode> = BTreeMap::new();
     let present = known
@@ -188,7 +190,7 @@ fn place(
             nodes.entry(node).or_default().tasks_now += 1;
         }
     }
-    for outcome in &seen.outcomes {
+    for outcome in &simulation.outcomes {
         let replaced = outcome
             .replaces
             .and_then(|id| state.tasks().get(id)?.node_id);
@@ -238,7 +240,7 @@ mod tests {
     use types::{Annotations, ContainerSpec, NodeSpec, NodeState, Runtime, ServiceMode};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     fn node(n: u128) -> Node {
         Node {
@@ -258,7 +260,7 @@ mod tests {
     }
 
     fn cluster(nodes: u128) -> State {
-        tables(Timestamp::from_secs(1), (1..=nodes).map(|n| node(n).into()))
+        state_with(Timestamp::from_secs(1), (1..=nodes).map(|n| node(n).into()))
     }
 
     fn web(replicas: u64) -> ServiceSpec {
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_can_never_carry_out_is_shown_beside_the_rest() {
+    fn previews_a_spec_that_can_never_run() {
         let mut spec = web(2);
         spec.update = Some(UpdateConfig {
             order: UpdateOrder::StartFirst,
@@ -317,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_change_itself_would_be_refused_for_is_refused() {
+    fn fails_with_the_same_error_as_the_real_change() {
         let mut spec = web(1);
         spec.annotations.name.clear();
         let refusal = plan(&cluster(1), spec.clone()).unwrap_err().to_string();

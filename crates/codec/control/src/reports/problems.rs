@@ -76,7 +76,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
 }
 
 /// The hint for a node that does not answer.
-fn on_absence(name: &str, is_manager: bool) -> String {
+fn unreachable_node_hint(name: &str, is_manager: bool) -> String {
     let remove = match is_manager {
         true => format!("`swarmctl node demote {name}` and then `swarmctl node rm {name}`"),
         false => format!("`swarmctl node rm {name}`"),
@@ -93,7 +93,7 @@ fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
     }
     for member in managers.members.iter().filter(|m| !m.reachable) {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
-        let hint = on_absence(&name, true);
+        let hint = unreachable_node_hint(&name, true);
         let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
         all.push(problem(
             "manager-unreachable",
@@ -116,7 +116,7 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         let name = state.node_name(node.id);
         let mut add = |kind, text: String| all.push(problem(kind, false, ("node", &name), &text));
         if node.status.state == NodeState::Down {
-            let hint = on_absence(&name, node.role == NodeRole::Manager);
+            let hint = unreachable_node_hint(&name, node.role == NodeRole::Manager);
             add("node-down", format!("node {name} is down\nhint: {hint}"));
         } else if let Some(trouble) = types::network_status::trouble(node) {
             add(

@@ -25,7 +25,7 @@ pub struct Progress {
     counted: Option<(Tally, Arc<State>)>,
     /// Slots that have changed since.
     changed: BTreeSet<SlotKey>,
-    has_news: bool,
+    has_changes: bool,
 }
 
 impl Progress {
@@ -35,7 +35,7 @@ impl Progress {
             id,
             counted: None,
             changed: BTreeSet::new(),
-            has_news: true,
+            has_changes: true,
         }
     }
 
@@ -45,7 +45,7 @@ impl Progress {
             Change::Task(diff) if diff.latest().service_id == Some(self.id) => {
                 let both = diff.old.iter().chain(&diff.new);
                 self.changed.extend(both.map(|task| SlotKey::of(task)));
-                self.has_news = true;
+                self.has_changes = true;
             }
             Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
             // Whether a task is up to date depends on its node.
@@ -53,7 +53,7 @@ impl Progress {
                 self.counted = None;
                 // A task that is kept on a node that is down does not change.
                 let is_down = |node: &Arc<Node>| node.status.state == NodeState::Down;
-                self.has_news |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
+                self.has_changes |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
             }
             Change::Cluster(_) | Change::Claim(_) | Change::Inventory(_) => self.counted = None,
             _ => {}
@@ -61,17 +61,20 @@ impl Progress {
     }
 
     /// Whether the service or its tasks have changed since the last message.
+    // RENAME: has_changes
     pub fn has_news(&self) -> bool {
-        self.has_news
+        self.has_changes
     }
 
     /// Returns whether the next message recounts every task of the service.
+    // RENAME: needs_recount
     pub fn counts_anew(&self) -> bool {
         self.counted.is_none()
     }
 
     /// Releases the older state if no slot has changed. All changes up to `state` must have been
     /// observed.
+    // RENAME: release_old_state
     pub fn keep_up(&mut self, state: &Arc<State>) {
         if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
             *counted = state.clone();
@@ -81,7 +84,7 @@ impl Progress {
     /// Returns the progress of the service, or reports its removal. All changes up to `state` must
     /// have been observed.
     pub fn message(&mut self, state: &Arc<State>, rows_max: usize) -> pb::ServiceProgress {
-        self.has_news = false;
+        self.has_changes = false;
         let Some(service) = state.services().get(self.id) else {
             return pb::ServiceProgress {
                 service_id: self.id.to_string(),
@@ -93,7 +96,7 @@ impl Progress {
         };
         let tally = self.count(state, service);
         let (tally, _) = self.counted.insert((tally, state.clone()));
-        message(&Rows::new(state, service, tally), rows_max)
+        message(&Summary::new(state, service, tally), rows_max)
     }
 
     fn count(&mut self, state: &State, service: &Arc<Service>) -> Tally {
@@ -124,9 +127,9 @@ fn version(state: &State) -> api::Version {
     }
 }
 
-fn message(rows: &Rows<'_>, rows_max: usize) -> pb::ServiceProgress {
-    let (state, service, tally) = (rows.state, rows.service, rows.tally);
-    let phase = phase(service, rows);
+fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
+    let (state, service, tally) = (summary.state, summary.service, summary.tally);
+    let phase = phase(service, summary);
     let origin = service
         .update_status
         .as_ref()
@@ -141,15 +144,15 @@ fn message(rows: &Rows<'_>, rows_max: usize) -> pb::ServiceProgress {
         service_name: service.spec.annotations.name.clone(),
         phase: phase.into(),
         converged: phase == pb::service_progress::Phase::Converged,
-        failure: failure(service, phase, rows),
-        blocked_by: rows.blocked_by(),
-        tasks_desired: rows.desired,
+        failure: failure(service, phase, summary),
+        blocked_by: summary.blocked_by(),
+        tasks_desired: summary.desired,
         tasks_running: tally.running,
         tasks_completed: tally.completed,
         tasks_failed: tally.failed,
         tasks_up_to_date: tally.up_to_date,
         truncated: tally.live.len() > limit,
-        tasks: rows.first(limit),
+        tasks: summary.first(limit),
         update_status: service.update_status.as_ref().map(Into::into),
         version: Some(version(state)),
         spec_version: Some(api::Version {
@@ -169,7 +172,7 @@ fn monitor(service: &Service) -> i64 {
     i64::try_from(own.unwrap_or(defaults::UPDATE_MONITOR).as_nanos()).unwrap_or(i64::MAX)
 }
 
-fn phase(service: &Service, rows: &Rows<'_>) -> pb::service_progress::Phase {
+fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
     use pb::service_progress::Phase;
     let update = service
         .update_status
@@ -180,17 +183,19 @@ fn phase(service: &Service, rows: &Rows<'_>) -> pb::service_progress::Phase {
         UpdateState::Updating => Phase::Updating,
         UpdateState::RollbackStarted => Phase::RollingBack,
         UpdateState::Paused | UpdateState::RollbackPaused => Phase::Paused,
-        _ if rows.is_done(service) => Phase::Converged,
-        _ if rows.cannot_finish(service) || rows.why_cut_short().is_some() => Phase::Failed,
+        _ if summary.is_done(service) => Phase::Converged,
+        _ if summary.cannot_finish(service) || summary.why_cut_short().is_some() => Phase::Failed,
         _ => Phase::Converging,
     }
 }
 
-fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_>) -> String {
+fn failure(service: &Service, phase: pb::service_progress::Phase, summary: &Summary<'_>) -> String {
     use pb::service_progress::Phase;
     match (phase, &service.update_status) {
         (Phase::Paused, Some(update)) => update.message.clone(),
-        (Phase::Failed, _) => rows.why_cut_short().unwrap_or_else(|| rows.why_given_up()),
+        (Phase::Failed, _) => summary
+            .why_cut_short()
+            .unwrap_or_else(|| summary.why_given_up()),
         (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
             // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
             match service.previous_spec {
@@ -206,7 +211,7 @@ fn failure(service: &Service, phase: pb::service_progress::Phase, rows: &Rows<'_
 }
 
 /// Interprets the task counts of a service.
-struct Rows<'a> {
+struct Summary<'a> {
     state: &'a State,
     service: &'a Arc<Service>,
     tally: &'a Tally,
@@ -217,7 +222,7 @@ struct Rows<'a> {
     given_up: u64,
 }
 
-impl<'a> Rows<'a> {
+impl<'a> Summary<'a> {
     fn new(state: &'a State, service: &'a Arc<Service>, tally: &'a Tally) -> Self {
         let desired = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
@@ -234,7 +239,7 @@ impl<'a> Rows<'a> {
             true => (tally.finished, tally.given_up.len() as u64),
             false => (0, 0),
         };
-        let mut rows = Self {
+        let mut summary = Self {
             state,
             service,
             tally,
@@ -245,9 +250,9 @@ impl<'a> Rows<'a> {
         };
         if is_global {
             // A node that is unavailable now may already have run its task.
-            rows.desired = rows.desired.max(rows.taken());
+            summary.desired = summary.desired.max(summary.taken());
         }
-        rows
+        summary
     }
 
     fn is_done(&self, service: &Service) -> bool {
@@ -378,7 +383,7 @@ mod tests {
     use wire::swarm::v1::service_progress::Phase;
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     fn of(state: &State, id: ServiceId, rows_max: usize) -> pb::ServiceProgress {
         Progress::new(id).message(&Arc::new(state.clone()), rows_max)
@@ -393,13 +398,13 @@ mod tests {
     }
 
     /// Returns the progress of a service whose only slot has had these tasks.
-    fn shown(tasks: &[(TaskState, TaskState, &str)]) -> pb::ServiceProgress {
+    fn progress_of(tasks: &[(TaskState, TaskState, &str)]) -> pb::ServiceProgress {
         let tasks = tasks.iter();
         let tasks = tasks.map(|(state, desired, err)| task(*state, *desired, err));
-        shown_of(tasks.collect(), |_| {})
+        progress_with(tasks.collect(), |_| {})
     }
 
-    fn shown_of(tasks: Vec<Task>, edit: impl FnOnce(&mut Service)) -> pb::ServiceProgress {
+    fn progress_with(tasks: Vec<Task>, edit: impl FnOnce(&mut Service)) -> pb::ServiceProgress {
         let model = executor::testing::task("web", |_| {});
         let id = model.service_id.unwrap();
         let mut service = Service {
@@ -414,12 +419,12 @@ mod tests {
             task.status.timestamp = Timestamp::from_secs(at as u64);
             objects.push(task.into());
         }
-        of(&tables(Timestamp::ZERO, objects), id, 0)
+        of(&state_with(Timestamp::ZERO, objects), id, 0)
     }
 
     /// Returns the progress of a service that allows one restart, given the task states of each
     /// slot. The orchestrator has handled all terminated tasks.
-    fn shown_slots(
+    fn progress_of_slots(
         condition: RestartCondition,
         mode: ServiceMode,
         slots: &[&[TaskState]],
@@ -449,7 +454,7 @@ mod tests {
                 tasks.push(task);
             }
         }
-        shown_of(tasks, |service| {
+        progress_with(tasks, |service| {
             edit(&mut service.spec);
             service.job_status = mode.is_job().then(JobStatus::default);
         })
@@ -497,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn following_the_changes_gives_what_counting_anew_does() {
+    fn incremental_counts_equal_a_full_recount() {
         let job = ServiceMode::ReplicatedJob {
             max_concurrent: 4,
             total_completions: 4,
@@ -516,7 +521,7 @@ mod tests {
             service.job_status = mode.is_job().then(JobStatus::default);
             let node = |n| Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default()).into();
             let objects = (1..=4).map(node).chain([service.clone().into()]);
-            let mut state = Arc::new(tables(Timestamp::ZERO, objects));
+            let mut state = Arc::new(state_with(Timestamp::ZERO, objects));
             let (mut progress, mut entropy) = (Progress::new(service.id), SeededEntropy::new(1));
             let mut followed = 0;
             for _ in 0..600 {
@@ -529,9 +534,9 @@ mod tests {
                 progress.keep_up(&state);
                 if entropy.below(2) == 0 {
                     followed += u32::from(!progress.counts_anew());
-                    let mut anew = Progress::new(service.id);
-                    assert_eq!(progress.message(&state, 3), anew.message(&state, 3));
-                    assert_eq!(progress.counted, anew.counted);
+                    let mut fresh = Progress::new(service.id);
+                    assert_eq!(progress.message(&state, 3), fresh.message(&state, 3));
+                    assert_eq!(progress.counted, fresh.counted);
                 }
             }
             assert!(followed > 200, "{followed}");
@@ -539,10 +544,10 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_that_nobody_asked_for_is_told_whatever_the_old_spec_does_on_failure() {
+    fn only_an_automatic_rollback_is_reported_as_a_failure() {
         let back = |asked: bool| {
             let runs = task(TaskState::Running, TaskState::Running, "");
-            shown_of(vec![runs], |s| {
+            progress_with(vec![runs], |s| {
                 s.previous_spec = asked.then(|| s.spec.clone());
                 s.update_status = Some(types::service::UpdateStatus {
                     state: UpdateState::RollbackCompleted,
@@ -560,10 +565,10 @@ mod tests {
 
     /// Updates a service with one running task. Returns whether it has converged, and whether the
     /// task is up to date.
-    fn asked_anew(edit: impl FnOnce(&mut ServiceSpec)) -> (bool, bool) {
+    fn after_update(edit: impl FnOnce(&mut ServiceSpec)) -> (bool, bool) {
         let mut runs = task(TaskState::Running, TaskState::Running, "");
         runs.node_id = NodeId::from_u128(7);
-        let progress = shown_of(vec![runs], |s| {
+        let progress = progress_with(vec![runs], |s| {
             edit(Arc::make_mut(&mut s.spec));
             s.spec_version = 2;
         });
@@ -575,31 +580,31 @@ mod tests {
         let credentials = |s: &mut ServiceSpec| {
             s.task.container_mut().unwrap().pull_options = Some(PullOptions::default());
         };
-        assert_eq!(asked_anew(credentials), (true, true));
+        assert_eq!(after_update(credentials), (true, true));
         let placed = |role: &str| {
             Some(Placement {
                 constraints: vec![format!("node.role == {role}")],
                 ..Placement::default()
             })
         };
-        let stays = asked_anew(|s| s.task.placement = placed("worker"));
+        let stays = after_update(|s| s.task.placement = placed("worker"));
         assert_eq!(stays, (true, true));
-        let goes = asked_anew(|s| s.task.placement = placed("manager"));
+        let goes = after_update(|s| s.task.placement = placed("manager"));
         assert_eq!(goes, (false, false));
         let endpoint = EndpointSpec {
             ports: vec![PortConfig::default()],
             ..EndpointSpec::default()
         };
-        let publishes = asked_anew(|s| s.endpoint = Some(endpoint));
+        let publishes = after_update(|s| s.endpoint = Some(endpoint));
         assert_eq!(publishes, (false, false));
     }
 
     #[test]
-    fn a_service_has_converged_when_its_tasks_did_what_they_had_to() {
+    fn a_service_has_converged_when_its_tasks_complete_without_restart() {
         use RestartCondition::{Any, None, OnFailure};
         let phase = |condition, slots: &[&[TaskState]]| {
             let replicas = slots.len() as u64;
-            shown_slots(condition, ServiceMode::Replicated { replicas }, slots).phase()
+            progress_of_slots(condition, ServiceMode::Replicated { replicas }, slots).phase()
         };
         let (done, runs) = (TaskState::Complete, TaskState::Running);
         assert_eq!(phase(None, &[&[done]]), Phase::Converged);
@@ -609,26 +614,26 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_failed_when_a_slot_is_given_up_and_nothing_else_is_on_its_way() {
-        let shown = |slots: &[&[TaskState]]| {
+    fn a_service_has_failed_when_a_slot_is_out_of_restarts_and_the_rest_have_settled() {
+        let progress_of = |slots: &[&[TaskState]]| {
             let mode = ServiceMode::Replicated { replicas: 2 };
-            shown_slots(RestartCondition::OnFailure, mode, slots)
+            progress_of_slots(RestartCondition::OnFailure, mode, slots)
         };
         let (fails, runs) = (TaskState::Failed, TaskState::Running);
-        let failed = shown(&[&[runs], &[fails, fails]]);
+        let failed = progress_of(&[&[runs], &[fails, fails]]);
         assert_eq!(failed.phase(), Phase::Failed);
         let words = "1 of 2 tasks ended and may not be tried again";
         assert_eq!(failed.failure, words);
-        let tried_again = shown(&[&[runs], &[fails]]);
+        let tried_again = progress_of(&[&[runs], &[fails]]);
         assert_eq!(tried_again.phase(), Phase::Converging);
-        let starts = shown(&[&[TaskState::Starting], &[fails, fails]]);
+        let starts = progress_of(&[&[TaskState::Starting], &[fails, fails]]);
         assert_eq!(starts.phase(), Phase::Converging);
     }
 
     #[test]
     fn a_job_has_failed_when_what_is_left_of_it_may_not_be_tried_again() {
         let phase = |mode, slots: &[&[TaskState]]| {
-            shown_slots(RestartCondition::OnFailure, mode, slots).phase()
+            progress_of_slots(RestartCondition::OnFailure, mode, slots).phase()
         };
         let twice = ServiceMode::ReplicatedJob {
             max_concurrent: 1,
@@ -645,7 +650,7 @@ mod tests {
 
     #[test]
     fn a_task_that_waits_for_its_next_try_shows_what_failed_last() {
-        let progress = shown(&[
+        let progress = progress_of(&[
             (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
             (TaskState::Rejected, TaskState::Shutdown, "no such image"),
             (TaskState::Ready, TaskState::Ready, ""),
@@ -667,7 +672,7 @@ mod tests {
             task.slot = 0;
             task.job_iteration = Some(0);
         }
-        let progress = shown_of(tasks.into(), make_job);
+        let progress = progress_with(tasks.into(), make_job);
         assert_eq!(progress.tasks[0].restarts, 1);
         assert_eq!(
             progress.blocked_by,
@@ -676,8 +681,8 @@ mod tests {
     }
 
     #[test]
-    fn what_blocks_a_task_now_goes_before_what_failed_then() {
-        let progress = shown(&[
+    fn the_current_error_takes_precedence_over_earlier_failures() {
+        let progress = progress_of(&[
             (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
             (TaskState::Pending, TaskState::Running, "no node fits"),
         ]);
@@ -687,7 +692,7 @@ mod tests {
 
     #[test]
     fn a_running_task_is_not_held_up_by_old_failures() {
-        let progress = shown(&[
+        let progress = progress_of(&[
             (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
             (TaskState::Running, TaskState::Running, ""),
         ]);
@@ -702,7 +707,7 @@ mod tests {
             let schedule = types::options::Schedule::of("@daily");
             Arc::make_mut(&mut s.spec).options.schedule = Some(schedule);
         };
-        assert!(shown_of(Vec::new(), scheduled).converged);
-        assert!(!shown_of(Vec::new(), make_job).converged);
+        assert!(progress_with(Vec::new(), scheduled).converged);
+        assert!(!progress_with(Vec::new(), make_job).converged);
     }
 }

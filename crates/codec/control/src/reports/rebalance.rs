@@ -22,6 +22,7 @@ const SETTLING_MAX: usize = 10;
 
 /// The validated options of a request.
 #[derive(Debug, Clone, Copy)]
+// RENAME: RebalanceOptions
 pub struct Asked {
     service: Option<ServiceId>,
     moves_max: u32,
@@ -46,11 +47,11 @@ impl Asked {
 }
 
 /// Plans the moves for the current state.
-pub fn plan(state: &State, asked: Asked, now: Timestamp) -> pb::RebalanceResponse {
+pub fn plan(state: &State, options: Asked, now: Timestamp) -> pb::RebalanceResponse {
     let scope = Scope {
-        services: asked.service.map(|id| [id].into()),
+        services: options.service.map(|id| [id].into()),
         overall: true,
-        moves_max: usize::try_from(asked.moves_max).unwrap_or(usize::MAX),
+        moves_max: usize::try_from(options.moves_max).unwrap_or(usize::MAX),
     };
     let Outlook {
         moves,
@@ -60,10 +61,10 @@ pub fn plan(state: &State, asked: Asked, now: Timestamp) -> pb::RebalanceRespons
     let skipped = skipped.into_iter();
     let request = state.cluster().and_then(|c| c.spec.options.rebalancing);
     pb::RebalanceResponse {
-        moves: moves.iter().map(|m| shown(state, m, now)).collect(),
+        moves: moves.iter().map(|m| task_move(state, m, now)).collect(),
         more,
         skipped: skipped
-            .filter_map(|(id, why)| left_out(state, id, why))
+            .filter_map(|(id, why)| skipped_service(state, id, why))
             .collect(),
         in_progress: request.is_some(),
         moves_left: request.map_or(0, |r| r.moves_left),
@@ -78,9 +79,10 @@ pub fn plan(state: &State, asked: Asked, now: Timestamp) -> pb::RebalanceRespons
 ///
 /// # Errors
 /// If rebalancing is already in progress.
+// RENAME: start
 pub fn ask(
     draft: &mut Draft,
-    asked: Asked,
+    options: Asked,
     moves: u32,
     now: Timestamp,
 ) -> Result<(), ControlError> {
@@ -96,7 +98,7 @@ pub fn ask(
         )));
     }
     let request = Rebalancing {
-        service: asked.service,
+        service: options.service,
         moves_left: moves,
         asked_at: now,
     };
@@ -108,9 +110,9 @@ pub fn ask(
 /// # Errors
 /// If the cluster state rejects the change.
 pub fn stop(draft: &mut Draft) -> Result<(), ControlError> {
-    let is_going_on = |c: &Cluster| c.spec.options.rebalancing.is_some();
+    let is_in_progress = |c: &Cluster| c.spec.options.rebalancing.is_some();
     match draft.state().cluster() {
-        Some(cluster) if is_going_on(cluster) => write(draft, None),
+        Some(cluster) if is_in_progress(cluster) => write(draft, None),
         _ => Ok(()),
     }
 }
@@ -127,7 +129,7 @@ fn name(state: &State, id: ServiceId) -> String {
     service.map_or_else(String::new, |s| s.spec.annotations.name.clone())
 }
 
-fn shown(state: &State, found: &Move, now: Timestamp) -> pb::TaskMove {
+fn task_move(state: &State, found: &Move, now: Timestamp) -> pb::TaskMove {
     pb::TaskMove {
         task_id: found.task.to_string(),
         service_id: found.service.to_string(),
@@ -141,7 +143,7 @@ fn shown(state: &State, found: &Move, now: Timestamp) -> pb::TaskMove {
     }
 }
 
-fn left_out(state: &State, id: ServiceId, why: Skip) -> Option<pb::SkippedService> {
+fn skipped_service(state: &State, id: ServiceId, why: Skip) -> Option<pb::SkippedService> {
     let reason = match why {
         Skip::Mode => return None,
         Skip::Strategy(strategy) => format!("its strategy is {strategy}"),

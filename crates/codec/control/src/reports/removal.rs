@@ -147,16 +147,16 @@ mod tests {
     use types::{Node, NodeSpec, TaskStatus, Timestamp};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     #[test]
-    fn what_is_kept_up_by_changes_is_what_would_be_counted() {
-        follow_beside(NodeState::Down);
+    fn incremental_removal_counts_equal_a_full_recount() {
+        track_with_silent_node(NodeState::Down);
     }
 
     #[test]
     fn a_node_whose_daemon_is_stopped_is_not_waited_for() {
-        follow_beside(NodeState::Disconnected);
+        track_with_silent_node(NodeState::Disconnected);
     }
 
     #[test]
@@ -191,28 +191,28 @@ mod tests {
             task: tasks[1].id,
             state: TaskState::Shutdown,
         };
-        let state = tables(Timestamp::ZERO, tasks.map(Into::into));
-        let asked = pb::WatchRemovalRequest {
+        let state = state_with(Timestamp::ZERO, tasks.map(Into::into));
+        let request = pb::WatchRemovalRequest {
             service_ids: Vec::new(),
             node_ids: vec![node.to_string()],
         };
-        let mut drain = Removal::new(&state, &asked);
-        let told = drain.progress(&state);
-        assert!(told.counts_nodes && told.tasks_running == 1);
-        let waiting = told.replacement.unwrap();
+        let mut drain = Removal::new(&state, &request);
+        let progress = drain.progress(&state);
+        assert!(progress.counts_nodes && progress.tasks_running == 1);
+        let waiting = progress.replacement.unwrap();
         assert_eq!((waiting.slot, waiting.reason.as_str()), (2, "no room"));
 
         let mut draft = Draft::new(&state, Timestamp::ZERO);
         draft.add(Step::unguarded(stop)).unwrap();
         let (_, commit, state) = draft.finish();
         commit.changes.iter().for_each(|c| drain.observe(c));
-        assert_eq!(drain, Removal::new(&state, &asked));
-        let told = drain.progress(&state);
-        assert_eq!((told.tasks_running, told.replacement), (1, None));
+        assert_eq!(drain, Removal::new(&state, &request));
+        let progress = drain.progress(&state);
+        assert_eq!((progress.tasks_running, progress.replacement), (1, None));
     }
 
     /// Tracks a removal from a ready node and from one that does not report.
-    fn follow_beside(silent: NodeState) {
+    fn track_with_silent_node(silent: NodeState) {
         let entropy = &mut SeededEntropy::new(1);
         let [up, down] = [NodeState::Ready, silent].map(|state| {
             let mut node = Node::new(NodeId::random(entropy), NodeSpec::default());
@@ -239,12 +239,12 @@ mod tests {
         });
         let ids = tasks.each_ref().map(|task| task.id);
         let objects = tasks.map(Into::into).into_iter();
-        let mut state = tables(Timestamp::ZERO, objects.chain([up.into(), down.into()]));
-        let asked = pb::WatchRemovalRequest {
+        let mut state = state_with(Timestamp::ZERO, objects.chain([up.into(), down.into()]));
+        let request = pb::WatchRemovalRequest {
             service_ids: vec![ours.to_string(), "no id".to_owned()],
             node_ids: Vec::new(),
         };
-        let mut removal = Removal::new(&state, &asked);
+        let mut removal = Removal::new(&state, &request);
         let report = |at: usize, state| Action::Report {
             task: ids[at],
             status: Box::new(status(state)),
@@ -262,7 +262,7 @@ mod tests {
             let (_, commit, next) = draft.finish();
             state = next;
             commit.changes.iter().for_each(|c| removal.observe(c));
-            assert_eq!(removal, Removal::new(&state, &asked));
+            assert_eq!(removal, Removal::new(&state, &request));
             let progress = removal.progress(&state);
             assert_eq!((progress.tasks_running, progress.tasks_unknown), left);
             assert_eq!(removal.is_over(), left == (0, 0));

@@ -1,6 +1,6 @@
 //! What viewers and deployers may see and change, beyond what the policy table says.
 //!
-//! - [`settle`] authorizes every change of a draft, and records what stacks own.
+//! - [`authorize`] authorizes every change of a draft, and records what stacks own.
 //!   Deployers are denied any kind of change that it does not know.
 //! - [`attempt`] runs an edit, and keeps its error from leaking what the user may not read.
 //! - [`masked`] returns the cluster state as a viewer or a deployer may read it.
@@ -33,7 +33,7 @@ use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{Outcome, Replay, attempt};
 pub use self::mask::{Masked, mask_event, masked, masked_commit};
-pub use self::ownership::settle;
+pub use self::ownership::authorize;
 use crate::error::ControlError;
 use crate::rules::{crud, task};
 

@@ -31,8 +31,8 @@ const ID_LEN: usize = 64;
 /// # Errors
 /// If the network is not attachable.
 pub fn find<'a>(state: &'a State, wanted: &str) -> Result<Option<&'a Arc<Network>>> {
-    let mut begin_so = state.networks().by_id_prefix(wanted);
-    let only = begin_so.next().filter(|_| begin_so.next().is_none());
+    let mut matching = state.networks().by_id_prefix(wanted);
+    let only = matching.next().filter(|_| matching.next().is_none());
     let Some(network) = state.attached_network(wanted).or(only) else {
         return Ok(None);
     };
@@ -94,7 +94,7 @@ pub fn attach(
         |had: &Attachment| had.container == wanted.container && had.network == wanted.network;
     let found = of_node(state, node).find(|(_, had)| is_it(had));
     match found.map(|(task, had)| (Task::clone(task), had)) {
-        Some((mut task, had)) if suits(&task, &had, wanted) => {
+        Some((mut task, had)) if has_suitable_address(&task, &had, wanted) => {
             let id = task.id;
             if had != *wanted {
                 wanted.write(&mut task);
@@ -120,7 +120,7 @@ pub fn attach(
 }
 
 /// Returns whether an attachment has, or will get, an address that satisfies the request.
-fn suits(task: &Task, had: &Attachment, wanted: &Attachment) -> bool {
+fn has_suitable_address(task: &Task, had: &Attachment, wanted: &Attachment) -> bool {
     let held = address(task).map_or(had.address, plain_address);
     !task.status.state.is_terminal() && (wanted.address.is_none() || wanted.address == held)
 }
@@ -196,7 +196,7 @@ mod tests {
         };
         let nodes = NODES.map(|id| Object::from(Node::new(id, NodeSpec::default())));
         let objects = nodes.into_iter().chain([cluster.into(), network.into()]);
-        let state = crate::testing::tables(Timestamp::ZERO, objects);
+        let state = crate::testing::state_with(Timestamp::ZERO, objects);
         Draft::new(&state, Timestamp::ZERO)
     }
 
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_has_one_record_which_only_its_node_and_its_last_endpoint_end() {
+    fn only_the_owning_node_and_latest_endpoint_detach_a_container() {
         let (mut draft, entropy) = (draft(2, true), &mut SeededEntropy::new(1));
         let first = attach(&mut draft, NODES[0], &wanted(1, 1), entropy).unwrap();
         let again = attach(&mut draft, NODES[0], &wanted(1, 2), entropy).unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_kept_to_attachable_networks_the_level_and_bounds() {
+    fn attach_checks_the_network_the_feature_level_and_limits() {
         let entropy = &mut SeededEntropy::new(1);
         let mut refusal = |draft: &mut Draft, wanted: &Attachment| {
             let refused = attach(draft, NODES[0], wanted, entropy).err();

@@ -14,7 +14,7 @@ use types::level::BACKUPS;
 use types::operation::{Outcome, Work};
 use types::{ContainerSpec, Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use wire::swarm::v1 as pb;
-use wire::swarm::v1::start_operation_request::Kind as Asked;
+use wire::swarm::v1::start_operation_request::Kind as RequestKind;
 
 pub use self::target::{add_target, list_targets, remove_target, repository, update_target};
 use crate::error::ControlError;
@@ -74,7 +74,7 @@ pub fn start(
     request: &pb::StartOperationRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::OperationStatus> {
-    if request.kind() == Asked::Move {
+    if request.kind() == RequestKind::Move {
         return start_move(draft, request, OperationId::random(entropy));
     }
     let state = draft.state();
@@ -132,11 +132,13 @@ fn wanted(request: &pb::StartOperationRequest) -> Result<Wanted> {
         return invalid(format!("a pause can last {}s at most", PAUSE_MAX.as_secs()));
     }
     Ok(match (request.kind(), request.volume.is_empty()) {
-        (Asked::Check, true) => Wanted::Check,
-        (Asked::List, _) => Wanted::List,
-        (Asked::Backup, _) if request.live => Wanted::Backup(Some(Method::Live)),
-        (Asked::Backup, _) => Wanted::Backup((!pause.is_zero()).then_some(Method::Snapshot(pause))),
-        (Asked::Restore, false) => Wanted::Restore(RestoreRequest {
+        (RequestKind::Check, true) => Wanted::Check,
+        (RequestKind::List, _) => Wanted::List,
+        (RequestKind::Backup, _) if request.live => Wanted::Backup(Some(Method::Live)),
+        (RequestKind::Backup, _) => {
+            Wanted::Backup((!pause.is_zero()).then_some(Method::Snapshot(pause)))
+        }
+        (RequestKind::Restore, false) => Wanted::Restore(RestoreRequest {
             snapshot: snapshot.to_ascii_lowercase(),
             new_name: volume_name(&request.new_name)?,
             node: node(&request.node_id)?,
@@ -179,6 +181,7 @@ pub fn report(
 
 /// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
 /// its source.
+// RENAME: authorize_transfer
 pub fn party(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
     let operation = crud::find(state.operations(), id)?;
     match operation.as_move() {

@@ -46,6 +46,7 @@ pub fn next_role(state: &State, id: NodeId) -> Result<NodeRole> {
 }
 
 /// Authenticates a node by its expired certificate. Returns its ID and its current role.
+// RENAME: authenticate_expired
 pub fn returning(
     state: &State,
     cluster: &Cluster,
@@ -140,6 +141,7 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
 
 /// Rejects a stock Docker Engine that joins as a manager. Its managers use a different protocol, so
 /// it would become a raft member that never responds.
+// RENAME: check_role_supported
 pub fn check_suits(role: NodeRole, is_own: bool) -> Result<()> {
     if is_own || role == NodeRole::Worker {
         return Ok(());
@@ -191,6 +193,7 @@ pub fn renew(
 
 /// Adds a joining node. A repeated request returns the node of the first attempt, so a lost
 /// response leaves no unused record.
+// RENAME: register_node
 pub fn enter(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     node.data_path.must_encrypt = crate::rules::data_path::must_encrypt(draft.state());
     let is_same = |known: &&Arc<Node>| {
@@ -233,6 +236,7 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
 
 /// The nodes that a leader still has to check after the certificate lifetime was shortened.
 #[derive(Debug, Default)]
+// RENAME: LifetimeSweep
 pub struct Shortening {
     /// The setting when it was last read.
     known: Option<Duration>,

@@ -21,7 +21,7 @@ const CHANGES_MAX: usize = 20_000;
 const BYTES_MAX: usize = 256 << 20;
 
 /// Maximum number of errors, and of warnings, in a response.
-const SENTENCES_MAX: usize = 50;
+const MESSAGES_MAX: usize = 50;
 
 /// Tries changes one after the other.
 pub struct Checker {
@@ -32,7 +32,7 @@ pub struct Checker {
     bytes: usize,
     /// A network, secret or config was rejected. Services are skipped, since they would only report
     /// it as missing.
-    lacks_part: bool,
+    has_rejected_dependency: bool,
     principal: Principal,
     answer: pb::CheckChangesResponse,
 }
@@ -45,7 +45,7 @@ impl Checker {
             entropy: SeededEntropy::new(now.0),
             changes: 0,
             bytes: 0,
-            lacks_part: false,
+            has_rejected_dependency: false,
             principal: Principal::Unrestricted,
             answer: <_>::default(),
         }
@@ -81,6 +81,7 @@ impl Checker {
     ///
     /// # Errors
     /// If the series is too long, or the change is of no known kind.
+    // RENAME: check
     pub fn take(&mut self, proposed: pb::ProposedChange) -> Result<()> {
         self.changes += 1;
         self.bytes += proposed.encoded_len();
@@ -99,15 +100,15 @@ impl Checker {
             Change::Network(spec) => self.network(spec),
             Change::Secret(spec) => self.secret(spec),
             Change::Config(spec) => self.config(spec),
-            Change::Service(_) if self.lacks_part => Ok(()),
+            Change::Service(_) if self.has_rejected_dependency => Ok(()),
             Change::Service(spec) => self.service(spec, &subject),
             Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
         };
         let tried =
-            tried.and_then(|()| access::settle(&mut self.draft, &before, from, &self.principal));
+            tried.and_then(|()| access::authorize(&mut self.draft, &before, from, &self.principal));
         if let Err(refusal) = tried {
-            self.lacks_part |= !is_service;
-            tell(&mut self.answer.refusals, &subject, &refusal.to_string());
+            self.has_rejected_dependency |= !is_service;
+            push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
         }
         Ok(())
     }
@@ -147,7 +148,7 @@ impl Checker {
         let state = self.draft.state();
         fill_in_ids(state, &mut spec)?;
         let (spec, now) = (service::spec(Some(spec))?, state.time());
-        let made = match named(state.services(), &spec.annotations.name) {
+        let stored = match named(state.services(), &spec.annotations.name) {
             Some((id, version)) => {
                 let update = service::Update {
                     id,
@@ -159,8 +160,8 @@ impl Checker {
             }
             None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,
         };
-        for warning in service::warnings(self.draft.state(), Some(made.id), &made.spec) {
-            tell(&mut self.answer.warnings, subject, &warning);
+        for warning in service::warnings(self.draft.state(), Some(stored.id), &stored.spec) {
+            push_message(&mut self.answer.warnings, subject, &warning);
         }
         Ok(())
     }
@@ -168,6 +169,7 @@ impl Checker {
 
 /// The objects that a client has listed.
 #[derive(Debug, Default)]
+// RENAME: ListedObjects
 pub struct Listed {
     /// All nodes.
     pub nodes: Vec<api::Node>,
@@ -177,9 +179,9 @@ pub struct Listed {
     pub services: Vec<api::Service>,
 }
 
-fn tell(sentences: &mut Vec<String>, subject: &str, text: &str) {
-    if sentences.len() < SENTENCES_MAX {
-        sentences.push(format!("{subject}: {text}"));
+fn push_message(messages: &mut Vec<String>, subject: &str, text: &str) {
+    if messages.len() < MESSAGES_MAX {
+        messages.push(format!("{subject}: {text}"));
     }
 }
 

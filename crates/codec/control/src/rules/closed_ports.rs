@@ -47,7 +47,10 @@ fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<St
 }
 
 fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
-    let mut targets = spec.attachments().iter().map(|wish| wish.target.as_str());
+    let mut targets = spec
+        .attachments()
+        .iter()
+        .map(|attachment| attachment.target.as_str());
     targets.any(|target| {
         let by_id = target.parse().ok().and_then(|id| state.networks().get(id));
         let network = by_id.or_else(|| state.networks().by_name(target).next());

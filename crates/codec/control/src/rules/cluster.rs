@@ -36,6 +36,7 @@ pub fn list(state: &State, filters: &api::list_clusters_request::Filters) -> Vec
 }
 
 /// The cluster as API clients see it: join tokens are shown, keys are not.
+// RENAME: to_api
 pub fn shown(cluster: &Cluster) -> api::Cluster {
     wire::convert::cluster_without_secrets(cluster)
 }
@@ -60,7 +61,7 @@ pub fn update(
         check_supported(&cluster.spec, &spec)?;
         cluster.spec = spec;
     }
-    crate::rules::lock::follow_spec(&mut cluster, rotation.manager_unlock_key, entropy)?;
+    crate::rules::lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
     let root = cluster.root_ca.ca_cert.clone();
     let tokens = &mut cluster.root_ca.join_tokens;
     if rotation.worker_join_token {

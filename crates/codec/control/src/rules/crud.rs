@@ -55,7 +55,7 @@ pub fn run(draft: &mut Draft, action: Action) -> Result<(), ControlError> {
 
 /// Returns the value near which a large table's new IDs are generated. A random ID would make every
 /// manager load and copy an uncached path of the tree.
-pub fn place_of_ids<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) -> Option<u128> {
+pub fn id_neighborhood<T: Record>(draft: &Draft, table: fn(&State) -> &Table<T>) -> Option<u128> {
     let state = draft.state();
     // Multiplying by the golden ratio spreads consecutive numbers evenly.
     let scattered = (state.version() / NEIGHBOURS_VERSIONS).wrapping_mul(0x9e37_79b9_7f4a_7c15);

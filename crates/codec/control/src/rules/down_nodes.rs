@@ -85,7 +85,7 @@ pub struct DownNodes(BTreeMap<NodeId, (u64, Duration)>);
 impl DownNodes {
     /// The nodes to remove. `uptime` is from a monotonic clock.
     pub fn due(&mut self, state: &State, now: Timestamp, uptime: Duration) -> Vec<NodeId> {
-        let patience = limit(state).unwrap_or_default().min(OBSERVATION_TIME);
+        let observation_time = limit(state).unwrap_or_default().min(OBSERVATION_TIME);
         let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
         let nodes = state.nodes().iter();
         for node in nodes.filter(|node| node.status.state == NodeState::Down) {
@@ -93,7 +93,7 @@ impl DownNodes {
             let seen = before.get(&node.id).filter(|(seen, _)| *seen == version);
             let since = seen.map_or(uptime, |(_, since)| *since);
             self.0.insert(node.id, (version, since));
-            if uptime.saturating_sub(since) >= patience && is_expired(state, node, now) {
+            if uptime.saturating_sub(since) >= observation_time && is_expired(state, node, now) {
                 due.push(node.id);
             }
         }
@@ -108,7 +108,7 @@ mod tests {
     use types::{ClusterId, ClusterSpec, Meta, NodeSpec, ServiceSpec, Task, TaskId};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -129,7 +129,7 @@ mod tests {
         node.status.state = NodeState::Down;
         let mut others = vec![inventory(&[])];
         edit(&mut cluster, &mut node, &mut others);
-        tables(
+        state_with(
             at(0),
             [cluster.into(), node.into()].into_iter().chain(others),
         )

@@ -8,6 +8,7 @@ use types::Labels;
 
 /// The filters that every kind of object has.
 #[derive(Debug, Default)]
+// RENAME: CommonFilters
 pub struct Common<'a> {
     /// Exact names, regardless of case.
     pub names: &'a [String],
@@ -119,7 +120,7 @@ mod tests {
             types::Service::new(types::ServiceId::from_u128(id).unwrap(), spec).into()
         };
         let all = [("web", 1), ("Web2", 2), ("db", u128::MAX)].map(service);
-        let state = crate::testing::tables(types::Timestamp::from_secs(1), all);
+        let state = crate::testing::state_with(types::Timestamp::from_secs(1), all);
         let found = |given: [&[&str]; 3]| {
             let [names, name_prefixes, id_prefixes] =
                 &given.map(|texts| texts.iter().map(ToString::to_string).collect::<Vec<_>>());

@@ -35,7 +35,7 @@ pub fn use_chosen(
 }
 
 /// Generates, keeps, rotates or removes the unlock key after a change of the cluster spec.
-pub(crate) fn follow_spec(
+pub(crate) fn update_unlock_key(
     cluster: &mut Cluster,
     rotate: bool,
     entropy: &mut dyn Entropy,
@@ -70,12 +70,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_comes_with_autolock_stays_until_it_is_rotated_and_goes_with_it() {
+    fn the_unlock_key_follows_autolock_and_rotation() {
         let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let entropy = &mut SeededEntropy::new(1);
         let mut set = |level, locked, rotate| {
             (cluster.feature_level, cluster.spec.auto_lock_managers) = (level, locked);
-            let done = follow_spec(&mut cluster, rotate, entropy).map_err(|e| e.to_string());
+            let done = update_unlock_key(&mut cluster, rotate, entropy).map_err(|e| e.to_string());
             done.map(|()| seal::unlock_key(&cluster))
         };
         assert!(set(1, true, false).unwrap_err().contains("feature level 2"));

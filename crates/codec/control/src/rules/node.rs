@@ -24,6 +24,7 @@ const BLACKLIST_MARGIN: std::time::Duration = std::time::Duration::from_secs(7 *
 const ORPHANS_MAX: usize = 2_000;
 
 /// Converts a node for API clients, with its raft status.
+// RENAME: to_api
 pub fn shown(node: &Node, members: &[Member]) -> api::Node {
     let mut shown = api::Node::from(node);
     shown.manager_status = member_of(members, node.id).map(|m| api::ManagerStatus {
@@ -90,6 +91,7 @@ pub fn update(
 }
 
 /// Asks a node to renew its certificate. It is notified in its current or next session.
+// RENAME: rotate_certificate
 pub fn rotate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     node.certificate.state = IssuanceState::Rotate;
@@ -98,6 +100,7 @@ pub fn rotate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
 
 /// Applies a node's desired role, for the role manager. The node is also asked to renew its
 /// certificate, which names the old role.
+// RENAME: apply_role
 pub fn follow_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
     let Some(node) = draft.state().nodes().get(id) else {
         return Ok(());
@@ -120,6 +123,7 @@ pub fn is_removed(state: &State, id: NodeId) -> bool {
 }
 
 /// Returns a node's membership, for the authorization layer.
+// RENAME: membership
 pub fn standing(state: &State, id: NodeId) -> Standing {
     if state.cluster().is_none() {
         return Standing::Unknown;
@@ -275,7 +279,7 @@ mod tests {
     use types::{ClusterId, ClusterSpec};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     fn id(n: u128) -> NodeId {
         NodeId::from_u128(n).unwrap()
@@ -304,7 +308,7 @@ mod tests {
             ..Node::new(id(2), demoted)
         };
         let now = Timestamp::from_secs(1);
-        let state = tables(now, [node.into()]);
+        let state = state_with(now, [node.into()]);
         let removed = |members: &[Member]| {
             let mut draft = Draft::new(&state, now);
             remove(&mut draft, &id(2).to_string(), true, members, now)
@@ -340,7 +344,7 @@ mod tests {
         let now = Timestamp::from_secs(1_700_000_000);
         let cluster = types::Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let nodes = [2, 3].map(|n| Object::from(renewed_hourly(n, now)));
-        let state = tables(now, nodes.into_iter().chain([Object::from(cluster)]));
+        let state = state_with(now, nodes.into_iter().chain([Object::from(cluster)]));
         let without = |state: &State, n: u128, at: Timestamp| {
             let mut draft = Draft::new(state, at);
             assert!(remove(&mut draft, &id(n).to_string(), true, &[], at).unwrap());

@@ -27,7 +27,7 @@ pub fn create_secret(
     validate::counts(&spec, None)?;
     validate::secret(&spec)?;
     let id = SecretId::random(entropy);
-    let id = crud::place_of_ids(draft, State::secrets).map_or(id, |place| id.near(place));
+    let id = crud::id_neighborhood(draft, State::secrets).map_or(id, |place| id.near(place));
     let secret = Secret {
         id,
         meta: Meta::default(),
@@ -86,7 +86,7 @@ pub fn create_config(
     validate::counts(&spec, None)?;
     validate::config(&spec)?;
     let id = ConfigId::random(entropy);
-    let id = crud::place_of_ids(draft, State::configs).map_or(id, |place| id.near(place));
+    let id = crud::id_neighborhood(draft, State::configs).map_or(id, |place| id.near(place));
     crud::create(
         draft,
         Config {

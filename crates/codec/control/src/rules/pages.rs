@@ -146,10 +146,10 @@ mod tests {
     use types::{Service, ServiceSpec, TaskId, Timestamp};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     #[test]
-    fn tasks_come_in_the_order_that_was_asked_for_and_say_so() {
+    fn pages_have_and_report_the_requested_order() {
         let service_id = |number| ServiceId::from_u128(number).unwrap();
         let service = |number, name: &str| {
             let mut spec = ServiceSpec::default();
@@ -166,7 +166,7 @@ mod tests {
         };
         let services = [service(1, "web"), service(2, "db")];
         let tasks = [task(1, 1, 10), task(2, 2, 5), task(3, 1, 9), task(4, 3, 7)];
-        let state = tables(Timestamp::ZERO, services.into_iter().chain(tasks));
+        let state = state_with(Timestamp::ZERO, services.into_iter().chain(tasks));
         for (order, slots) in [
             (pb::TaskOrder::Id, [10, 5, 9, 7]),
             (pb::TaskOrder::ServiceId, [9, 10, 5, 7]),
@@ -177,12 +177,12 @@ mod tests {
                 page_size: 3,
                 ..<_>::default()
             };
-            let going_on = pb::StreamTasksRequest {
+            let resumed = pb::StreamTasksRequest {
                 after_task_id: TaskId::MIN.to_string(),
                 ..request.clone()
             };
             let is_by_id = order == pb::TaskOrder::Id;
-            assert_eq!(Pages::new(&state, going_on).is_ok(), is_by_id);
+            assert_eq!(Pages::new(&state, resumed).is_ok(), is_by_id);
             let pages: Vec<_> = Pages::new(&state, request).unwrap().collect();
             let found = pages.iter().flat_map(|page| &page.tasks);
             assert_eq!(found.map(|task| task.slot).collect::<Vec<_>>(), slots);

@@ -12,6 +12,7 @@ use crate::rules::crud;
 
 /// Evidence that a cluster is still running.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+// RENAME: ClusterAlive
 pub enum Alive {
     /// It has a leader.
     #[error("{name:?} at {addr} leads this cluster with a majority")]

@@ -19,6 +19,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 
 /// The change of the root CA that new settings request.
 #[derive(Debug)]
+// RENAME: RootChange
 pub enum Wish {
     /// These roots, which need no new signature.
     Roots(RootCa),
@@ -33,6 +34,7 @@ fn refused(why: impl ToString) -> ControlError {
 }
 
 /// Returns whether new settings affect the root CA or external CAs.
+// RENAME: affects_root
 pub fn is_concerned(old: &CaConfig, new: &CaConfig) -> bool {
     old.force_rotate != new.force_rotate
         || old.external_cas != new.external_cas
@@ -48,6 +50,7 @@ pub fn authorities<'a>(config: &'a CaConfig, root: &[u8]) -> Vec<&'a ExternalCa>
 
 /// Interprets new CA settings. It removes the signing certificate and key from them, since those
 /// are not stored, and fills in the root of each external CA.
+// RENAME: requested_change
 pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp) -> Result<Wish> {
     if state.feature_level() < ROOT_ROTATION {
         return Err(ControlError::Precondition(format!(
@@ -154,6 +157,7 @@ pub fn install(draft: &mut Draft, cluster: &Cluster, roots: RootCa) -> Result<Ar
 }
 
 /// Asks nodes to renew their certificates.
+// RENAME: request_renewal
 pub fn ask(draft: &mut Draft, nodes: &[NodeId]) -> Result<()> {
     for id in nodes {
         if let Some(node) = draft.state().nodes().get(*id) {

@@ -31,6 +31,7 @@ pub fn spec(mut given: Option<api::ServiceSpec>) -> Result<ServiceSpec> {
 }
 
 /// A service as API clients see it.
+// RENAME: to_api
 pub fn shown(service: &Service) -> api::Service {
     let mut shown = api::Service::from(service);
     let specs = shown.spec.iter_mut().chain(&mut shown.previous_spec);
@@ -64,7 +65,7 @@ pub fn create(
         last_execution: now,
     };
     let id = ServiceId::random(entropy);
-    let id = crud::place_of_ids(draft, State::services).map_or(id, |place| id.near(place));
+    let id = crud::id_neighborhood(draft, State::services).map_or(id, |place| id.near(place));
     let service = Service {
         job_status: spec.mode.is_job().then_some(job),
         ..Service::new(id, spec)
@@ -74,6 +75,7 @@ pub fn create(
 
 /// A request to update or roll back a service.
 #[derive(Debug)]
+// RENAME: ServiceUpdate
 pub struct Update {
     /// The service, by id.
     pub id: String,
@@ -97,6 +99,7 @@ impl Update {
     }
 
     /// Returns a rollback of the service's current version.
+    // RENAME: roll_back
     pub fn back(service: &Service) -> Self {
         Self {
             rollback: true,
@@ -129,15 +132,15 @@ pub(crate) fn apply_update(
     let mut service = Service::clone(&old);
     service.meta.version = update.version;
     // The transaction's time identifies the update. The clock may be behind the cluster state.
-    let moment = draft.state().time();
+    let transaction_time = draft.state().time();
     if update.rollback {
-        take_back(draft.state(), &mut service, moment)?;
+        roll_back(draft.state(), &mut service, transaction_time)?;
     } else {
         crate::rules::scaling::keep_replicas(Some(&old.spec), &mut update.spec);
         registry_login::resolve(Some(&old), &mut update.spec);
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
-        orchestrator::revise(&mut service, update.spec, moment);
+        orchestrator::revise(&mut service, update.spec, transaction_time);
     }
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
     crud::update(draft, service, State::services)
@@ -211,7 +214,7 @@ fn warn(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     }
 }
 
-fn take_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()> {
+fn roll_back(state: &State, service: &mut Service, now: Timestamp) -> Result<()> {
     let (Some(previous), Some(version)) =
         (service.previous_spec.take(), service.previous_spec_version)
     else {
@@ -344,6 +347,7 @@ fn status(state: &State, id: &str) -> api::list_service_statuses_response::Servi
 
 /// The task counts of a service.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+// RENAME: TaskCounts
 pub struct Counts {
     /// Tasks that should run.
     pub desired: u64,
@@ -430,11 +434,11 @@ mod tests {
     #[test]
     fn an_update_that_is_scaled_meanwhile_still_goes_back_to_the_spec_before_it() {
         let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
-        let made = edited(&mut state, |d| {
+        let created = edited(&mut state, |d| {
             create(d, web(Vec::new()), NOW, &mut entropy)
         })
         .unwrap();
-        let now = |state: &State| state.services().get(made.id).unwrap().clone();
+        let now = |state: &State| state.services().get(created.id).unwrap().clone();
         let mut broken = web(Vec::new());
         broken.task.force_update = 1;
         let update = Update::to(&now(&state), broken.clone());
@@ -479,11 +483,11 @@ mod tests {
     fn scaling_with_a_new_label_does_not_make_the_bad_version_the_one_to_go_back_to() {
         let (mut state, mut entropy) = (State::default(), SeededEntropy::new(1));
         let mut spec = web(Vec::new());
-        let made = edited(&mut state, |d| create(d, spec.clone(), NOW, &mut entropy)).unwrap();
+        let created = edited(&mut state, |d| create(d, spec.clone(), NOW, &mut entropy)).unwrap();
         let mut send = |spec: &ServiceSpec| {
-            let update = Update::to(state.services().get(made.id).unwrap(), spec.clone());
+            let update = Update::to(state.services().get(created.id).unwrap(), spec.clone());
             edited(&mut state, |d| super::update(d, update, NOW)).unwrap();
-            state.services().get(made.id).unwrap().clone()
+            state.services().get(created.id).unwrap().clone()
         };
         spec.task.force_update = 1;
         send(&spec);
@@ -512,8 +516,8 @@ mod tests {
             config_name: "site".into(),
             target: ConfigTarget::File(FileTarget::named("site")),
         }]);
-        let made = edited(&mut state, |d| create(d, old, NOW, &mut entropy)).unwrap();
-        let to = |state: &State| state.services().get(made.id).unwrap().clone();
+        let created = edited(&mut state, |d| create(d, old, NOW, &mut entropy)).unwrap();
+        let to = |state: &State| state.services().get(created.id).unwrap().clone();
         let bare = Update::to(&to(&state), web(Vec::new()));
         edited(&mut state, |d| super::update(d, bare, NOW)).unwrap();
         let back = Update::back(&to(&state));

@@ -80,10 +80,10 @@ fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Task>> {
 /// Validates a name with Docker's rule and error messages, which scripts look for.
 fn check_name(state: &State, name: &str) -> Result<()> {
     let is_inner = |b: u8| b.is_ascii_alphanumeric() || b"_.-".contains(&b);
-    let is_sound = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+    let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && (2..=NAME_LEN_MAX).contains(&name.len())
         && name.bytes().all(is_inner);
-    if !is_sound {
+    if !is_valid {
         return Err(ControlError::Argument(format!(
             "Invalid container name ({name:.NAME_LEN_MAX$}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are \
              allowed, 2 to {NAME_LEN_MAX} of them"
@@ -123,14 +123,17 @@ mod tests {
 
     use super::*;
     use crate::rules::task::TaskFilter;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     fn draft(feature_level: u32) -> Draft {
         let cluster = Cluster {
             feature_level,
             ..Cluster::new(ClusterId::MIN, <_>::default())
         };
-        Draft::new(&tables(Timestamp::ZERO, [cluster.into()]), Timestamp::ZERO)
+        Draft::new(
+            &state_with(Timestamp::ZERO, [cluster.into()]),
+            Timestamp::ZERO,
+        )
     }
 
     fn add(draft: &mut Draft, name: &str, replaces: Option<TaskId>) -> Result<TaskId> {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_one_containers_in_the_whole_cluster() {
+    fn container_names_are_unique_in_the_cluster() {
         let draft = &mut draft(STANDALONE_CONTAINERS);
         let task_id = add(draft, "web", None).unwrap().to_string();
         assert!(matches!(
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_is_replaced_gives_up_its_room() {
+    fn a_replaced_container_releases_its_reservations() {
         let draft = &mut draft(STANDALONE_CONTAINERS);
         let old = add(draft, "old", None).unwrap();
         let new = add(draft, "new", Some(old)).unwrap();
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn such_tasks_are_listed_only_for_who_asks_for_their_runtime() {
+    fn standalone_tasks_are_listed_only_with_a_runtime_filter() {
         let draft = &mut draft(STANDALONE_CONTAINERS);
         add(draft, "web", None).unwrap();
         let count = |runtimes: &[&str]| {

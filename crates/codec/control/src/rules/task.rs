@@ -47,6 +47,7 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
 
 /// Returns a task for API clients. If its node is down, this adds an error that the node itself
 /// cannot report.
+// RENAME: for_clients
 pub fn shown<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
     let Some(why) = stranded(state, task) else {
         return Cow::Borrowed(task);
@@ -100,10 +101,10 @@ impl TaskFilter {
         state: &'a State,
         tasks: impl Iterator<Item = &'a Arc<Task>>,
     ) -> impl Iterator<Item = &'a Arc<Task>> {
-        let mut judges = Judges::default();
+        let mut comparisons = SpecComparisons::default();
         tasks.filter(move |task| {
             let passes = self.matches(task);
-            passes && (!self.filters.up_to_date || judges.is_up_to_date(state, task))
+            passes && (!self.filters.up_to_date || comparisons.is_up_to_date(state, task))
         })
     }
 
@@ -194,9 +195,9 @@ fn one_of<T: Ord>(asked: &[String], known: &BTreeSet<T>, have: Option<T>) -> boo
 
 /// Caches the spec comparison for each service and spec version.
 #[derive(Default)]
-struct Judges<'a>(BTreeMap<(ServiceId, Option<u64>), Judge<'a>>);
+struct SpecComparisons<'a>(BTreeMap<(ServiceId, Option<u64>), Judge<'a>>);
 
-impl<'a> Judges<'a> {
+impl<'a> SpecComparisons<'a> {
     /// Returns whether a task matches its service's spec. Its version may be older, because scaling
     /// also creates a version.
     fn is_up_to_date(&mut self, state: &'a State, task: &Arc<Task>) -> bool {
@@ -219,7 +220,7 @@ mod tests {
     use types::{Service, ServiceMode, ServiceSpec, Timestamp};
 
     use super::*;
-    use crate::testing::tables;
+    use crate::testing::state_with;
 
     /// Updates a service with one running task, and returns whether the task is listed as up to
     /// date.
@@ -232,7 +233,7 @@ mod tests {
             spec_version: 2,
             ..Service::new(task.service_id.unwrap(), spec)
         };
-        let state = tables(Timestamp::ZERO, [Object::from(service), Object::from(task)]);
+        let state = state_with(Timestamp::ZERO, [Object::from(service), Object::from(task)]);
         let filter = TaskFilter::new(api::list_tasks_request::Filters {
             up_to_date: true,
             ..Default::default()

@@ -3,7 +3,7 @@
 use prost::Message;
 use store::{Change, Commit, Diff, Kind};
 use wire::api;
-use wire::api::object::Object as Shown;
+use wire::api::object::Object as ApiObject;
 
 use crate::error::ControlError;
 
@@ -12,6 +12,7 @@ use crate::error::ControlError;
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The parsed filters of a watch request.
+// RENAME: WatchFilter
 pub struct Interest {
     entries: Vec<(Option<Kind>, i32, Vec<api::select_by::By>)>,
     include_old: bool,
@@ -49,7 +50,7 @@ impl Interest {
         if !self.entries.is_empty() && !self.entries.iter().any(wanted) {
             return None;
         }
-        let (old, new) = shown(change);
+        let (old, new) = to_api(change);
         let latest = new.or_else(|| old.clone())?;
         Some(api::watch_message::Event {
             action: action.into(),
@@ -65,13 +66,13 @@ impl Interest {
     /// Returns the messages for a commit.
     pub fn messages(&self, commit: &Commit) -> Vec<api::WatchMessage> {
         let events = commit.changes.iter().filter_map(|c| self.event(c));
-        in_messages(events, commit.version)
+        batch(events, commit.version)
     }
 }
 
 /// Splits the events of one transaction into messages. Only the last has the version, so a watcher
 /// that resumes from a version misses no event.
-fn in_messages(
+fn batch(
     events: impl Iterator<Item = api::watch_message::Event>,
     version: u64,
 ) -> Vec<api::WatchMessage> {
@@ -136,20 +137,22 @@ fn both<T, W>(diff: &Diff<T>, show: impl Fn(&T) -> W) -> (Option<W>, Option<W>) 
 }
 
 /// The object before and after, as clients may see it: no secret data, no keys.
-fn shown(change: &Change) -> (Option<Shown>, Option<Shown>) {
+fn to_api(change: &Change) -> (Option<ApiObject>, Option<ApiObject>) {
     match change {
-        Change::Node(d) => both(d, |n| Shown::Node(n.into())),
-        Change::Service(d) => both(d, |s| Shown::Service(s.into())),
-        Change::Network(d) => both(d, |n| Shown::Network(n.into())),
-        Change::Task(d) => both(d, |t| Shown::Task(t.into())),
+        Change::Node(d) => both(d, |n| ApiObject::Node(n.into())),
+        Change::Service(d) => both(d, |s| ApiObject::Service(s.into())),
+        Change::Network(d) => both(d, |n| ApiObject::Network(n.into())),
+        Change::Task(d) => both(d, |t| ApiObject::Task(t.into())),
         Change::Cluster(d) => both(d, |c| {
-            Shown::Cluster(wire::convert::cluster_without_secrets(c))
+            ApiObject::Cluster(wire::convert::cluster_without_secrets(c))
         }),
-        Change::Secret(d) => both(d, |s| Shown::Secret(wire::convert::secret_without_data(s))),
-        Change::Resource(d) => both(d, |r| Shown::Resource(r.into())),
-        Change::Extension(d) => both(d, |e| Shown::Extension(e.into())),
-        Change::Config(d) => both(d, |c| Shown::Config(c.into())),
-        Change::Volume(d) => both(d, |v| Shown::Volume(v.into())),
+        Change::Secret(d) => both(d, |s| {
+            ApiObject::Secret(wire::convert::secret_without_data(s))
+        }),
+        Change::Resource(d) => both(d, |r| ApiObject::Resource(r.into())),
+        Change::Extension(d) => both(d, |e| ApiObject::Extension(e.into())),
+        Change::Config(d) => both(d, |c| ApiObject::Config(c.into())),
+        Change::Volume(d) => both(d, |v| ApiObject::Volume(v.into())),
         // SwarmKit's messages have no form for these.
         Change::Claim(_) | Change::Inventory(_) | Change::StoredImage(_) => (None, None),
         Change::User(_) | Change::Stack(_) | Change::UserAuthority(_) | Change::Webhook(_) => {
@@ -250,7 +253,7 @@ mod tests {
         };
         api::watch_message::Event {
             object: Some(api::Object {
-                object: Some(Shown::Config(config)),
+                object: Some(ApiObject::Config(config)),
             }),
             ..api::watch_message::Event::default()
         }
@@ -259,14 +262,14 @@ mod tests {
     #[test]
     fn a_large_transaction_comes_in_several_messages_and_only_the_last_has_its_version() {
         let sizes = [1_000; 5_000].into_iter().chain([3 << 19, 3 << 19, 1]);
-        let messages = in_messages(sizes.clone().map(event), 7);
+        let messages = batch(sizes.clone().map(event), 7);
         let all: Vec<_> = messages.iter().flat_map(|m| m.events.clone()).collect();
         assert_eq!(all, sizes.map(event).collect::<Vec<_>>());
         let (last, others) = messages.split_last().unwrap();
         assert_eq!(last.version, Some(api::Version { index: 7 }));
         assert!(others.iter().all(|m| m.version.is_none()));
         assert!(messages.iter().all(|m| m.encoded_len() < 4 << 20));
-        assert_eq!(in_messages([event(9), event(9)].into_iter(), 7).len(), 1);
-        assert!(in_messages(std::iter::empty(), 7).is_empty());
+        assert_eq!(batch([event(9), event(9)].into_iter(), 7).len(), 1);
+        assert!(batch(std::iter::empty(), 7).is_empty());
     }
 }

@@ -74,6 +74,7 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
 /// Tracks when each unreported change to the problems began, for one webhook. A new leader starts
 /// with none, which only delays a notification.
 #[derive(Debug, Default)]
+// RENAME: PendingNotifications
 pub struct Pending(BTreeMap<Difference, Timestamp>);
 
 /// The key of a problem, and whether it has begun or ended.
@@ -94,12 +95,12 @@ impl Pending {
             (difference, since)
         };
         self.0 = differing.map(since).collect();
-        let ripe = self
+        let due = self
             .0
             .iter()
             .filter(|(_, since)| now.since(**since) >= webhook.delay);
-        let ripe: BTreeSet<_> = ripe.map(|((key, _), _)| key.clone()).collect();
-        (!ripe.is_empty()).then(|| &webhook.reported ^ &ripe)
+        let due: BTreeSet<_> = due.map(|((key, _), _)| key.clone()).collect();
+        (!due.is_empty()).then(|| &webhook.reported ^ &due)
     }
 }
 

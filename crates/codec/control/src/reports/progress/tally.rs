@@ -85,9 +85,9 @@ impl Tally {
 
     fn count_task(&mut self, sign: Sign, judge: &Judge<'_>, slot: &Slot<'_>, task: &Task) {
         let is_completion = slot.is_completion(task);
-        let is_meant = task.desired_state < TaskState::Shutdown;
+        let should_run = task.desired_state < TaskState::Shutdown;
         sign.count(&mut self.completed, is_completion);
-        sign.count(&mut self.wanted, is_meant && !is_completion);
+        sign.count(&mut self.wanted, should_run && !is_completion);
         sign.count(&mut self.failed, slot.is_failure(task));
         if !is_live(task) {
             let is_undecided = task.desired_state <= TaskState::Complete;

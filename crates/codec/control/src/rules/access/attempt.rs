@@ -1,16 +1,18 @@
 //! Runs an edit on behalf of a principal.
 //!
-//! [`settle`] authorizes the changes of an edit. An edit that fails or changes nothing has none,
+//! [`authorize`] authorizes the changes of an edit. An edit that fails or changes nothing has none,
 //! but its response may still quote any object, or confirm a guess at a secret. So a confined
 //! principal gets such a response only from the masked state.
 
 use store::{Draft, State};
 
-use super::{Principal, Result, forbid, masked, settle};
+use super::{Principal, Result, authorize, forbid, masked};
 
 /// The result of an edit, and whether its principal may see it.
+// RENAME: EditOutcome
 pub enum Outcome<R, F> {
     /// The principal may see this result.
+    // RENAME: Visible
     Told(Result<R>),
     /// The draft must be dropped, and the principal gets the answer of the replay.
     Withheld(Box<Replay<F>>),
@@ -31,9 +33,9 @@ where
 {
     let before = draft.state().clone();
     if !principal.is_confined() {
-        return Outcome::Told(judged(draft, &before, &principal, edit));
+        return Outcome::Told(run_authorized(draft, &before, &principal, edit));
     }
-    match judged(draft, &before, &principal, edit.clone()) {
+    match run_authorized(draft, &before, &principal, edit.clone()) {
         Ok(answer) if !draft.changes().is_empty() => Outcome::Told(Ok(answer)),
         other => Outcome::Withheld(Box::new(Replay {
             before,
@@ -44,14 +46,14 @@ where
     }
 }
 
-fn judged<R>(
+fn run_authorized<R>(
     draft: &mut Draft,
     before: &State,
     principal: &Principal,
     edit: impl FnOnce(&mut Draft) -> Result<R>,
 ) -> Result<R> {
     let answer = edit(draft)?;
-    settle(draft, before, 0, principal)?;
+    authorize(draft, before, 0, principal)?;
     Ok(answer)
 }
 
@@ -66,7 +68,7 @@ impl<F> Replay<F> {
     {
         let visible = masked(&self.before, &self.principal);
         let mut draft = Draft::new(&visible, self.before.time());
-        let answer = judged(&mut draft, &visible, &self.principal, self.edit)?;
+        let answer = run_authorized(&mut draft, &visible, &self.principal, self.edit)?;
         match self.was_refused || !draft.changes().is_empty() {
             true => forbid("the change is refused for a cause that only an admin may see".into()),
             false => Ok(answer),

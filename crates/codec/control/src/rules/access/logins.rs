@@ -14,8 +14,8 @@ use super::{Result, forbid};
 use crate::error::ControlError;
 use crate::rules::crud;
 
-const LINK_LIFE: Duration = Duration::from_secs(15 * 60);
-const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
+const LINK_LIFETIME: Duration = Duration::from_secs(15 * 60);
+const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// Issues a login link, and writes it to `url`.
 pub(super) fn link(
@@ -32,7 +32,7 @@ pub(super) fn link(
     Ok(Credential {
         login: login_of_link(&secret),
         kind: CredentialKind::Link,
-        expires_at: state.time().plus(LINK_LIFE),
+        expires_at: state.time().plus(LINK_LIFETIME),
     })
 }
 
@@ -51,12 +51,12 @@ pub fn log_in(
     user.credentials.push(Credential {
         login: login_of_session(&secret),
         kind: CredentialKind::Session,
-        expires_at: now.plus(SESSION_LIFE),
+        expires_at: now.plus(SESSION_LIFETIME),
     });
     crud::run(draft, Action::Update(user.into()))?;
     Ok(pb::LogInResponse {
         secret,
-        lifetime_secs: SESSION_LIFE.as_secs(),
+        lifetime_secs: SESSION_LIFETIME.as_secs(),
     })
 }
 

@@ -32,17 +32,24 @@ const OBJECTS_MAX: usize = 5_000;
 ///
 /// # Errors
 /// If the principal may not make one of them. The draft must then be dropped.
-pub fn settle(draft: &mut Draft, before: &State, from: usize, principal: &Principal) -> Result<()> {
+pub fn authorize(
+    draft: &mut Draft,
+    before: &State,
+    from: usize,
+    principal: &Principal,
+) -> Result<()> {
     if !principal.is_confined() && before.stacks().is_empty() {
         return Ok(());
     }
     let changes = draft.changes()[from..].to_vec();
-    let mut judge = Judge {
+    let mut authorizer = Authorizer {
         draft,
         before,
         principal,
     };
-    changes.iter().try_for_each(|change| judge.change(change))
+    changes
+        .iter()
+        .try_for_each(|change| authorizer.change(change))
 }
 
 /// Rejects a spec that has admin-only settings.
@@ -103,27 +110,27 @@ pub(super) fn record(draft: &mut Draft, stack: &str, edit: impl FnOnce(&mut Owne
     crud::run(draft, Action::Update(new.into()))
 }
 
-struct Judge<'a> {
+struct Authorizer<'a> {
     draft: &'a mut Draft,
     before: &'a State,
     principal: &'a Principal,
 }
 
-impl Judge<'_> {
+impl Authorizer<'_> {
     fn change(&mut self, change: &Change) -> Result<()> {
         let (before, principal) = (self.before, self.principal);
         match change {
             Change::Service(diff) => self.service(diff),
             Change::Network(diff) => {
-                let stack = self.place(diff, |o| &o.networks, |o| &mut o.networks)?;
+                let stack = self.assign_stack(diff, |o| &o.networks, |o| &mut o.networks)?;
                 self.check(stack, diff, |stack, new| objects::network(stack, &new.spec))
             }
             Change::Secret(diff) => {
-                let stack = self.place_file(diff)?;
+                let stack = self.assign_file_stack(diff)?;
                 self.check(stack, diff, |stack, new| objects::secret(stack, &new.spec))
             }
             Change::Config(diff) => {
-                let stack = self.place_file(diff)?;
+                let stack = self.assign_file_stack(diff)?;
                 self.check(stack, diff, |stack, new| objects::config(stack, &new.spec))
             }
             Change::StoredImage(diff) => self.image(diff),
@@ -137,7 +144,7 @@ impl Judge<'_> {
     }
 
     /// Authorizes a change to an object, and returns its stack. A new object is recorded there.
-    fn place<T: Record>(
+    fn assign_stack<T: Record>(
         &mut self,
         diff: &Diff<T>,
         ids: fn(&Owned) -> &BTreeSet<T::Id>,
@@ -170,7 +177,7 @@ impl Judge<'_> {
     }
 
     /// Like [`Self::place`], but leaves the files that admins share out of the record.
-    fn place_file<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
+    fn assign_file_stack<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
         let (before, file) = (self.before, diff.latest());
         let shared = |file: &Option<Arc<T>>| files::shared_with(before, file.as_deref()?);
         let stack = match (shared(&diff.old), shared(&diff.new)) {
@@ -197,7 +204,7 @@ impl Judge<'_> {
                 }
                 stack
             }
-            (None, _) => return self.place(diff, T::ids, T::ids_mut),
+            (None, _) => return self.assign_stack(diff, T::ids, T::ids_mut),
         };
         Ok(Some(stack.name().to_owned()))
     }
@@ -220,7 +227,7 @@ impl Judge<'_> {
 
     fn service(&mut self, diff: &Diff<Service>) -> Result<()> {
         let before = self.before;
-        let stack = self.place(diff, |o| &o.services, |o| &mut o.services)?;
+        let stack = self.assign_stack(diff, |o| &o.services, |o| &mut o.services)?;
         self.keep_repository(diff)?;
         let Some(new) = &diff.new else { return Ok(()) };
         if let Some(stack) = &stack {
@@ -234,7 +241,7 @@ impl Judge<'_> {
             if diff.old.is_none() {
                 check_label(state, new)?;
             }
-            foreign_image(state, stack.as_deref(), diff)?;
+            check_foreign_image(state, stack.as_deref(), diff)?;
             return escalation::check(state, diff.old.as_deref(), new);
         }
         if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
@@ -382,7 +389,7 @@ fn check_label(state: &State, service: &Service) -> Result<()> {
 }
 
 /// Keeps an admin from running an image that the deployers of another stack can replace.
-fn foreign_image(state: &State, stack: Option<&str>, diff: &Diff<Service>) -> Result<()> {
+fn check_foreign_image(state: &State, stack: Option<&str>, diff: &Diff<Service>) -> Result<()> {
     let image_of = |service: &Option<Arc<Service>>| {
         Some(service.as_ref()?.spec.task.container()?.image.clone())
     };

@@ -52,8 +52,8 @@ fn plain(name: &str) -> ServiceSpec {
         annotations: Annotations::named(name),
         ..<_>::default()
     };
-    inside(&mut spec).image = "busybox:latest".to_owned();
-    inside(&mut spec).env = vec![format!("PASSWORD=of-{name}")];
+    container_mut(&mut spec).image = "busybox:latest".to_owned();
+    container_mut(&mut spec).env = vec![format!("PASSWORD=of-{name}")];
     spec
 }
 
@@ -67,11 +67,11 @@ fn labeled(name: &str, stack: &str) -> Annotations {
 fn in_shop(name: &str, image: &str) -> ServiceSpec {
     let mut spec = plain(name);
     spec.annotations = labeled(name, "shop");
-    inside(&mut spec).image = image.to_owned();
+    container_mut(&mut spec).image = image.to_owned();
     spec
 }
 
-fn inside(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
     spec.task.container_mut().unwrap()
 }
 
@@ -96,7 +96,8 @@ impl World {
         };
         let mut cluster = types::Cluster::try_from(cluster).unwrap();
         cluster.feature_level = types::level::NEWEST;
-        let state = crate::testing::tables(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
+        let state =
+            crate::testing::state_with(Timestamp::from_secs(1 << 30), [Object::from(cluster)]);
         let mut world = Self {
             state,
             entropy: SeededEntropy::new(1),
@@ -127,7 +128,7 @@ impl World {
                 .edit(&who, |d, e| objects::create_network(d, network, e))
                 .unwrap();
             let mut db = plain(&format!("{stack}_db"));
-            inside(&mut db)
+            container_mut(&mut db)
                 .mounts
                 .push(volume(&format!("{stack}_data"), &[]));
             world.create(&who, db).unwrap();
@@ -142,7 +143,7 @@ impl World {
     ) -> Result<T> {
         let mut draft = Draft::new(&self.state, Timestamp::ZERO);
         let answer = edit(&mut draft, &mut self.entropy)?;
-        settle(&mut draft, &self.state, 0, who)?;
+        authorize(&mut draft, &self.state, 0, who)?;
         self.state = draft.finish().2;
         Ok(answer)
     }
@@ -195,7 +196,9 @@ fn forbidden<T: std::fmt::Debug>(answer: Result<T>, words: &str) {
 type Edit = fn(&mut ServiceSpec);
 
 fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
-    inside(spec).labels.insert(key.to_owned(), value.to_owned());
+    container_mut(spec)
+        .labels
+        .insert(key.to_owned(), value.to_owned());
 }
 
 fn attach(spec: &mut ServiceSpec, target: &str) {
@@ -219,23 +222,25 @@ fn publish(spec: &mut ServiceSpec, published_port: u32) {
 
 const FOR_ADMINS: [(&str, Edit); 22] = [
     ("bind mount", |s| {
-        inside(s).mounts.push(Mount {
+        container_mut(s).mounts.push(Mount {
             source: "/srv".into(),
             target: "/srv".into(),
             ..<_>::default()
         })
     }),
     ("volume \"blog_data\"", |s| {
-        inside(s).mounts.push(volume("blog_data", &[]))
+        container_mut(s).mounts.push(volume("blog_data", &[]))
     }),
     ("volume \"blog_new\"", |s| {
-        inside(s).mounts.push(volume("blog_new", &[]))
+        container_mut(s).mounts.push(volume("blog_new", &[]))
     }),
     ("template", |s| {
-        inside(s).mounts.push(volume("{{.Service.Name}}", &[]))
+        container_mut(s)
+            .mounts
+            .push(volume("{{.Service.Name}}", &[]))
     }),
     ("must-exist", |s| {
-        inside(s)
+        container_mut(s)
             .mounts
             .push(volume("shop_v", &[("swarm.volume.must-exist", "true")]))
     }),
@@ -246,14 +251,14 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
             name: "local".into(),
             options,
         });
-        inside(s).mounts.push(mount);
+        container_mut(s).mounts.push(mount);
     }),
     ("tmpfs option", |s| {
         let tmpfs = Some(TmpfsOptions {
             options: "dev".into(),
             ..<_>::default()
         });
-        inside(s).mounts.push(Mount {
+        container_mut(s).mounts.push(Mount {
             kind: MountKind::Tmpfs,
             target: "/t".into(),
             tmpfs,
@@ -263,10 +268,10 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
     ("network \"host\"", |s| attach(s, "host")),
     ("network \"blog_x\"", |s| attach(s, "blog_x")),
     ("capability", |s| {
-        inside(s).capability_add.push("CAP_SYS_ADMIN".into())
+        container_mut(s).capability_add.push("CAP_SYS_ADMIN".into())
     }),
     ("capability", |s| {
-        inside(s).capability_add.push("ALL".into())
+        container_mut(s).capability_add.push("ALL".into())
     }),
     ("privileged", |s| label(s, "swarmd.run.privileged", "true")),
     ("host namespaces", |s| label(s, "swarmd.run.pid", "host")),
@@ -277,7 +282,7 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
     ("label", |s| label(s, "swarmd.task", "x")),
     ("label", |s| label(s, "com.docker.stack.namespace", "blog")),
     ("sysctl", |s| {
-        _ = inside(s)
+        _ = container_mut(s)
             .sysctls
             .insert("net.ipv4.ip_forward".into(), "1".into())
     }),
@@ -298,7 +303,7 @@ const FOR_ADMINS: [(&str, Edit); 22] = [
 ];
 
 #[test]
-fn what_reaches_a_node_or_another_stack_is_for_admins() {
+fn settings_that_reach_a_node_or_another_stack_are_admin_only() {
     for (words, edit) in FOR_ADMINS {
         let (mut world, mut spec) = (World::new(), plain("shop_web"));
         edit(&mut spec);
@@ -334,7 +339,7 @@ fn a_secret_serves_only_its_own_stack() {
     let user = |name| {
         let mut spec = plain(name);
         let file = Some(types::container::FileTarget::named("x"));
-        inside(&mut spec).secrets.push(SecretReference {
+        container_mut(&mut spec).secrets.push(SecretReference {
             secret_id: secret.id,
             secret_name: "blog_x".into(),
             file,
@@ -354,7 +359,9 @@ fn a_secret_serves_only_its_own_stack() {
 fn neither_a_name_nor_a_label_gives_ownership() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     let mut theirs = plain("shop_admins");
-    inside(&mut theirs).mounts.push(volume("shop_private", &[]));
+    container_mut(&mut theirs)
+        .mounts
+        .push(volume("shop_private", &[]));
     let old = world
         .create(&Principal::Unrestricted, theirs.clone())
         .unwrap();
@@ -387,7 +394,7 @@ fn neither_a_name_nor_a_label_gives_ownership() {
 }
 
 #[test]
-fn a_service_that_an_admin_gave_more_is_out_of_a_deployers_hands() {
+fn a_deployer_cannot_exec_in_or_roll_back_a_privileged_service() {
     let (mut world, shop) = (World::new(), deployer("shop"));
     let db = world.service("shop_db");
     let mut stronger = ServiceSpec::clone(&db.spec);
@@ -447,7 +454,7 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
     let own = world.push(&shop, "shop-web:latest", 3).unwrap();
     let running = |name: &str, image: &str| {
         let mut spec = plain(name);
-        inside(&mut spec).image = image.to_owned();
+        container_mut(&mut spec).image = image.to_owned();
         spec
     };
     forbidden(world.create(&shop, running("shop_web", &theirs)), "image");
@@ -570,7 +577,7 @@ fn a_mask_that_follows_the_state_equals_a_fresh_one() {
 }
 
 #[test]
-fn a_token_counts_until_it_expires_or_its_user_is_removed() {
+fn a_token_is_valid_until_it_expires_or_its_user_is_removed() {
     let (mut world, admin) = (World::new(), Principal::Unrestricted);
     let request = pb::IssueCredentialRequest {
         user: "shop".into(),
@@ -665,10 +672,10 @@ fn a_wildcard_does_not_cover_a_host_that_is_served_already() {
 
 #[test]
 fn what_a_health_check_or_a_backup_printed_is_masked() {
-    const SAID: &str = "its health check failed: hunter2";
+    const OUTPUT: &str = "its health check failed: hunter2";
     let mut world = World::new();
     let mut task = Task::new(types::TaskId::MIN, plain("other"));
-    task.status.err = SAID.into();
+    task.status.err = OUTPUT.into();
     world
         .edit(&Principal::Unrestricted, |d, _| {
             crud::run(d, Action::Create(task.into()))
@@ -676,7 +683,7 @@ fn what_a_health_check_or_a_backup_printed_is_masked() {
         .unwrap();
     let seen = format!("{:?}", masked(&world.state, &deployer("shop")));
     assert!(seen.contains("its health check failed") && !seen.contains("hunter2"));
-    for (kind, message) in [("task", SAID), ("volume", "backup: hunter2")] {
+    for (kind, message) in [("task", OUTPUT), ("volume", "backup: hunter2")] {
         let mut event = pb::Event {
             kind: kind.into(),
             action: "failed".into(),

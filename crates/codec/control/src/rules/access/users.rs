@@ -51,7 +51,7 @@ fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<User>> {
     found.ok_or_else(|| ControlError::not_found(Kind::User, name))
 }
 
-fn shown(credential: &Credential) -> pb::CredentialSummary {
+fn credential_summary(credential: &Credential) -> pb::CredentialSummary {
     pb::CredentialSummary {
         id: credential.login.id(),
         certificate: credential.kind == CredentialKind::Certificate,
@@ -66,7 +66,7 @@ pub fn summary(user: &User) -> pb::UserSummary {
         name: user.name().to_owned(),
         role: user.role.to_string(),
         stacks: user.stacks.iter().cloned().collect(),
-        credentials: user.credentials.iter().map(shown).collect(),
+        credentials: user.credentials.iter().map(credential_summary).collect(),
     }
 }
 
@@ -93,12 +93,12 @@ pub fn add(
         ensure_stack(draft, stack, entropy)?;
     }
     if draft.state().user_authority().is_none() {
-        let made = ca::generate(draft.state().time()).map_err(unavailable)?;
+        let created = ca::generate(draft.state().time()).map_err(unavailable)?;
         let authority = UserAuthority {
             id: AuthorityId::random(entropy),
             meta: Meta::default(),
-            certificate: made.certificate,
-            key: SecretBytes::new(made.key.into_bytes()),
+            certificate: created.certificate,
+            key: SecretBytes::new(created.key.into_bytes()),
         };
         crud::run(draft, Action::Create(authority.into()))?;
     }
@@ -173,9 +173,9 @@ pub fn issue(
     let mut answer = pb::IssuedCredential::default();
     let credential = match request.link {
         true => logins::link(state, &mut answer.link, entropy)?,
-        false => for_port(state, (user.name(), request), &mut answer, entropy)?,
+        false => issue_api_credential(state, (user.name(), request), &mut answer, entropy)?,
     };
-    answer.summary = Some(shown(&credential));
+    answer.summary = Some(credential_summary(&credential));
     user.credentials.push(credential);
     crud::run(draft, Action::Update(user.into()))?;
     Ok(answer)
@@ -191,22 +191,23 @@ pub(super) fn secret(entropy: &mut dyn Entropy) -> [u8; 32] {
 }
 
 /// Issues a token or a client certificate, and writes it to the response.
-fn for_port(
+fn issue_api_credential(
     state: &State,
     (user, request): (&str, &pb::IssueCredentialRequest),
     answer: &mut pb::IssuedCredential,
     entropy: &mut dyn Entropy,
 ) -> Result<Credential> {
-    let (now, life) = (state.time(), Duration::from_secs(request.lifetime_secs));
-    if life.is_zero() || life > LIFETIME_MAX {
+    let (now, lifetime) = (state.time(), Duration::from_secs(request.lifetime_secs));
+    if lifetime.is_zero() || lifetime > LIFETIME_MAX {
         return invalid("a credential must be valid for between 1 second and 10 years".into());
     }
     let missing = || ControlError::not_found(Kind::UserAuthority, "default");
     let authority = state.user_authority().ok_or_else(missing)?;
     answer.authority.clone_from(&authority.certificate);
     let (kind, digest) = if request.certificate {
-        let made = ca::issue(authority, Holder::User(user), now, life).map_err(unavailable)?;
-        (answer.certificate, answer.key) = (made.certificate, made.key);
+        let created =
+            ca::issue(authority, Holder::User(user), now, lifetime).map_err(unavailable)?;
+        (answer.certificate, answer.key) = (created.certificate, created.key);
         let digest = ca::fingerprint(&answer.certificate).map_err(unavailable)?;
         (CredentialKind::Certificate, digest)
     } else {
@@ -217,7 +218,7 @@ fn for_port(
     Ok(Credential {
         login: Login(digest),
         kind,
-        expires_at: now.plus(life),
+        expires_at: now.plus(lifetime),
     })
 }
 
@@ -227,7 +228,7 @@ pub fn revoke(draft: &mut Draft, request: &pb::RevokeCredentialRequest) -> Resul
     let Some(at) = user
         .credentials
         .iter()
-        .position(|c| shown(c).id == request.id)
+        .position(|c| credential_summary(c).id == request.id)
     else {
         return invalid(format!(
             "user {} has no credential {:?}",

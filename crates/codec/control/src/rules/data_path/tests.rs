@@ -43,7 +43,7 @@ impl World {
             .into_iter()
             .chain((1..).zip(nodes).map(node));
         let now = Timestamp::from_secs(1);
-        let state = crate::testing::tables(now, objects);
+        let state = crate::testing::state_with(now, objects);
         Self { state, now }
     }
 
@@ -68,11 +68,11 @@ impl World {
             answering: answering.iter().copied().map(id).collect(),
             is_pending: false,
         };
-        let said = DataPathReport {
+        let node_report = DataPathReport {
             tunnel: Some(tunnel),
             ..DataPathReport::default()
         };
-        self.edit(|draft, now| report(draft, id(n), &said, now))?;
+        self.edit(|draft, now| report(draft, id(n), &node_report, now))?;
         Ok(self.peer(n).key)
     }
 
@@ -201,7 +201,7 @@ struct Machine {
     n: u8,
     key: u8,
     next: Option<u8>,
-    told: Told,
+    sent: Told,
     known: Attached,
 }
 
@@ -211,13 +211,13 @@ impl Machine {
             n,
             key,
             next: None,
-            told: Told::new(id(n)),
+            sent: Told::new(id(n)),
             known: Attached::new(id(n)),
         }
     }
 
     fn reconnect(&mut self) {
-        (self.told, self.known) = (Told::new(id(self.n)), Attached::new(id(self.n)));
+        (self.sent, self.known) = (Told::new(id(self.n)), Attached::new(id(self.n)));
     }
 
     fn published(&self, n: u8) -> Option<&Peer> {
@@ -225,7 +225,7 @@ impl Machine {
     }
 
     fn listen(&mut self, world: &World, fresh: &mut impl Iterator<Item = u8>) {
-        let news = self.told.news(&Registry::new(&world.state));
+        let news = self.sent.news(&Registry::new(&world.state));
         news.into_iter().for_each(|news| self.known.learn(news));
         match KeyStep::of(self.published(self.n), key(self.key), self.next.map(key)) {
             KeyStep::Keep => {}
@@ -238,14 +238,14 @@ impl Machine {
 #[test]
 fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
     for seed in 0..100 {
-        let (mut dice, mut fresh) = (SeededEntropy::new(seed), 10..);
+        let (mut rng, mut fresh) = (SeededEntropy::new(seed), 10..);
         let mut world = World::new(3, &[true; 3]);
         world.set(true, true).unwrap();
         let mut machines = [1, 2, 3].map(|n| Machine::boot(n, n));
         for _ in 0..150 {
-            let machine = &mut machines[dice.below(3) as usize];
+            let machine = &mut machines[rng.below(3) as usize];
             let n = machine.n;
-            match dice.below(16) {
+            match rng.below(16) {
                 0 => world.edit(|draft, _| rotate_keys(draft)).unwrap(),
                 1 => world.mark(n, NodeState::Down),
                 2 => *machine = Machine::boot(n, fresh.next().unwrap()),

@@ -6,7 +6,7 @@ use volumes::{Conflict, Required};
 use wire::swarm::v1 as pb;
 
 use super::list::{User, Users, short_name};
-use crate::reports::advice::{activate, node_word};
+use crate::reports::advice::{activate, node_argument};
 
 /// Maximum number of problems that are reported for one volume.
 const PROBLEMS_MAX: usize = 10;
@@ -21,7 +21,7 @@ fn problem(kind: &str, message: String, hint: String) -> pb::VolumeProblem {
 }
 
 fn host(state: &State, node: NodeId) -> String {
-    node_word(&state.node_name(node), node)
+    node_argument(&state.node_name(node), node)
 }
 
 /// The problems of one volume.

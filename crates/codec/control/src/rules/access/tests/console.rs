@@ -44,7 +44,7 @@ fn link(world: &mut World) -> pb::LogInRequest {
 }
 
 #[test]
-fn a_link_works_once_within_its_time_and_is_no_session() {
+fn a_link_works_once_before_it_expires_and_is_not_a_session() {
     let mut world = published();
     let link = link(&mut world);
     let late = world.state.time().plus(Duration::from_secs(15 * 60));
@@ -106,7 +106,7 @@ fn the_console_shares_its_host_with_nothing() {
         ("a.test,path=/x", "not a host name"),
         ("", "not a host name"),
     ] {
-        let said = publish(&mut world, Some(host)).unwrap_err().to_string();
-        assert!(said.contains(why), "{host}: {said}");
+        let error_for = publish(&mut world, Some(host)).unwrap_err().to_string();
+        assert!(error_for.contains(why), "{host}: {error_for}");
     }
 }

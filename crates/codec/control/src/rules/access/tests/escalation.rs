@@ -53,7 +53,7 @@ impl World {
                 ..<_>::default()
             };
             let secret = self.edit(who, |d, e| objects::create_secret(d, new, e));
-            inside(&mut spec).secrets.push(SecretReference {
+            container_mut(&mut spec).secrets.push(SecretReference {
                 secret_id: secret.unwrap().id,
                 secret_name: name,
                 file: Some(target),
@@ -65,7 +65,7 @@ impl World {
                 templating: None,
             };
             let config = self.edit(who, |d, e| objects::create_config(d, new, e));
-            inside(&mut spec).configs.push(ConfigReference {
+            container_mut(&mut spec).configs.push(ConfigReference {
                 config_id: config.unwrap().id,
                 config_name: name,
                 target: ConfigTarget::File(target),
@@ -203,7 +203,7 @@ fn a_secret_or_config_that_a_deployer_recreated_gets_no_privileges() {
         let (mut outside, mut confined) = (replaced.clone(), replaced.clone());
         outside.annotations = Annotations::named("monitor");
         rejected(world.create(&ADMIN, outside));
-        inside(&mut confined).labels.clear();
+        container_mut(&mut confined).labels.clear();
         world.create(&shop, confined).unwrap();
         rejected(world.redeploy(replaced));
     }
@@ -215,7 +215,7 @@ fn an_admins_file_serves_both_deployers_and_privileged_services() {
         let mut world = World::new();
         let agent = world.create_file(&ADMIN, is_secret);
         let mut web = agent.clone();
-        inside(&mut web).labels.clear();
+        container_mut(&mut web).labels.clear();
         web.annotations = Annotations::named("blog_web");
         forbidden(
             world.create(&deployer("blog"), web.clone()),

@@ -20,7 +20,7 @@ fn add_node(world: &mut World, version: &str) {
 
 fn mounting(service: &str, name: &str) -> ServiceSpec {
     let mut spec = plain(service);
-    inside(&mut spec).mounts.push(volume(name, &[]));
+    container_mut(&mut spec).mounts.push(volume(name, &[]));
     let label = types::naming::STACK_LABEL.to_owned();
     spec.annotations.labels.insert(label, "shop".to_owned());
     spec
@@ -33,10 +33,10 @@ fn a_volume_is_new_only_if_every_engine_has_said_so() {
     let refused = world.create(&who, mounting("shop_a", "shop_one"));
     forbidden(refused, "has not reported all its volumes");
     // What the refusal proposes.
-    let made = world
+    let created = world
         .create(&ADMIN, mounting("shop_a", "shop_one"))
         .unwrap();
-    let again = service::Update::to(&made, mounting("shop_a", "shop_one"));
+    let again = service::Update::to(&created, mounting("shop_a", "shop_one"));
     let update = |d: &mut Draft, _: &mut _| service::update(d, again, Timestamp::ZERO);
     world.edit(&who, update).unwrap();
 

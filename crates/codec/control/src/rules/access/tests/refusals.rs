@@ -5,7 +5,7 @@ use types::service::{UpdateState, UpdateStatus};
 use super::*;
 
 /// What the manager answers, without keeping the change.
-fn told<R>(
+fn response_to<R>(
     world: &World,
     who: &Principal,
     edit: impl FnOnce(&mut Draft) -> Result<R> + Clone,
@@ -26,7 +26,7 @@ fn a_right_guess_at_a_secret_is_answered_as_a_wrong_one() {
         spec.data = SecretBytes::new(data);
         let (id, version) = (secret.id.to_string(), secret.meta.version);
         let update = |draft: &mut Draft| objects::update_secret(draft, &id, version, spec);
-        told(&world, who, update)
+        response_to(&world, who, update)
             .map(drop)
             .map_err(|e| format!("{e:?}"))
     };
@@ -48,25 +48,29 @@ fn a_refusal_quotes_nothing_of_another_stack() {
     let id = failed.id.to_string();
     let pause = |d: &mut Draft, _: &mut _| crud::run(d, Action::Update(failed.into()));
     world.edit(&Principal::Unrestricted, pause).unwrap();
-    let said = |stack| {
+    let error_for = |stack| {
         let promote = |draft: &mut Draft| crate::rules::scaling::promote(draft, &id);
-        told(&world, &deployer(stack), promote)
+        response_to(&world, &deployer(stack), promote)
             .unwrap_err()
             .to_string()
     };
-    assert!(said("blog").contains("canary-value"));
-    assert!(!said("shop").contains("canary-value"), "{}", said("shop"));
+    assert!(error_for("blog").contains("canary-value"));
+    assert!(
+        !error_for("shop").contains("canary-value"),
+        "{}",
+        error_for("shop")
+    );
 }
 
 #[test]
 fn any_edit_without_an_effect_is_answered_from_the_masked_state() {
     let (world, who) = (World::new(), deployer("shop"));
     let everything = |draft: &mut Draft| format!("{:?}", draft.state());
-    let answered = told(&world, &who, |draft| Ok(everything(draft))).unwrap();
+    let answered = response_to(&world, &who, |draft| Ok(everything(draft))).unwrap();
     let refuse = |draft: &mut Draft| Err::<(), _>(ControlError::Argument(everything(draft)));
     for text in [
         answered,
-        told(&world, &who, refuse).unwrap_err().to_string(),
+        response_to(&world, &who, refuse).unwrap_err().to_string(),
     ] {
         assert!(text.contains("of-shop_db") && !text.contains("of-blog_db"));
     }
@@ -74,7 +78,10 @@ fn any_edit_without_an_effect_is_answered_from_the_masked_state() {
         true => refuse(draft),
         false => Ok(()),
     };
-    forbidden(told(&world, &who, refuse_if_seen), "only an admin may see");
+    forbidden(
+        response_to(&world, &who, refuse_if_seen),
+        "only an admin may see",
+    );
 }
 
 #[test]

@@ -13,7 +13,7 @@ const LOGINS: [&str; 2] = [
 
 fn set_login(spec: &mut ServiceSpec, login: &str) {
     let registry_auth = login.to_owned();
-    inside(spec).pull_options = Some(types::container::PullOptions { registry_auth });
+    container_mut(spec).pull_options = Some(types::container::PullOptions { registry_auth });
 }
 
 fn with_login(login: &str) -> World {
@@ -25,7 +25,7 @@ fn with_login(login: &str) -> World {
 
 /// Changes the image, and returns the login that is stored afterwards.
 fn move_to(world: &mut World, who: &Principal, image: &str) -> Option<String> {
-    let edit = |spec: &mut ServiceSpec| inside(spec).image = image.to_owned();
+    let edit = |spec: &mut ServiceSpec| container_mut(spec).image = image.to_owned();
     world.update(who, "shop_api", edit).unwrap();
     registry_login::of(&world.service("shop_api").spec).map(str::to_owned)
 }
