@@ -1,0 +1,4 @@
+//! The cluster's certificate authority: node certificates and root rotation.
+
+pub mod certificate;
+pub mod rotation;

@@ -1,0 +1,9 @@
+//! Monitoring: the overview, events, resource usage, problems and webhooks.
+
+mod census;
+pub mod counters;
+pub mod events;
+pub mod overview;
+pub mod problems;
+pub mod usage;
+pub mod webhook;
