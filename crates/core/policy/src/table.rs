@@ -338,7 +338,7 @@ impl Row {
     }
 
     /// Whether the leader must confirm a user first. The called manager answers it alone, and may
-    /// have missed a removal; what viewers may read there is no newer than that.
+    /// have missed a removal; what viewers can read there predates that removal.
     #[must_use]
     pub fn needs_confirmed_user(&self) -> bool {
         !self.serve.is_by_leader() && self.least_role() > Some(Role::Viewer)

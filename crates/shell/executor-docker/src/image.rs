@@ -206,7 +206,7 @@ impl Images {
         {
             return pulled.result.clone();
         }
-        // The image on the node may be for another platform than the one that is asked for.
+        // The image on the node may be for a different platform from the requested one.
         let takes_any = asked_platform(spec).is_empty();
         if policy == PullPolicy::Missing && takes_any && is_present(engine, &spec.image).await {
             return Ok(());
