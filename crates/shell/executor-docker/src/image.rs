@@ -1,4 +1,4 @@
-//! Getting images onto the node.
+//! Pulls images, and resolves tags to digests.
 
 mod origin;
 
@@ -6,13 +6,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
 use bollard::models::{CreateImageInfo, OciPlatform};
 use bollard::query_parameters::{CreateImageOptionsBuilder, RemoveImageOptions};
 use executor::{ExecError, ResolvedImage};
 use futures_util::StreamExt;
+use registry_auth::{is_same_registry, registry_of, server_address};
 use run_options::{Pull, RunOptions};
 use tokio::time::timeout_at;
 use types::ContainerSpec;
@@ -22,9 +21,8 @@ use types::node::{Platform, UNKNOWN_TAG};
 use crate::engine::{Engine, is_not_found, words};
 use crate::pulled::PulledImages;
 
-/// How long a registry is waited for by somebody who is about to create a service, and can do
-/// without.
-const RESOLVE_MAX: Duration = Duration::from_secs(8);
+/// Timeout for resolving a tag. A user is waiting, and can create the service without a digest.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long a pull may make no progress before it is canceled.
 const STALL_TIME_MAX: Duration = Duration::from_secs(120);
@@ -48,8 +46,8 @@ const DIGEST_TAKEN: &str = "cannot overwrite digest";
 /// When images are pulled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Only what is not on the node. A tag that moved in the registry is not seen; services that
-    /// need that name a digest.
+    /// Pulls only images that the node lacks. A tag that moves in the registry is not noticed, so
+    /// services that need that must name a digest.
     #[default]
     Missing,
     /// Always asks the registry first, except for digests that are on the node. When the registry
@@ -61,7 +59,7 @@ pub enum PullPolicy {
 #[derive(Debug)]
 pub(crate) struct Images {
     /// One lock per image that is being pulled: ten tasks of one service make one pull.
-    pulls: Mutex<HashMap<String, Arc<Turn>>>,
+    pulls: Mutex<HashMap<String, Arc<PullLock>>>,
     /// The engine's architecture, as images name it.
     architecture: OnceLock<String>,
     pub(crate) loader: crate::stored::Loader,
@@ -70,14 +68,14 @@ pub(crate) struct Images {
     pulled: Arc<PulledImages>,
 }
 
-/// Held while an image is pulled; tells those who waited for it how the last pull went.
-type Turn = tokio::sync::Mutex<Option<Pulled>>;
+/// A lock that is held during a pull. It keeps the last result for the tasks that waited.
+type PullLock = tokio::sync::Mutex<Option<LastPull>>;
 
 /// A pull that has ended.
 #[derive(Debug)]
-struct Pulled {
+struct LastPull {
     at: Instant,
-    /// Another login may be answered otherwise.
+    /// The result applies only to pulls with the same login.
     login: Option<PullOptions>,
     result: Result<(), ExecError>,
 }
@@ -95,7 +93,7 @@ impl Images {
 
     /// Notes the architecture of the engine's machine, as its kernel names it.
     pub(crate) fn runs_on(&self, machine: &str) {
-        // Of other machines the kernel's name does not tell that of their images.
+        // For other architectures, the kernel's name does not determine the name in images.
         let name = types::node::normal_arch(machine);
         if ["amd64", "arm64", "ppc64le", "riscv64", "s390x"].contains(&name.as_str()) {
             self.architecture.get_or_init(|| name);
@@ -115,9 +113,9 @@ impl Images {
         found.is_some_and(|theirs| !theirs.is_empty() && !is_native(&theirs))
     }
 
-    /// Pulls before the container is created, where the policy says so or the image on the node is
-    /// for another architecture. A failure is not fatal here, since the node may emulate that one:
-    /// it is returned as words for the case that the image is not on the node either.
+    /// Pulls before the container is created, if the policy requires it or the local image is for a
+    /// different architecture. A failure is not fatal, since the node may emulate that
+    /// architecture. The returned message is reported if the image turns out to be missing.
     pub(crate) async fn refresh(
         &self,
         engine: &Engine,
@@ -154,7 +152,7 @@ impl Images {
             %error,
             "using what is on the node, pull failed"
         );
-        // One that broke off is made again if the image is not there.
+        // After a temporary failure, the pull is retried if the image is missing.
         (!error.is_temporary()).then(|| error.to_string())
     }
 
@@ -190,9 +188,9 @@ impl Images {
         })
     }
 
-    /// Pulls, or takes the outcome of a pull that ended while this one waited for its turn: a
-    /// registry that does not answer would otherwise hold up one task after the other. That pull
-    /// may have begun a little earlier, and have missed a tag that moved since.
+    /// Pulls an image, or reuses the result of a pull that ended while this one waited for the
+    /// lock. Otherwise an unresponsive registry would delay each task in turn. The reused pull may
+    /// have started slightly earlier, and missed a tag that has moved since.
     async fn pull_once(
         &self,
         engine: &Engine,
@@ -200,22 +198,22 @@ impl Images {
         policy: PullPolicy,
     ) -> Result<(), ExecError> {
         let asked = Instant::now();
-        let turn = self.turn(&format!("{} {:?}", spec.image, pull_terms(spec)));
-        let mut last = turn.lock().await;
+        let pull_lock = self.pull_lock(&format!("{} {:?}", spec.image, pull_key(spec)));
+        let mut last = pull_lock.lock().await;
         if let Some(pulled) = &*last
             && pulled.at >= asked
             && pulled.login == spec.pull_options
         {
             return pulled.result.clone();
         }
-        // The image on the node may be for another platform than the one that is asked for.
+        // The image on the node may be for a different platform from the requested one.
         let takes_any = asked_platform(spec).is_empty();
         if policy == PullPolicy::Missing && takes_any && is_present(engine, &spec.image).await {
             return Ok(());
         }
         let pull = Box::pin(self.obtain(engine, spec));
         let result = self.pulled.track(engine, &spec.image, pull).await;
-        *last = Some(Pulled {
+        *last = Some(LastPull {
             at: Instant::now(),
             login: spec.pull_options.clone(),
             result: result.clone(),
@@ -223,9 +221,9 @@ impl Images {
         result
     }
 
-    fn turn(&self, image: &str) -> Arc<Turn> {
+    fn pull_lock(&self, image: &str) -> Arc<PullLock> {
         let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
-        pulls.retain(|_, turn| Arc::strong_count(turn) > 1);
+        pulls.retain(|_, pull_lock| Arc::strong_count(pull_lock) > 1);
         Arc::clone(pulls.entry(image.to_owned()).or_default())
     }
 }
@@ -246,15 +244,15 @@ pub(crate) fn asked_platform(spec: &ContainerSpec) -> String {
         .unwrap_or_default()
 }
 
-/// What makes pulls of one image differ, so that they cannot share a result.
-fn pull_terms(spec: &ContainerSpec) -> (String, bool) {
+/// Returns the options that must be equal for two pulls of an image to share a result.
+fn pull_key(spec: &ContainerSpec) -> (String, bool) {
     (
         asked_platform(spec),
         options(spec).pull == Some(Pull::Never),
     )
 }
 
-/// The verdict on an image that is neither here nor to be had.
+/// Returns the error for an image that is missing and cannot be pulled.
 pub(crate) fn not_here(image: &str, error: &str) -> ExecError {
     ExecError::rejected(format!(
         "image {image:?} is not on this node and could not be pulled: {error}"
@@ -286,7 +284,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         .tag(tag)
         .build();
     let credentials = match &spec.pull_options {
-        Some(login) => credentials(login).map_err(ExecError::rejected)?,
+        Some(login) => credentials(login, &spec.image).map_err(ExecError::rejected)?,
         None => None,
     };
     let mut progress = Box::pin(
@@ -309,7 +307,7 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
         };
         let step = step.map_err(|error| match engine.failed("pulling the image", &error) {
             ExecError::Rejected(_) => refused(&spec.image, words(&error)),
-            broke_off => broke_off,
+            interrupted => interrupted,
         })?;
         if let Some(detail) = step.error_detail {
             let why = detail.message;
@@ -383,11 +381,11 @@ async fn resolve(
     image: &str,
     login: &PullOptions,
 ) -> Result<Option<ResolvedImage>, ExecError> {
-    let credentials = credentials(login).map_err(ExecError::rejected)?;
+    let credentials = credentials(login, image).map_err(ExecError::rejected)?;
     let docker = engine.docker();
     let answer = docker.inspect_registry_image(image, credentials);
-    let answer = tokio::time::timeout(RESOLVE_MAX, answer).await;
-    let silent = || format!("no answer within {} seconds", RESOLVE_MAX.as_secs());
+    let answer = tokio::time::timeout(RESOLVE_TIMEOUT, answer).await;
+    let silent = || format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs());
     let found = answer
         .map_err(|_| silent())
         .and_then(|answer| answer.map_err(|error| words(&error)));
@@ -411,12 +409,13 @@ async fn resolve(
     }))
 }
 
-/// A platform that an image was built for. Lists also hold what is no image, such as attestations,
-/// for the platform `unknown`.
+/// Converts a platform of an image index. Entries for the platform `unknown`, such as attestations,
+/// are skipped.
 fn platform(found: OciPlatform) -> Option<Platform> {
     let os = found.os.unwrap_or_default();
     let architecture = found.architecture.unwrap_or_default();
-    // Nodes say which ARM they are, images say so elsewhere (swarmkit 2294): any will do.
+    // Nodes include the ARM variant in the architecture and images do not, so accept any (SwarmKit
+    // issue 2294).
     let is_arm = architecture.eq_ignore_ascii_case("arm");
     (os != "unknown").then(|| Platform {
         architecture: if is_arm { String::new() } else { architecture },
@@ -424,17 +423,15 @@ fn platform(found: OciPlatform) -> Option<Platform> {
     })
 }
 
-/// Reads registry credentials, if there are any: JSON in base64, of whichever alphabet and padding.
-fn credentials(login: &PullOptions) -> Result<Option<DockerCredentials>, String> {
+/// Decodes a login for the registry of an image. Returns `None` if it is empty or names a different
+/// registry: the classic image store would send it to any host.
+fn credentials(login: &PullOptions, image: &str) -> Result<Option<DockerCredentials>, String> {
     let encoded = &login.registry_auth;
-    if encoded.is_empty() {
+    let is_foreign = |address: String| !is_same_registry(&address, &registry_of(image));
+    if encoded.is_empty() || server_address(encoded).is_some_and(is_foreign) {
         return Ok(None);
     }
-    let decode = |engine: &base64::engine::GeneralPurpose| engine.decode(encoded).ok();
-    let json = [URL_SAFE, STANDARD, URL_SAFE_NO_PAD, STANDARD_NO_PAD]
-        .iter()
-        .find_map(decode)
-        .ok_or("the registry credentials are not base64")?;
+    let json = registry_auth::decode(encoded).ok_or("the registry credentials are not base64")?;
     // The reason would quote the credentials.
     let read = serde_json::from_slice(&json);
     read.map_err(|_| "the registry credentials are not JSON".to_owned())
@@ -442,6 +439,9 @@ fn credentials(login: &PullOptions) -> Result<Option<DockerCredentials>, String>
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE};
+
     use super::*;
 
     #[test]
@@ -482,16 +482,25 @@ mod tests {
     }
 
     #[test]
+    fn credentials_are_used_only_for_their_registry() {
+        let login = login(&URL_SAFE.encode(r#"{"password":"p","serveraddress":"a.test"}"#));
+        assert!(credentials(&login, "a.test/web").unwrap().is_some());
+        for image in ["b.test/web", "a.test:5000/web", "a.test", "web"] {
+            assert_eq!(credentials(&login, image), Ok(None), "{image}");
+        }
+    }
+
+    #[test]
     fn credentials_read_in_either_alphabet_and_never_show_in_errors() {
         let json = br#"{"username":"u??>","password":"canary"}"#;
         for encoded in [URL_SAFE.encode(json), STANDARD_NO_PAD.encode(json)] {
-            let read = credentials(&login(&encoded)).unwrap().unwrap();
+            let read = credentials(&login(&encoded), "web").unwrap().unwrap();
             assert_eq!(read.username.as_deref(), Some("u??>"));
             assert_eq!(read.password.as_deref(), Some("canary"));
         }
-        let error = credentials(&login(&URL_SAFE.encode(b"canary"))).unwrap_err();
+        let error = credentials(&login(&URL_SAFE.encode(b"canary")), "web").unwrap_err();
         assert!(!error.contains("canary"));
-        assert!(credentials(&login("%%%")).is_err());
-        assert_eq!(credentials(&login("")), Ok(None));
+        assert!(credentials(&login("%%%"), "web").is_err());
+        assert_eq!(credentials(&login(""), "web"), Ok(None));
     }
 }
