@@ -1,18 +1,18 @@
-//! How a reader follows the committed feed.
+//! Reads the feed of committed changes.
 
 use store::{History, Resume};
 
-/// Commits handed to a reader at once, so that one call stays short.
+/// The maximum number of commits per read, which keeps each call short.
 const COMMITS_MAX: usize = 256;
 
-/// A reader's place in a feed.
+/// A reader's position in a feed.
 #[derive(Debug, Clone, Copy)]
 pub struct FeedReader {
     seen: u64,
 }
 
 impl FeedReader {
-    /// A reader that knows the tables at this version.
+    /// Creates a reader that has seen the cluster state up to this version.
     pub fn after(seen: u64) -> Self {
         Self { seen }
     }
@@ -22,8 +22,8 @@ impl FeedReader {
         self.seen
     }
 
-    /// The next commits, of a feed that has moved since they were last taken. A reader that fell
-    /// behind, or whose tables were replaced, goes on from the newest version.
+    /// Returns the next commits of a feed that has advanced. If the reader fell behind, or a
+    /// snapshot replaced the state, returns `Compacted` and skips to the latest version.
     pub fn take(&mut self, feed: &History) -> Resume {
         match feed.after(self.seen, COMMITS_MAX) {
             Resume::Commits(commits) if feed.version() > self.seen => {

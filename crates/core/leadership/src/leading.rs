@@ -1,7 +1,5 @@
-//! What a leadership holds: its time, the head of the tables and what is in flight; and how drafts
-//! and plans become log entries.
-//!
-//! The caller hands the entries to the log in the order in which it gets them.
+//! The leader's speculative state: its clock, the head and the proposals in flight. Turns drafts
+//! and plans into log entries, which the caller must propose in order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,41 +12,40 @@ use types::Timestamp;
 
 use crate::lifecycle::Leadership;
 
-/// Changes kept for readers of the feeds: some six of the largest transactions, or seconds of
-/// small ones, which no healthy reader lags. One that does reads afresh. Each change keeps an
-/// object's earlier version alive, so the bound is also one on memory: about 15 MiB, and as much of
-/// secrets and configs.
+/// The number of changes that a feed retains: about six of the largest transactions, or seconds of
+/// small ones. A reader that lags further must reload the state. Each change keeps an old object
+/// alive, so this also bounds memory, to about 15 MiB plus as much for secrets and configs.
 pub const HISTORY_CHANGES_MAX: usize = 32_768;
 
-/// Transactions in flight before writers wait. Far above what one log append gathers, low enough
-/// that losing leadership loses little work.
+/// The number of transactions in flight at which writers wait. It is far above the size of one
+/// append batch, and low enough that losing leadership loses little work.
 pub const IN_FLIGHT_MAX: usize = 4_096;
 
-/// Bytes in flight before writers wait: half of what the log takes before it refuses.
+/// The bytes in flight at which writers wait: half of the raft log's own limit.
 pub const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
-/// Changes in flight before the pipeline waits. Those of tasks take a few bytes each: by bytes
-/// alone it would run so far ahead that all readers of the committed feed fall behind at once.
+/// The number of changes in flight at which the pipeline waits. Task changes take only a few bytes,
+/// so the byte limit alone would let it overrun every reader of the committed feed.
 const PLANNED_CHANGES_MAX: usize = HISTORY_CHANGES_MAX / 4;
 
-/// Largest transaction (SwarmKit's number). The log takes entries of 2 MiB; one that it refused
-/// would end the leadership, so none is handed to it.
+/// The maximum transaction size, as in SwarmKit. The log rejects entries above 2 MiB, and a
+/// rejected entry would end the leadership.
 pub const TRANSACTION_BYTES_MAX: usize = 3 << 19;
 
-/// A leadership that is further behind the machine's clock than this began with a wrong one.
+/// If the leader's clock lags the wall clock by more than this, it started from a wrong time.
 const BEHIND_MAX: Duration = Duration::from_secs(60);
 
-/// How often the time of a leadership is compared with the machine's clock.
+/// How often the leader's clock is compared with the wall clock.
 pub const CLOCK_PERIOD: Duration = Duration::from_secs(10);
 
-/// How often in a row it must be behind: the time of the tables never goes back, so a clock that
-/// somebody sets wrong is to be set right before they follow it.
+/// The number of consecutive checks that must find it behind. Cluster time never decreases, so an
+/// operator needs time to correct a wrongly set clock before the cluster adopts it.
 const BEHIND_LOOKS: u32 = 6;
 
-/// Writes a transaction as a log entry.
+/// Encodes a transaction as a log entry.
 pub type Encode = fn(&Transaction) -> Bytes;
 
-/// How plans are cut.
+/// The limits for splitting plans into transactions.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// A transaction takes no further step once it has this many actions.
@@ -67,35 +64,35 @@ impl Default for Limits {
 /// A transaction that does not fit into a log entry.
 #[derive(Debug)]
 pub struct TooLarge {
-    /// What it would take.
+    /// Its encoded size.
     pub bytes: usize,
     actions: Vec<Action>,
 }
 
-/// What became of some steps of a plan.
+/// The result of accepting a batch of steps.
 #[derive(Debug, Default)]
 pub struct Accepted {
-    /// For the log, in this order.
+    /// The entries to propose, in order.
     pub entries: Vec<Bytes>,
-    /// Why steps no longer fitted the head.
+    /// The reasons why steps were dropped.
     pub dropped: Vec<Dropped>,
-    /// Sizes of steps that fit into no entry.
+    /// The sizes of the steps that are too large for an entry.
     pub too_large: Vec<usize>,
 }
 
-/// What a draft was made on. An answer that changes nothing, such as a refusal, holds only once
-/// all of that is committed.
+/// The head that a draft was based on. A response that writes nothing, such as a rejection, is
+/// valid only once that head is committed.
 #[derive(Debug, Clone, Copy)]
 pub struct Basis {
-    /// Who made it.
+    /// The leadership that the head belongs to.
     pub leadership: Leadership,
     /// Version of the head, everything in flight included.
     version: u64,
 }
 
 impl Basis {
-    /// Whether all of it is committed, given the `present` leadership and the `committed` version;
-    /// `None` while that is open. Versions of another leadership say nothing.
+    /// Returns whether the head was committed under the `present` leadership, or `None` if it is
+    /// still in flight. Versions of different leaderships are not comparable.
     pub fn is_committed(&self, present: Option<Leadership>, committed: u64) -> Option<bool> {
         match present == Some(self.leadership) {
             true => (committed >= self.version).then_some(true),
@@ -104,11 +101,11 @@ impl Basis {
     }
 }
 
-/// The tables as one leadership has proposed them.
+/// The cluster state including everything that one leadership has proposed.
 pub struct Leading {
     leadership: Leadership,
     began: Timestamp,
-    /// Looks in a row that found its time behind the machine's clock.
+    /// The number of consecutive checks that found its clock behind.
     behind: u32,
     view: Speculative,
     feed: History,
@@ -122,7 +119,7 @@ pub struct Leading {
 }
 
 impl Leading {
-    /// Begins on tables that hold everything in the log, when the machine's clock shows `wall`.
+    /// Starts a leadership at wall-clock time `wall`. `state` must include the whole log.
     pub fn new(
         leadership: Leadership,
         state: State,
@@ -145,20 +142,20 @@ impl Leading {
         }
     }
 
-    /// Which leadership it is.
+    /// Returns the term and epoch.
     pub fn leadership(&self) -> Leadership {
         self.leadership
     }
 
-    /// Where its time begins; from there it runs steadily. It goes on from that of the leadership
-    /// before, or what waits for a moment would wait for this machine's clock to catch up as well.
+    /// Returns the start time of the leader's monotonic clock. It is never before the last
+    /// transaction, or timers would also have to wait for this machine's clock to catch up.
     pub fn began(&self) -> Timestamp {
         self.began
     }
 
-    /// Compares its time with the machine's clock, every [`CLOCK_PERIOD`]. Returns whether it has
-    /// been far behind for a while: the clock was wrong when it began and is right now, or the
-    /// machine slept. It has to end then, and the next one begins at the time of the clock.
+    /// Compares the leader's clock with the wall clock; call it every [`CLOCK_PERIOD`]. Returns
+    /// whether it has stayed far behind, because the wall clock was corrected or the machine slept.
+    /// The leadership must then end, and the next one starts from the wall clock.
     pub fn is_behind(&mut self, now: Timestamp, wall: Timestamp) -> bool {
         self.behind = match wall.since(now) > BEHIND_MAX {
             true => self.behind + 1,
@@ -172,19 +169,19 @@ impl Leading {
         self.view.head()
     }
 
-    /// The commits that follow version `seen` on the way to the head. The pipeline alone asks, so
-    /// what it has seen is forgotten.
+    /// Returns the commits between version `seen` and the head. Earlier ones are discarded, because
+    /// the pipeline is the only caller.
     pub fn news(&mut self, seen: u64) -> Resume {
         self.feed.forget(seen);
         self.feed.after(seen, usize::MAX)
     }
 
-    /// Transactions that are not committed yet.
+    /// Returns the number of uncommitted transactions.
     pub fn in_flight(&self) -> usize {
         self.view.in_flight()
     }
 
-    /// What a draft would be made on now.
+    /// Returns the basis that a new draft would have.
     pub fn basis(&self) -> Basis {
         Basis {
             leadership: self.leadership,
@@ -192,23 +189,23 @@ impl Leading {
         }
     }
 
-    /// An empty draft on the head, for a client's write; `None` while too much is in flight.
+    /// Returns an empty draft for a client's write, or `None` while too much is in flight.
     pub fn draft(&self, now: Timestamp) -> Option<Draft> {
         let has_room = self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX;
         has_room.then(|| Draft::new(self.head(), now))
     }
 
-    /// Whether the pipeline may plan on. It leaves half of the room to clients.
+    /// Whether the pipeline may continue. Half of the capacity is reserved for clients.
     pub fn has_room_for_plans(&self) -> bool {
         self.in_flight() < IN_FLIGHT_MAX / 2
             && self.bytes < IN_FLIGHT_BYTES_MAX / 2
             && self.changes < PLANNED_CHANGES_MAX
     }
 
-    /// Makes a draft on the head the new head, and returns its entry.
+    /// Advances the head by a draft that is based on it, and returns the log entry.
     ///
     /// # Errors
-    /// If it fits into no entry; the head stays.
+    /// Fails, leaving the head unchanged, if the entry would be too large.
     pub fn accept(&mut self, draft: Draft) -> Result<Bytes, TooLarge> {
         let (tx, commit, state) = draft.finish();
         assert_eq!(
@@ -232,8 +229,8 @@ impl Leading {
         Ok(entry)
     }
 
-    /// Takes as many steps as make one transaction, and accepts those that still fit the head.
-    /// Others may write between two calls, so a long plan holds up nobody.
+    /// Takes one transaction's worth of steps, and accepts those that still apply to the head.
+    /// Clients can write between calls, so a long plan does not block them.
     pub fn accept_steps(
         &mut self,
         steps: &mut impl Iterator<Item = Step>,
@@ -244,7 +241,7 @@ impl Leading {
         accepted
     }
 
-    /// Steps that are too large together are tried in halves.
+    /// Builds one transaction, and splits it in half if it is too large.
     fn pack(&mut self, steps: &mut dyn Iterator<Item = Step>, now: Timestamp, out: &mut Accepted) {
         let mut draft = Draft::new(self.head(), now);
         let mut lengths = Vec::new();
@@ -279,8 +276,8 @@ impl Leading {
         }
     }
 
-    /// The entry of `term` that makes `version` is committed. Returns what came of it, if it is
-    /// one of this leadership.
+    /// Records that the entry for `version` in `term` is committed. Returns its result if this
+    /// leadership proposed it.
     pub fn commit(&mut self, term: u64, version: u64) -> Option<Commitment> {
         if term != self.view.term() {
             return None;

@@ -1,8 +1,8 @@
-//! When the feature level rises, and who may join at it.
+//! Raises the feature level, and checks that joining managers support it.
 //!
-//! No member of the log knows less than the cluster's level. The leader asks [`Rise::look`] while
-//! it holds the head, of all members that it has applied; and it asks [`admit`] of the head after
-//! it has applied a newcomer. Whichever comes second sees the other.
+//! Every raft member must support the cluster's level. The leader calls [`LevelRaiser::poll`] with
+//! all applied members while it holds the head, and calls [`admit`] on the head after it has
+//! applied a new member. Whichever call comes second sees the effect of the first.
 
 use std::time::Duration;
 
@@ -10,42 +10,42 @@ use store::{Action, State};
 use types::level::{NEWEST, POLICY_LABEL, Policy};
 use types::{NodeId, Timestamp};
 
-/// How long all managers know the next level before it comes by itself. Until then an operator
-/// who sees trouble can go back to the older program.
+/// How long all managers must support the next level before it is raised automatically. Until then,
+/// an operator can still downgrade.
 pub const GRACE: Duration = Duration::from_secs(600);
 
-/// The newest level that a member of the log knows.
+/// The highest level that a raft member supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Support {
     /// The member's node.
     pub node: NodeId,
-    /// `None` while it does not answer: it may come back with any program.
+    /// `None` while the member is unreachable, because it may return with any version.
     pub level_max: Option<u32>,
 }
 
-/// What is ahead of a cluster's level.
+/// Whether and when the cluster's level will be raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outlook {
-    /// This program knows no higher one.
+    /// This version supports no higher level.
     Newest,
-    /// An operator holds it where it is.
+    /// An operator has pinned the level.
     Held,
-    /// These members do not know the next one, or do not say.
+    /// These members do not support the next level, or are unreachable.
     HeldBackBy(Vec<Support>),
-    /// It rises when this has been so for the grace period.
+    /// The level will be raised after the grace period.
     AfterGrace,
-    /// An operator has asked for the next one.
+    /// An operator has requested the next level.
     Now,
 }
 
-/// What is ahead, given all members of the log, learners included.
+/// Returns the status of the level, given all raft members including learners.
 pub fn outlook(state: &State, members: &[Support]) -> Outlook {
     let next = state.feature_level() + 1;
     let Some(cluster) = state.cluster().filter(|_| next <= NEWEST) else {
         return Outlook::Newest;
     };
     let label = cluster.spec.annotations.labels.get(POLICY_LABEL);
-    // A rise cannot be undone, so what cannot be read holds.
+    // Raising the level is irreversible, so an invalid policy means "hold".
     let policy = label.map_or(Policy::Auto, |text| text.parse().unwrap_or(Policy::Hold));
     let behind = members
         .iter()
@@ -60,7 +60,7 @@ pub fn outlook(state: &State, members: &[Support]) -> Outlook {
     }
 }
 
-/// A leader's wait for the next level. A new leader waits anew, which errs on the safe side.
+/// Times the grace period for the next level. A new leader restarts it, which is the safe choice.
 #[derive(Debug)]
 pub struct Rise {
     grace: Duration,
@@ -68,12 +68,12 @@ pub struct Rise {
 }
 
 impl Rise {
-    /// A wait that has not begun.
+    /// Creates a raiser whose grace period has not started.
     pub fn new(grace: Duration) -> Self {
         Self { grace, since: None }
     }
 
-    /// The action that raises the level, when it is due.
+    /// Returns the action that raises the level, if it is due.
     pub fn look(&mut self, head: &State, members: &[Support], now: Timestamp) -> Option<Action> {
         assert!(!members.is_empty(), "a leader is a member");
         let since = self.since.take().unwrap_or(now);
@@ -90,7 +90,7 @@ impl Rise {
     }
 }
 
-/// A program that could not read the cluster's log.
+/// The error for a version that cannot read the cluster's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the cluster is at feature level {level} and this swarmd knows level {known}: install the \
@@ -101,10 +101,10 @@ pub struct TooOld {
     known: u32,
 }
 
-/// Whether a program that knows levels up to `known` may become a member of the log.
+/// Checks that a manager which supports levels up to `known` may become a raft member.
 ///
 /// # Errors
-/// If it is too old.
+/// Fails if the cluster's level is higher.
 pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
     match head.feature_level() {
         level if level > known => Err(TooOld { level, known }),

@@ -1,13 +1,13 @@
-//! What a leader decides. The manager's shell and the simulators run this same code; each brings
-//! its own time, threads and log.
+//! The leader's decisions, without I/O. The manager and the simulators run this same code, each
+//! with its own clock, threads and log.
 //!
-//! - [`LeaderLifecycle`]: when a leadership begins and ends.
-//! - [`Leading`]: its time, the head of the tables, and how drafts and plans become log entries.
-//! - [`FeedReader`]: how the committed feed is followed.
-//! - [`Pipeline`], [`stages`]: what plans, in which order, and when it looks again.
-//! - [`roles`], [`member`]: who is promoted, let into the log, taken out, demoted.
-//! - [`level`]: when the feature level rises, and who may join at it.
-//! - [`logs`]: which nodes a reader of logs waits for.
+//! - [`LeaderLifecycle`]: when a leadership starts and ends.
+//! - [`LeaderState`]: the speculative head, and how drafts and plans become log entries.
+//! - [`FeedReader`]: reads committed changes.
+//! - [`Pipeline`], [`stages`]: which stages plan, in which order, and when.
+//! - [`roles`], [`member`]: promotion, demotion and raft membership.
+//! - [`level`]: the feature level.
+//! - [`logs`]: which nodes a log subscription waits for.
 
 mod feed;
 mod leading;

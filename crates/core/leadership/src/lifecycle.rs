@@ -1,33 +1,33 @@
 //! When a leadership begins and ends.
 //!
-//! One begins when this manager leads, has applied everything before its term and has room on its
-//! disk. One that ends while the manager still leads leaves entries behind that nobody holds any
-//! more, so the next waits until those are applied.
+//! A leadership starts when this manager is the raft leader, has applied all earlier terms and has
+//! free disk space. If it ends while the manager is still the raft leader, its proposals may still
+//! commit, so the next leadership waits until they are applied.
 
 use std::time::Duration;
 
-/// Pause after a leadership that ended by itself, so that trouble does not spin.
+/// The pause after a leadership fails, which prevents a hot loop.
 pub const LEADERSHIP_PAUSE: Duration = Duration::from_millis(200);
 
-/// One leadership over the tables.
+/// Identifies one period in which a manager acts as the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leadership {
     /// Term of the replicated log.
     pub term: u64,
-    /// Rises with every leadership of a process: there may be several in a term.
+    /// Increases with each leadership of a process. A term can have several.
     pub epoch: u64,
 }
 
-/// What a manager's member of the log says of itself.
+/// The status of the local raft member.
 #[derive(Debug, Clone, Copy)]
 pub struct LogStatus {
     /// The term in which it leads, if it does.
     pub leads: Option<u64>,
-    /// The term before which it has applied everything, as its leader.
+    /// The term that it leads, once it has applied all earlier terms.
     pub ready_term: Option<u64>,
     /// Index of the last entry that it has applied.
     pub applied: u64,
-    /// Whether its disk takes entries.
+    /// Whether its disk has free space for entries.
     pub has_room: bool,
 }
 
@@ -37,13 +37,13 @@ pub enum End {
     /// Another manager leads, or none does.
     #[error("this manager no longer leads")]
     Deposed,
-    /// The log refused a proposal, so the head is worthless.
+    /// The log rejected a proposal, which invalidates the head.
     #[error("the log refused a proposal: {0}")]
     Refused(String),
     /// The leadership began with a clock that was behind.
     #[error("the clock of this machine was set forward, or the machine slept")]
     Behind,
-    /// A part ended although it never should.
+    /// A leader component exited unexpectedly.
     #[error("{0} ended by itself")]
     Lost(&'static str),
 }
@@ -55,11 +55,11 @@ enum Phase {
     Leading,
     /// Proposals of the last leadership may still be on their way into the log.
     Pausing,
-    /// They are in it up to this index.
+    /// Those proposals are in the log, up to this index.
     Settling(u64),
 }
 
-/// The leaderships of one process, one after the other.
+/// Tracks the successive leaderships of one process.
 #[derive(Debug, Default)]
 pub struct LeaderLifecycle {
     epoch: u64,
@@ -67,21 +67,21 @@ pub struct LeaderLifecycle {
 }
 
 impl Leadership {
-    /// Whether the log says that it is over.
+    /// Whether this manager no longer leads the leadership's term.
     pub fn is_deposed(self, log: &LogStatus) -> bool {
         log.leads != Some(self.term)
     }
 }
 
 impl End {
-    /// Whether leadership is given away: better than to live on without a part.
+    /// Whether to transfer raft leadership, rather than continue without a component.
     pub fn gives_way(&self) -> bool {
         matches!(self, Self::Lost(_))
     }
 }
 
 impl LeaderLifecycle {
-    /// Begins a leadership, if one may begin. To be asked whenever the status changes.
+    /// Starts a leadership if possible. Call it whenever the status changes.
     pub fn begin(&mut self, log: &LogStatus) -> Option<Leadership> {
         if let Phase::Settling(last) = self.phase
             && (log.applied >= last || log.leads.is_none())
@@ -90,7 +90,7 @@ impl LeaderLifecycle {
         }
         let term = log.leads?;
         let is_ready = log.ready_term == Some(term);
-        // Without room the first write would end it.
+        // On a full disk, the first write would end the leadership.
         if self.phase != Phase::Following || !is_ready || !log.has_room {
             return None;
         }
@@ -112,7 +112,7 @@ impl LeaderLifecycle {
         pause
     }
 
-    /// The pause is over. All that was proposed is refused by now, or in the log up to `last`.
+    /// Ends the pause. Every earlier proposal has been rejected, or is in the log up to `last`.
     pub fn resume(&mut self, last: u64) {
         assert_eq!(self.phase, Phase::Pausing, "one end has one pause");
         self.phase = Phase::Settling(last);

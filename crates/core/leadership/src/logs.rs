@@ -1,6 +1,7 @@
-//! One reader of logs: which nodes it waits for, whose lines count, and what it misses.
+//! The state of a log subscription: which nodes it waits for, which streams are current, and which
+//! logs are missing.
 //!
-//! The lines themselves never come here. Times are spans since the subscription was made.
+//! Log lines do not pass through this module. Times are durations since the subscription started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,11 +10,11 @@ use std::time::Duration;
 use store::{Change, State};
 use types::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState};
 
-/// How long a node may take to begin sending before it is looked after. One that is there is waited
-/// for: its engine may read through a long log before it finds a line, and says nothing until then.
+/// How often to check a node that has not started sending. A connected node is waited for
+/// indefinitely, because its engine may scan a long log before it finds the first line.
 const BEGIN_MAX: Duration = Duration::from_secs(5);
 
-/// Whose output is asked for.
+/// Selects the tasks whose logs are requested.
 #[derive(Debug, Clone, Default)]
 pub struct Selector {
     /// All tasks of these services.
@@ -25,7 +26,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// The tasks that it names, by themselves or by their service.
+    /// Returns the tasks that are selected by ID or by service.
     pub fn tasks<'a>(&'a self, view: &'a State) -> impl Iterator<Item = &'a Arc<Task>> {
         let of_services = self.services.iter();
         let of_services = of_services.flat_map(|id| view.tasks().of_service(*id));
@@ -33,32 +34,32 @@ impl Selector {
     }
 }
 
-/// One stream of lines. A node that was asked twice sends two, which repeat one another.
+/// Identifies a log stream. A node that was subscribed twice sends two with the same lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Source {
-    /// Who sends it.
+    /// The sending node.
     pub node: NodeId,
-    /// Streams are numbered as they come.
+    /// The stream's number, in order of arrival.
     pub stream: u64,
 }
 
 /// How a stream of lines ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamEnd {
-    /// Its node has nothing more.
+    /// The node has sent all lines.
     Complete,
-    /// It broke off.
+    /// The connection failed.
     Broken,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// Has the subscription and has not begun; when it is looked after next.
+    /// The node is subscribed but not sending yet. Holds the time of the next check.
     Asked(Duration),
     Sending,
-    /// Listens anew while its old stream of lines is not known to have ended.
+    /// The node has reconnected, and its old stream may still be open.
     Returning,
-    /// Is finished or given up.
+    /// The node has finished or was abandoned.
     Over,
 }
 
@@ -68,15 +69,15 @@ pub struct Relay {
     selector: Selector,
     follow: bool,
     nodes: BTreeMap<NodeId, Part>,
-    /// The newest stream of each node: only its lines are passed on. An older one is asked for no
-    /// more than the newer one, which repeats it.
+    /// The newest stream of each node. Only its lines are forwarded, because it repeats older
+    /// streams.
     newest: BTreeMap<NodeId, u64>,
-    /// What the reader misses, each said once however often it happens.
+    /// The distinct reasons why logs are missing.
     gaps: BTreeSet<String>,
 }
 
 impl Relay {
-    /// A subscription of which no node was asked yet.
+    /// Creates a subscription that has not been sent to any node.
     pub fn new(view: &State, selector: Selector, follow: bool) -> Self {
         let waits = |t: &&Arc<Task>| t.node_id.is_none() && t.desired_state <= TaskState::Running;
         let unscheduled = selector.tasks(view).filter(|t| !follow && waits(t));
@@ -99,8 +100,8 @@ impl Relay {
         node(&diff.new).is_some() && node(&diff.old) != node(&diff.new)
     }
 
-    /// Asks every node that has matching tasks and was not asked yet. `send` hands the
-    /// subscription to one, and says whether it listens.
+    /// Subscribes every node that has matching tasks and is not subscribed yet. `send` delivers the
+    /// subscription, and returns whether the node is connected.
     pub fn ask(&mut self, view: &State, now: Duration, mut send: impl FnMut(NodeId) -> bool) {
         let tasks = self.selector.tasks(view);
         let tasks = tasks.filter(|t| self.follow || t.status.state >= TaskState::Running);
@@ -115,19 +116,19 @@ impl Relay {
         }
     }
 
-    /// A stream of lines begins.
+    /// Records that a stream has started.
     pub fn begins(&mut self, source: Source) {
         self.nodes.insert(source.node, Part::Sending);
         self.newest.insert(source.node, source.stream);
     }
 
-    /// Whether the lines of a stream are left out, since a newer one repeats them.
+    /// Whether to discard a stream's lines, because a newer stream repeats them.
     pub fn is_overtaken(&self, source: Source) -> bool {
         let newest = self.newest.get(&source.node);
         newest.is_some_and(|newest| source.stream < *newest)
     }
 
-    /// A stream of lines has ended. Returns whether its node is to be asked again.
+    /// Records that a stream has ended. Returns whether to subscribe its node again.
     pub fn ends(&mut self, view: &State, source: Source, end: StreamEnd) -> bool {
         if self.is_overtaken(source) {
             return false;
@@ -144,8 +145,8 @@ impl Relay {
         false
     }
 
-    /// A node listens, for the first time or anew: what it was asked before is lost with its old
-    /// stream. Returns whether it is to be asked now.
+    /// Records that a node has connected, which discards its earlier subscriptions. Returns whether
+    /// to subscribe it now.
     pub fn listens(&mut self, node: NodeId) -> bool {
         match self.nodes.get(&node) {
             Some(Part::Over) if !self.follow => false,
@@ -160,7 +161,7 @@ impl Relay {
         }
     }
 
-    /// When [`Self::give_up_late`] has something to look at.
+    /// Returns when to call [`Self::expire_unresponsive`] next.
     pub fn due(&self) -> Option<Duration> {
         let asked = self.nodes.values().filter_map(|part| match part {
             Part::Asked(due) => Some(*due),
@@ -169,12 +170,12 @@ impl Relay {
         asked.min()
     }
 
-    /// Gives up the nodes that have not begun and are gone.
+    /// Abandons the nodes that have not started sending and are down or disconnected.
     pub fn give_up_late(&mut self, view: &State, now: Duration, listens: impl Fn(NodeId) -> bool) {
         let is_late = |part: &Part| matches!(part, Part::Asked(due) if *due <= now);
         let late = self.nodes.iter().filter(|(_, part)| is_late(part));
         for node in late.map(|(node, _)| *node).collect::<Vec<_>>() {
-            // The stream of a machine without power looks open for a while after that is down.
+            // After a power failure, the connection can still appear open when the node is down.
             let known = view.nodes().get(node);
             let is_up = known.is_some_and(|n| n.status.state != NodeState::Down);
             match is_up && listens(node) {
@@ -185,15 +186,15 @@ impl Relay {
         debug_assert!(self.due().is_none_or(|due| due > now), "nothing stays late");
     }
 
-    /// Whether nothing more will come.
+    /// Whether all nodes have finished.
     pub fn is_over(&self) -> bool {
         !self.follow && self.nodes.values().all(|part| *part == Part::Over)
     }
 
-    /// Another manager leads now.
+    /// Records that this manager has lost leadership.
     pub fn deposed(&mut self) {
         match self.follow {
-            // Whoever follows asks that one for the rest; what is missing here may be there.
+            // A following client reconnects to the new leader, which may have the missing logs.
             true => self.gaps.clear(),
             false => {
                 let gap = "another manager leads now; the rest was not read";
@@ -202,7 +203,7 @@ impl Relay {
         }
     }
 
-    /// What the reader has missed, if anything, in the words that Docker's clients know.
+    /// Returns the warning about missing logs, if any, in the wording that Docker's clients expect.
     pub fn warning(self) -> Option<String> {
         (!self.gaps.is_empty()).then(|| {
             format!(

@@ -1,4 +1,4 @@
-//! Members of the replicated log, and what removing one would mean.
+//! Raft members, and whether removing one keeps a quorum.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use dispatcher::Manager;
 use dispatcher::limits::MANAGER_WEIGHT;
 use types::NodeId;
 
-/// A member of the replicated log as this manager sees it.
+/// A raft member as this manager sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its id in the log.
+    /// Its raft ID.
     pub raft_id: u64,
     /// Its node.
     pub node_id: NodeId,
@@ -21,16 +21,16 @@ pub struct Member {
     pub voter: bool,
     /// Whether it answered lately, as far as this manager knows.
     pub reachable: bool,
-    /// Highest index known to be in its log; 0 where only the leader knows.
+    /// The highest index known to be in its log. Followers do not know it, and report 0.
     pub match_index: u64,
 }
 
-/// The member that belongs to a node.
+/// Returns the raft member of a node.
 pub fn member_of(members: &[Member], node: NodeId) -> Option<&Member> {
     members.iter().find(|m| m.node_id == node)
 }
 
-/// The managers that agents are told of: those that vote.
+/// Returns the managers to announce to agents, which are the voters.
 pub fn announced(members: &[Member]) -> Arc<[Manager]> {
     let voters = members.iter().filter(|m| m.voter);
     let managers = voters.map(|m| Manager {
@@ -41,8 +41,7 @@ pub fn announced(members: &[Member]) -> Arc<[Manager]> {
     managers.collect()
 }
 
-/// Whether the voters that remain after `node` has left can still decide: a majority of them
-/// answers.
+/// Whether a majority of the remaining voters is reachable after `node` has left.
 pub fn survives_without(members: &[Member], node: NodeId) -> bool {
     let rest: Vec<_> = members
         .iter()

@@ -15,15 +15,15 @@ pub struct Pipeline {
     make: Arc<MakeStages>,
     stages: Vec<Box<dyn Stage>>,
     head: State,
-    /// Version of the head when the present pass began.
+    /// The head's version when the current pass started.
     began: u64,
-    /// Stages that have had their turn in the present pass.
+    /// The number of stages that have run in the current pass.
     turns: usize,
     timer: Option<Timestamp>,
 }
 
 impl Pipeline {
-    /// A pipeline at the beginning of its first pass.
+    /// Creates a pipeline at the start of its first pass.
     pub fn new(make: Arc<MakeStages>, head: State, now: Timestamp) -> Self {
         Self {
             stages: make(&head, now),
@@ -35,12 +35,12 @@ impl Pipeline {
         }
     }
 
-    /// The newest tables that the stages have seen.
+    /// Returns the latest state that the stages have observed.
     pub fn head(&self) -> &State {
         &self.head
     }
 
-    /// Shows the stages a newer head, and `news`: what led to it from [`Self::head`].
+    /// Advances to a newer head. `changes` leads from [`Self::head`] to it.
     pub fn catch_up(&mut self, head: State, news: Resume, now: Timestamp) {
         assert!(
             head.version() >= self.head.version(),
@@ -64,14 +64,14 @@ impl Pipeline {
         (self.began, self.turns, self.timer) = (self.head.version(), 0, None);
     }
 
-    /// Gives the next stage its turn; `None` at the end of the pass.
+    /// Selects the next stage. Returns `None` at the end of the pass.
     pub fn advance(&mut self) -> Option<StageKind> {
         let kind = self.stages.get(self.turns)?.kind();
         self.turns += 1;
         Some(kind)
     }
 
-    /// The plan of the stage whose turn it is.
+    /// Returns the plan of the selected stage.
     pub fn plan(&mut self, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         assert!(self.turns > 0, "a stage plans in its turn");
         let plan = self.stages[self.turns - 1].plan(&self.head, now, entropy);
@@ -79,20 +79,20 @@ impl Pipeline {
         plan
     }
 
-    /// The earliest moment that a stage has asked for in this pass.
+    /// Returns the earliest wake-up time that a stage has requested in this pass.
     pub fn timer(&self) -> Option<Timestamp> {
         self.timer
     }
 
-    /// When the next pass is due, should the head not move before.
+    /// Returns when the next pass is due, unless the head changes first.
     pub fn next_pass(&self, now: Timestamp) -> Option<Timestamp> {
         assert_eq!(
             self.turns,
             self.stages.len(),
             "every stage has had its turn"
         );
-        // Stages that planned before a change have seen it by now, but not acted on it, whoever
-        // made it: a plan of which every step was dropped tells of one as well.
+        // Stages that planned before a change have observed it but not acted on it. This includes a
+        // client's write that caused all steps of a plan to be dropped.
         match self.head.version() == self.began {
             true => self.timer,
             false => Some(now),

@@ -1,8 +1,8 @@
-//! Makes the role a node has follow the role it should have.
+//! Reconciles each node's role with its desired role.
 //!
-//! Promotion is a change of the node object; its certificate and its part in the log follow.
-//! Demotion first takes the node out of the replicated log, which needs the others' agreement,
-//! and only then changes the object, so that a demoted manager never leaves a vote behind.
+//! Promotion changes the node object; the certificate and the raft membership follow. Demotion
+//! first removes the raft member, which needs a quorum, and only then changes the object. A demoted
+//! manager therefore never remains a voter.
 
 use std::sync::Arc;
 
@@ -12,20 +12,20 @@ use types::{Node, NodeId, NodeRole};
 
 use crate::member::{Member, member_of, survives_without};
 
-/// What has to be done for a node.
+/// The next step towards a node's desired role.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Duty {
-    /// Let it have a manager certificate.
+    /// Allow it a manager certificate.
     Promote(NodeId),
-    /// Give leadership away: it is this manager that has to go.
+    /// Transfer leadership, because this manager itself must be removed.
     StepDown(NodeId),
-    /// Take it out of the replicated log.
+    /// Remove its raft member.
     Remove(NodeId, u64),
-    /// It is out of the log: take its manager certificate away.
+    /// Make it a worker, now that its raft member is removed.
     Demote(NodeId),
 }
 
-/// What has to be done, given the nodes, the members of the log and who this manager is.
+/// Returns the pending role changes. `own` is this manager's node.
 pub fn duties(state: &State, members: &[Member], own: NodeId) -> Vec<Duty> {
     let of_node = |node: &Arc<Node>| {
         let member = member_of(members, node.id);
@@ -54,21 +54,21 @@ impl Duty {
     /// Whether it has to wait, since the remaining managers would have no quorum.
     pub fn costs_quorum(&self, members: &[Member]) -> bool {
         match *self {
-            // Whoever led next could not take this one out either: if it has to go as well, they
-            // would give leadership to each other for ever.
+            // The next leader could not remove this manager either. If both are being demoted, they
+            // would transfer leadership back and forth forever.
             Self::StepDown(id) | Self::Remove(id, _) => !survives_without(members, id),
             Self::Promote(_) | Self::Demote(_) => false,
         }
     }
 }
 
-/// Why a node may not become a member of the log.
+/// Why a node may not become a raft member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unwelcome {
-    /// It was removed, or never there.
+    /// The node was removed or never joined.
     #[error("node {0} is not known to the cluster; join with a manager token")]
     Unknown(NodeId),
-    /// It is a worker, or is to be one.
+    /// The node is a worker, or is being demoted.
     #[error("node {0} is a worker; promote it first")]
     Worker(NodeId),
     /// No operator has accepted it.
@@ -76,11 +76,11 @@ pub enum Unwelcome {
     Pending(NodeId),
 }
 
-/// Whether a node may join the log. Its certificate says what it was when that was signed; the
-/// tables decide, so that a manager that was demoted or removed does not come back.
+/// Checks that a node may become a raft member. The cluster state decides, not the role in the
+/// certificate, so that a demoted or removed manager cannot rejoin.
 ///
 /// # Errors
-/// Why it may not.
+/// Fails unless the node is an accepted manager.
 pub fn may_join(state: &State, id: NodeId) -> Result<(), Unwelcome> {
     let node = state.nodes().get(id).ok_or(Unwelcome::Unknown(id))?;
     if node.role != NodeRole::Manager || node.spec.desired_role != NodeRole::Manager {

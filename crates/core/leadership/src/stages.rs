@@ -8,7 +8,7 @@ use store::{Change, Plan, State};
 use types::{Entropy, Timestamp};
 use volumes::ClaimKeeper;
 
-/// Which stage one is.
+/// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
     /// Updates volume claims.
@@ -17,35 +17,35 @@ pub enum StageKind {
     BackupController,
     /// Evicts tasks whose node no longer fits.
     Enforcer,
-    /// Makes tasks of services.
+    /// Creates the tasks of services.
     Orchestrator,
     /// Moves tasks to better nodes.
     Rebalancer,
-    /// Gives ports and addresses.
+    /// Allocates ports and addresses.
     Allocator,
     /// Places tasks.
     Scheduler,
-    /// Deletes records.
+    /// Deletes old task records.
     Reaper,
 }
 
-/// A part of the pipeline: it remembers what to look at again and plans from state.
+/// A stage of the pipeline. Changes mark objects, and plans are derived from the cluster state.
 pub trait Stage: Send {
-    /// Which one it is.
+    /// Returns which stage this is.
     fn kind(&self) -> StageKind;
 
-    /// Marks what a change makes worth looking at.
+    /// Marks the objects that a change affects.
     fn observe(&mut self, change: &Change);
 
     /// Plans for everything marked.
     fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan;
 }
 
-/// Makes the stages of a new leader, or of one that fell behind its own feed.
+/// Creates the stages for a new leader, or for one that fell behind its own feed.
 pub type MakeStages = dyn Fn(&State, Timestamp) -> Vec<Box<dyn Stage>> + Send + Sync;
 
 impl StageKind {
-    /// Name, for logs and figures.
+    /// Returns the name for logs and metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::ClaimKeeper => "claim keeper",
@@ -88,7 +88,7 @@ stage!(Allocator, entropy);
 stage!(Scheduler, entropy);
 stage!(Reaper);
 
-/// All stages of a new leader. Tasks that one makes are seen by the next in the same pass.
+/// Creates all stages. Each sees the changes of the earlier stages in the same pass.
 pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(ClaimKeeper::new(view, now)),

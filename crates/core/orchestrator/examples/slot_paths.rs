@@ -36,7 +36,7 @@ fn main() {
     }
 }
 
-/// A cluster with the stage that follows it.
+/// The cluster state and the orchestrator that observes it.
 struct World {
     state: State,
     stage: Orchestrator,
@@ -45,7 +45,7 @@ struct World {
     steps: usize,
 }
 
-/// Has so many things happen to a service of so many slots; how many steps were planned.
+/// Applies `events` events to a service with `slots` slots. Returns the number of planned steps.
 fn run(slots: u64, events: u64, shape: &str) -> Result<usize, LoadError> {
     let now = Timestamp::from_secs(1_000_000);
     let (state, service) = cluster(slots)?;
@@ -95,7 +95,7 @@ fn redeclare(service: &Service) -> Step {
     Step::unguarded(Action::Update(changed.into()))
 }
 
-/// A new leader's first look.
+/// The first plan of a new leader.
 #[inline(never)]
 fn path_start(state: &State, now: Timestamp) -> Orchestrator {
     let mut stage = Orchestrator::new(state, now);
@@ -103,7 +103,7 @@ fn path_start(state: &State, now: Timestamp) -> Orchestrator {
     stage
 }
 
-/// What is done about a task that died.
+/// The plan after a task has failed.
 #[inline(never)]
 fn path_death(world: &mut World, changes: &[Change]) -> Plan {
     world.follow(changes)
@@ -127,7 +127,7 @@ impl World {
         self.now = self.now.plus(std::time::Duration::from_secs(1));
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
-            // What does not fit would be dropped; the number of steps shows it.
+            // A leader would drop a stale step too. The step count reveals it.
             let _ = draft.add(step);
         }
         let (_, commit, next) = draft.finish();
@@ -135,7 +135,7 @@ impl World {
         commit
     }
 
-    /// What agents report of the tasks that changed: those that shall run do, the others end.
+    /// Returns the agents' reports for the changed tasks, each of which reaches its desired state.
     fn answers(&self, changes: &[Change]) -> Vec<Step> {
         let changed = changes.iter().filter_map(|change| match change {
             Change::Task(diff) => diff.new.as_ref(),
@@ -167,7 +167,7 @@ impl World {
     }
 }
 
-/// One service whose tasks all run.
+/// Creates a cluster with one service whose tasks are all running.
 fn cluster(slots: u64) -> Result<(State, Service), LoadError> {
     let mut entropy = SeededEntropy::new(7);
     let mut image = Image::new();

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use store::{Action, Guard, Plan, Step};
 use types::{NodeId, ServiceId, TaskId};
 
-/// Most actions in one plan (give or take one step). A new task is about 60 bytes in the log, so
-/// a full plan stays well under a MiB and is applied within milliseconds.
+/// The maximum number of actions in a plan, which the last step may exceed. A new task takes about
+/// 60 bytes in the log, so a full plan stays well under 1 MiB and applies within milliseconds.
 pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;
 
-/// From so many new tasks on, those of a plan get neighbouring ids.
+/// The number of new tasks from which a plan gives them adjacent IDs.
 const NEIGHBOURS_MIN: usize = 256;
 
-/// A plan under construction with the actions it may still take.
+/// A plan under construction, and the number of actions that still fit.
 #[derive(Debug)]
 pub(crate) struct Budget {
     plan: Plan,
@@ -20,7 +20,6 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// An empty plan.
     pub(crate) fn new() -> Self {
         Self {
             plan: Plan::default(),
@@ -28,7 +27,7 @@ impl Budget {
         }
     }
 
-    /// Actions that it may still take.
+    /// Returns the number of actions that still fit.
     pub(crate) fn left(&self) -> usize {
         self.left
     }
@@ -46,7 +45,6 @@ impl Budget {
         }
     }
 
-    /// The plan.
     pub(crate) fn into_plan(mut self) -> Plan {
         let actions = self.plan.steps.iter_mut().flat_map(|s| &mut s.actions);
         gather_ids(actions.filter_map(|action| match action {
@@ -57,10 +55,10 @@ impl Budget {
     }
 }
 
-/// Makes the random ids of a plan's new tasks neighbours, in their order, if they are many.
+/// Makes the random IDs of a plan's new tasks adjacent and ascending, if there are many.
 ///
-/// Tables are trees by id, and tasks that are made together are placed, reported, counted and
-/// removed together. With scattered ids each of them costs a way down the tree that no cache holds.
+/// Tasks are stored in a tree ordered by ID, and tasks that are created together are also placed,
+/// reported, counted and removed together. With scattered IDs, each lookup misses the CPU cache.
 pub fn gather_ids<'a>(ids: impl IntoIterator<Item = &'a mut TaskId>) {
     let ids: Vec<_> = ids.into_iter().collect();
     if ids.len() < NEIGHBOURS_MIN {
@@ -75,19 +73,15 @@ pub fn gather_ids<'a>(ids: impl IntoIterator<Item = &'a mut TaskId>) {
     }
 }
 
-/// What the steps of a plan were decided from: whatever moves one of these may have dropped a step.
+/// The objects that guard a plan's steps. A change to one of them may have dropped a step.
 #[derive(Debug, Default)]
 pub(crate) struct Guarded {
-    /// Tasks.
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// Nodes.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// Services.
     pub(crate) services: BTreeSet<ServiceId>,
 }
 
 impl Guarded {
-    /// By the guards of a plan.
     pub(crate) fn by(plan: &Plan) -> Self {
         let mut all = Self::default();
         for guard in plan.steps.iter().flat_map(|s| &s.guards) {
@@ -111,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    /// The ids of so many new tasks, as `service ps` shortens them.
+    /// Plans `count` tasks and returns their IDs, shortened as in `service ps`.
     fn short_ids(count: u64) -> Vec<String> {
         let (mut budget, mut entropy) = (Budget::new(), SeededEntropy::new(1));
         for slot in 1..=count {

@@ -1,4 +1,4 @@
-//! Canary updates: an update replaces a few tasks, and waits until somebody promotes it.
+//! Canary updates: an update replaces a few tasks, then waits to be promoted.
 //!
 //! The canaries are the slots that are not outdated. They are counted from the tasks, so neither a
 //! new leader nor the loss of task history lets the update go further.
@@ -12,8 +12,8 @@ use crate::slot_index::SlotIndex;
 use crate::terms::canary_limit;
 use crate::turn::Turn;
 
-/// Keeps the turn of an update within `limit`, and holds the update when its canaries have proved
-/// themselves. `is_settled` is whether no new task is starting or being monitored.
+/// Limits an update to `limit` slots, and holds it once the canaries have passed monitoring.
+/// `is_settled` means that no new task is starting or being monitored.
 pub(crate) fn restrain(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
@@ -37,7 +37,7 @@ pub(crate) fn restrain(
     turn
 }
 
-/// The version for a new slot while the canaries are held: scaling up must not add to them.
+/// Returns the spec version for a new slot during a canary hold, so that scaling adds no canaries.
 pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
     let service = service_view.service;
     let is_held = service.update_status.as_ref()?.canary == CanaryPhase::Held;
@@ -47,7 +47,7 @@ pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
     service.previous_spec_version.filter(|_| can_start)
 }
 
-/// Lets a canary update replace all other tasks. Returns whether the service has one under way.
+/// Lets a canary update replace the remaining tasks. Returns whether one was in progress.
 pub fn promote(service: &mut Service) -> bool {
     let is_on_trial = canary_limit(service).is_some();
     match &mut service.update_status {

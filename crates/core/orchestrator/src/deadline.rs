@@ -1,8 +1,8 @@
-//! The deadline of a run of a job.
+//! The deadline of a job run.
 //!
-//! It is read from the run's first task: when that was made, and what its spec allows. So an update
-//! changes the deadline of later runs only, and a run that has expired stays so. Each node of a
-//! global job counts from its own first task.
+//! The deadline follows from the creation time and the spec of the run's first task. An update
+//! therefore affects only later runs, and an expired run stays expired. In a global job, each node
+//! counts from its own first task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,12 @@ use crate::slot::{age, records};
 /// When the tasks of a run are stopped.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
-    /// The moment.
     pub(crate) at: Timestamp,
     allowed: Duration,
 }
 
 impl Deadline {
-    /// The deadline for a slot, in the run that is looked at.
+    /// Returns the deadline of a slot in the selected run.
     pub(crate) fn of(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
         let run = service_view.run?;
         // The lowest slot is filled first.
@@ -33,19 +32,19 @@ impl Deadline {
         Self::after(of_run.min_by_key(|t| age(t))?)
     }
 
-    /// The same, if it has passed.
+    /// Returns the deadline if it has passed.
     pub(crate) fn passed(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
         Self::of(service_view, key).filter(|deadline| deadline.at <= service_view.now)
     }
 
-    /// The deadline of a run that begins with this task.
+    /// Returns the deadline of a run whose first task is `first`.
     pub(crate) fn after(first: &Task) -> Option<Self> {
         let allowed = first.service_spec.options.job_deadline?;
         let at = first.meta.created_at.plus(allowed);
         Some(Self { at, allowed })
     }
 
-    /// Why the tasks were stopped.
+    /// Returns the error message for the stopped tasks.
     pub(crate) fn reason(self) -> String {
         format!("{DEADLINE_EXCEEDED} of {:?}", self.allowed)
     }
@@ -56,8 +55,8 @@ pub(crate) fn has_expired(service_view: &ServiceView<'_>) -> bool {
     !service_view.mode.is_global() && Deadline::passed(service_view, SlotKey::Number(0)).is_some()
 }
 
-/// Says so if the present run of a replicated job has passed its deadline, as of the last change of
-/// the cluster state.
+/// Returns an error message if the current run of a replicated job had passed its deadline when the
+/// cluster state last changed.
 pub fn exceeded_deadline(view: &State, service: &Arc<Service>) -> Option<String> {
     let service_view = ServiceView::new(view, service, view.time());
     let is_replicated = !service.spec.mode.is_global();

@@ -1,20 +1,17 @@
-//! Evicts tasks from nodes that no longer fit them: a label was taken away, a node came back with
-//! less memory or without a device.
+//! The constraint enforcer: evicts tasks from nodes that no longer fit them, for example because a
+//! label was removed, or a node returned with less memory or without a device.
 //!
-//! Tasks that an update has yet to reach, or never will since it paused, are judged by the
-//! constraints that they were made with as well: it replaces them in their turn. So are those of
-//! jobs, which no update replaces.
+//! - A task that an update has not reached may also stay under its original constraints, because
+//!   the update replaces it in turn. The same applies to paused updates, and to jobs.
+//! - For a global service, the orchestrator stops the task on a node that violates the constraints.
+//! - A rollback can make tasks current again that were checked against a different spec when their
+//!   node changed, so they are checked again.
+//! - A task that stays on a drained node until its replacement runs must still fit there. Nothing
+//!   is evicted from a paused node.
 //!
-//! A service with a task per node gives a node up that does not satisfy its constraints: the
-//! orchestrator tells its task to stop, and makes no other.
-//!
-//! A service that goes back to an earlier spec may come back to tasks of that spec which were
-//! judged by another one when their node changed: they are looked at again.
-//!
-//! The task is told to stop, with the reason in its status. Its slot gets another like it, which
-//! waits until this one has ended: two containers of a slot would run otherwise. (SwarmKit reports
-//! the task as ended at once.) What stays on a drained node until its replacement runs has to fit
-//! there too; a pause asks for nothing to be moved.
+//! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
+//! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
+//! ended immediately.)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,23 +30,22 @@ use crate::service_view::ServiceView;
 use crate::slot::age;
 use crate::spec_diff::Difference;
 
-/// Watches over tasks that have a node.
+/// The stage that evicts tasks from nodes that no longer fit them.
 #[derive(Debug, Default)]
 pub struct Enforcer {
     dirty: BTreeSet<NodeId>,
-    /// Services that have another spec.
+    /// Services whose spec has changed.
     services: BTreeSet<ServiceId>,
-    /// Services of which an update may have yet to begin, until every node was looked at.
+    /// Services whose update may not have started yet. Cleared once every node is checked.
     recent: BTreeSet<ServiceId>,
-    /// The tasks that the latest plan evicts, those that take their room, their nodes and their
-    /// services: whatever moves one of them may have dropped an eviction.
+    /// The guards of the latest plan. A change to one of them may have dropped an eviction.
     planned: Guarded,
-    /// Nothing was looked at yet.
+    /// Whether the first plan is still to come.
     fresh: bool,
 }
 
 impl Enforcer {
-    /// A stage that has every node to look at.
+    /// Creates the stage. Its first plan checks every node.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             fresh: !view.nodes().is_empty(),
@@ -57,7 +53,7 @@ impl Enforcer {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the nodes and services that a change affects.
     pub fn observe(&mut self, change: &Change) {
         let planned = &self.planned;
         match change {
@@ -87,11 +83,11 @@ impl Enforcer {
         }
     }
 
-    /// What to change now.
+    /// Plans the evictions for the marked nodes.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         if std::mem::take(&mut self.fresh) {
             self.dirty.extend(demanding(view));
-            // Who led before may have come no further than to write the spec.
+            // The previous leader may have stored a spec without starting its update.
             self.recent.extend(view.services().iter().map(|s| s.id));
         }
         let changed = std::mem::take(&mut self.services);
@@ -122,7 +118,7 @@ impl Enforcer {
     }
 }
 
-/// Nodes with tasks that ask something of them, read in one go.
+/// Returns the nodes that have tasks with placement or resource requirements, in one scan.
 fn demanding(view: &State) -> BTreeSet<NodeId> {
     let mut services: BTreeMap<ServiceId, bool> = BTreeMap::new();
     let asks = |spec: &TaskSpec| spec.placement.is_some() || spec.reservations().is_some();
@@ -143,9 +139,9 @@ fn demanding(view: &State) -> BTreeSet<NodeId> {
     found
 }
 
-/// Nodes that no longer satisfy the constraints of a service that has tasks there which are as its
-/// present spec asks for, whichever version they were made from. What is not is left to its update,
-/// unless its own constraints do not allow it there either: it stayed by those of a spec between.
+/// Returns the nodes that violate a service's constraints and run up-to-date tasks of it. An
+/// outdated task is left to the update, unless the node violates its own constraints too, which
+/// means that only an intermediate spec allowed it there.
 fn outgrown<'a>(
     view: &'a State,
     service: &'a Arc<Service>,
@@ -173,15 +169,15 @@ fn offers_differ(old: &Node, new: &Node) -> bool {
         || old.description != new.description
 }
 
-/// A task that does not fit where it is.
+/// A task that no longer fits its node.
 struct Eviction<'a> {
     task: &'a Arc<Task>,
-    /// Older tasks that take the room it would need: should one of them end, it may stay.
+    /// The older tasks that hold the resources it needs. If one of them ends, it may stay.
     crowded_by: Vec<&'a Arc<Task>>,
 }
 
-/// The tasks that do not fit, when older tasks keep what they have. `recent` are services of which
-/// an update may have yet to begin.
+/// Returns the tasks to evict from a node; older tasks keep their resources. `recent` lists the
+/// services whose update may not have started yet.
 fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> Vec<Eviction<'a>> {
     let mut tasks: Vec<_> = view
         .tasks()
@@ -215,14 +211,14 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
     evictions
 }
 
-/// Whether a service with a task per node wants none on this one, and stops what it has there.
+/// Whether the orchestrator stops this global service's task on the node anyway.
 fn gives_up(service: &Service, node: &Node) -> bool {
     let is_global = service.spec.mode == ServiceMode::Global;
     is_global && !fit::constraints_hold(node, &service.spec.task)
 }
 
-/// Whether the constraints of its service leave a task where it is, or what it was made with does
-/// and its update is not over. That of a recent spec has yet to begin.
+/// Whether the node satisfies the service's constraints, or the task's own constraints while the
+/// update is unfinished. `is_recent` means that the update may not have started.
 fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent: bool) -> bool {
     let own = || fit::constraints_hold(node, task.spec());
     service.map_or_else(own, |service| {
@@ -232,7 +228,7 @@ fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent:
             UpdateState::Completed | UpdateState::RollbackCompleted => true,
             _ => false,
         };
-        // What runs something else was left by an update that went on over failures.
+        // An update with failure action `continue` can complete and leave outdated tasks behind.
         let left = || Difference::between(&task.service_spec, &service.spec) == Difference::Hard;
         let counts = || service.spec.mode.is_job() || !over || left();
         fit::constraints_hold(node, &service.spec.task) || (own() && counts())
@@ -243,7 +239,8 @@ fn takes_room(task: &Task) -> bool {
     task.spec().reservations().is_some() || !task.assigned_generic_resources.is_empty()
 }
 
-/// Takes what the task holds out of what is left, or takes nothing.
+/// Subtracts the task's resources from `left`. Returns false, and changes nothing, if they do not
+/// fit.
 fn take(left: &mut Resources, task: &Task) -> bool {
     let mut next = left.clone();
     let spec: &TaskSpec = task.spec();

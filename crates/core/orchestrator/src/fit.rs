@@ -1,18 +1,17 @@
-//! Whether a node satisfies what a task asks of it, as far as orchestration needs to know. The
-//! scheduler knows the rest.
+//! The node checks that the orchestrator needs. The scheduler applies all other filters.
 
 use scheduler::constraint;
 use types::node::Membership;
 use types::{Availability, Node, NodeState, TaskSpec};
 
-/// Whether all placement constraints hold on the node. A constraint that cannot be read never
-/// holds; none gets past validation.
+/// Whether the node satisfies all placement constraints. An invalid constraint never matches, but
+/// validation rejects those.
 pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
     let placement = spec.placement.as_ref();
     placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
 }
 
-/// Whether a service with one task per node keeps a task on this node.
+/// Whether a global service keeps a task on this node.
 pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
     node.status.state != NodeState::Down
         && node.spec.availability != Availability::Drain

@@ -1,4 +1,4 @@
-//! How the stages judge the tasks of a service, for those who only show it.
+//! Exposes the orchestrator's view of a service's tasks to code that reports status.
 
 use std::sync::Arc;
 
@@ -12,36 +12,36 @@ use crate::settle::is_completed;
 use crate::slot::Slot;
 use crate::slot_index::SlotSummary;
 
-/// Judges the tasks of one service in one view as the stages do.
+/// Classifies the tasks of one service by the orchestrator's rules.
 #[derive(Debug)]
 pub struct Judge<'a> {
     service_view: ServiceView<'a>,
 }
 
 impl<'a> Judge<'a> {
-    /// Compares the specs of the service's tasks with the present one, each version once.
+    /// Creates an inspector, comparing each spec version of `tasks` with the current spec once.
     pub fn new(view: &'a State, service: &'a Arc<Service>, tasks: &[&Arc<Task>]) -> Self {
-        // No judgement here depends on the moment.
+        // None of the answers depends on the time.
         let mut service_view = ServiceView::new(view, service, Timestamp::ZERO);
         service_view.learn(tasks.iter().copied());
         Self { service_view }
     }
 
-    /// Whether a task that has not ended is not what its service asks for any more. Whatever it may
-    /// keep running with, such as another placement that allows its node, makes no difference.
+    /// Whether an unfinished task must be replaced to match its service. Changes that need no
+    /// restart, such as a new placement that still allows its node, do not count.
     pub fn is_outdated(&self, task: &Task) -> bool {
         self.service_view.is_outdated(task)
     }
 
-    /// Whether an update has yet to replace a task. It leaves those of a global service on paused
-    /// nodes alone, and is complete without them.
+    /// Whether an update still has to replace the task. Updates of a global service skip paused
+    /// nodes and complete without them.
     pub fn awaits_update(&self, task: &Task) -> bool {
         self.is_outdated(task) && takes_updates(&self.service_view, SlotKey::of(task))
     }
 
-    /// The last task of a slot that stays empty: neither the restart policy nor an update puts
-    /// another one there. `None` for all other slots, for those that have a job's completion, and
-    /// for those that a service has on paused nodes: it is complete without them.
+    /// Returns the last task of a slot that neither the restart policy nor an update will refill.
+    /// Returns `None` for other slots, for completed job slots, and for a global service's slots on
+    /// paused nodes.
     pub fn last_of_ended(&self, key: SlotKey) -> Option<&'a Arc<Task>> {
         if !self.service_view.service.spec.mode.is_job() && !takes_updates(&self.service_view, key)
         {
@@ -66,7 +66,7 @@ impl<'a> Judge<'a> {
         (stays && last.status.state.is_terminal()).then_some(last)
     }
 
-    /// The task that was to replace this outdated one and failed, if no other is going to be tried.
+    /// Returns the failed replacement of an outdated task, if there will be no further attempt.
     pub fn failed_successor(&self, task: &Task) -> Option<&'a Arc<Task>> {
         let service_view = &self.service_view;
         let slot = Slot::read(service_view, SlotKey::of(task));

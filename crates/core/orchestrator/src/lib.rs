@@ -1,21 +1,21 @@
-//! Turns services into tasks: one reconciler over slots, where a service's mode is data.
+//! Turns services into tasks. One slot reconciler handles every service mode.
 //!
 //! Four stages share the shape `new(view)`, `observe(change)`, `plan(view, now)`:
 //!
-//! - [`Orchestrator`] makes, replaces, starts and stops tasks, and walks updates and rollbacks.
-//! - [`Reaper`] deletes records that nobody needs any more.
+//! - [`Orchestrator`] creates, replaces, starts and stops tasks, and runs updates and rollbacks.
+//! - [`Reaper`] deletes task records that are no longer needed.
 //! - [`Enforcer`] evicts tasks from nodes that no longer fit them.
-//! - [`Rebalancer`] moves tasks to nodes that joined or got room later.
+//! - [`Rebalancer`] moves tasks to nodes that joined or gained capacity.
 //!
-//! An event only says where to look again; every decision is made from the state. What is kept
-//! between calls is a cache that [`Orchestrator::new`] rebuilds, so a new leader needs no other
-//! way to start. Nothing here reads a clock, talks to a node or calls another stage.
+//! The stages are level-triggered: a change only marks what to reconcile, and every decision is
+//! derived from the cluster state. What they keep between calls is a cache that `new` rebuilds, so
+//! a new leader needs no recovery. They read no clock, contact no node and never call each other.
 //!
-//! The caller has three duties, in this order: give every change between two views to `observe`,
-//! call `plan` on the newer view, apply the plan's steps before the next `plan`. A step that is
-//! dropped because a guard failed needs no care: the change behind that is observed, and each
-//! stage remembers what its latest plan was decided from until it plans again. A plan
-//! that is thrown away as a whole (leadership lost) means that the stage is thrown away too.
+//! The caller must pass every change between two views to `observe`, call `plan` on the newer view,
+//! and apply the steps before the next `plan`. A step that is dropped because its guard failed
+//! needs no handling: the stage remembers the guards of its latest plan and observes the
+//! conflicting change. If a whole plan is discarded, as when leadership is lost, discard the stage
+//! too.
 
 mod budget;
 mod canary;

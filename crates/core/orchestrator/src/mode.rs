@@ -1,4 +1,4 @@
-//! Modes as data: which slots a service wants, and how many of them at a time.
+//! Service modes: which slots a service has, and how many are active at a time.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +11,17 @@ use crate::service_view::ServiceView;
 use crate::slot::Slot;
 use crate::slot_index::SlotIndex;
 
-/// What a service wants of a slot.
+/// What should happen to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Want {
-    /// What is in it is kept going.
+    /// Keep a task running.
     Keep,
-    /// What is in it stops; the records stay.
+    /// Stop its tasks and keep their records.
     Stop,
-    /// What is in it stops; the records go.
+    /// Stop its tasks and delete their records.
     Forget,
 }
 
-/// What the service wants of a slot.
 pub(crate) fn want(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
     match want_by_mode(service_view, key) {
         Want::Keep if Deadline::passed(service_view, key).is_some() => Want::Stop,
@@ -51,8 +50,8 @@ fn want_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
     }
 }
 
-/// Whether an empty slot that is kept gets a task as soon as it is seen. Numbered slots are
-/// filled by number, see [`missing`].
+/// Whether this is a node's slot that gets a task as soon as it is empty. For numbered slots, see
+/// [`missing`].
 pub(crate) fn fills_at_sight(service_view: &ServiceView<'_>, key: SlotKey) -> bool {
     let SlotKey::Node(node) = key else {
         return false;
@@ -67,7 +66,7 @@ pub(crate) fn fills_at_sight(service_view: &ServiceView<'_>, key: SlotKey) -> bo
     })
 }
 
-/// Whether an update may touch the slot: a paused node keeps what it has.
+/// Whether an update may change the slot. A global service's task on a paused node is left alone.
 pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> bool {
     if service_view.service.spec.mode.is_job() {
         return false;
@@ -78,8 +77,8 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
     }
 }
 
-/// The numbered slots that are to be filled now: first those that had a task, which may have to
-/// come back as it was.
+/// Returns the numbered slots to fill. Slots with history come first, because their task may have
+/// to be recreated with its old spec.
 pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
     if schedule::is_before_first_run(service_view) || has_expired(service_view) {
         return Vec::new();
@@ -103,12 +102,12 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
     slot_index.free_numbers(first..end).take(count).collect()
 }
 
-/// The slots of a replicated service to give up, as whole slots.
+/// Returns the slots to remove when a replicated service is scaled down.
 ///
-/// SwarmKit's order: slots that run come before those that do not, then by number; each slot
-/// with one placed task is then numbered among those of its node, and slots are kept in the order
-/// of that number. So the most crowded nodes lose tasks first, and slots that are not placed, or
-/// are in transition, go before all others. Those in which nothing is to run any more go first.
+/// The order is SwarmKit's. Running slots sort before the others, then by number. Each slot with
+/// one placed task is then ranked within its node, and the lowest ranks are kept. So the most
+/// crowded nodes lose tasks first, and unplaced slots and those in transition go before them. Slots
+/// that will never run a task again go first of all.
 ///
 /// A service with claims gives up its highest slots instead. Scaling up fills the lowest ones, so
 /// scaling down and up again never exchanges a slot's data for an empty volume.
@@ -144,7 +143,7 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 
 struct Ranked {
     key: SlotKey,
-    /// Its last task ended for good.
+    /// Whether its last task ended and will not be restarted.
     ended: bool,
     runs: bool,
     node: Option<types::NodeId>,

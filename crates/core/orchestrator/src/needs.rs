@@ -1,11 +1,11 @@
-//! What the tasks of a spec need and the cluster no longer has: secrets, configs and networks may
-//! be removed while no service asks for them, and yet an earlier spec does.
+//! Finds the missing dependencies of a spec. A secret, config or network can be removed while only
+//! an earlier spec of a service refers to it.
 
 use store::State;
 use types::ServiceSpec;
 use types::network::NODE_NETWORKS;
 
-/// The first of them that was removed, in words. No task of that spec can start.
+/// Describes the first dependency that was removed. No task of such a spec can start.
 pub(crate) fn removed(view: &State, spec: &ServiceSpec) -> Option<String> {
     let is_gone =
         |target: &str| !NODE_NETWORKS.contains(&target) && view.attached_network(target).is_none();

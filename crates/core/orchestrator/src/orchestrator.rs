@@ -21,19 +21,19 @@ use crate::slot_index::{SlotIndex, SlotSummary};
 use crate::slot_step::SlotStep;
 use crate::update;
 
-/// What is to be looked at in a service.
+/// The parts of a service that need reconciling.
 #[derive(Debug)]
 enum Dirty {
     /// Every slot.
     All,
-    /// These slots, and the service as a whole as far as the slot index tells.
+    /// These slots, and the service-wide decisions that follow from the slot index.
     Slots(BTreeSet<SlotKey>),
 }
 
-/// What waits: a slot, of jobs in one of the runs, or a service as a whole.
+/// The key of a timer: a whole service, or one slot with its job run.
 type Place = (ServiceId, Option<(Option<u64>, SlotKey)>);
 
-/// Makes, replaces, starts and stops the tasks of all services.
+/// The stage that creates, replaces, starts and stops the tasks of all services.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     dirty: BTreeMap<ServiceId, Dirty>,
@@ -43,23 +43,23 @@ pub struct Orchestrator {
     /// Slots that wait for a task on a node that is down, or for the end of a task with a pinned
     /// volume. Any node, claim or setting may end that wait.
     stalled: BTreeSet<(ServiceId, SlotKey)>,
-    /// Whether one of those has changed.
+    /// Whether a node, claim or setting has changed since the last plan.
     is_stalled_stale: bool,
-    /// When to look again at what waits for a moment and not for a change.
     alarms: Timers<Place>,
-    /// What the latest plan was decided from: also a change of it that changes no decision counts.
+    /// The guards of the latest plan. Even an otherwise irrelevant change to one can drop a step.
     planned: Guarded,
-    /// The service that was last worked on: a huge one must not keep others waiting.
+    /// The service that was reconciled last. Round robin keeps a large one from starving the
+    /// others.
     last: Option<ServiceId>,
-    /// Nothing was looked at yet.
+    /// Whether the first plan is still to come.
     fresh: bool,
 }
 
-/// Tasks of services, with the numbers of their slots.
+/// Tasks by service, each with its slot number.
 type Grouped<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
 
 impl Orchestrator {
-    /// A stage that has everything to look at.
+    /// Creates the stage. Its first plan reconciles every service.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         let services = view.services().iter().map(|s| s.id);
         Self {
@@ -69,7 +69,7 @@ impl Orchestrator {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the slots that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Service(diff) => {
@@ -88,7 +88,7 @@ impl Orchestrator {
                 if task_matters(diff) || self.planned.tasks.contains(&diff.latest().id) =>
             {
                 let task = diff.latest();
-                // A service without an index is gone, or is going to be looked at whole.
+                // A service without an index is either removed or about to be fully reconciled.
                 let needs_nothing = |service: &ServiceId| {
                     (diff.new.is_none() || task.desired_state == TaskState::Remove)
                         && !self.slot_indexes.contains_key(service)
@@ -101,7 +101,7 @@ impl Orchestrator {
         }
     }
 
-    /// What to change now.
+    /// Plans the changes for the marked slots.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         self.ring(now);
         self.look_at_nodes(view);
@@ -148,7 +148,7 @@ impl Orchestrator {
         }
     }
 
-    /// Marks what waited for this moment.
+    /// Marks the slots and services whose timers have expired.
     fn ring(&mut self, now: Timestamp) {
         while let Some((service, slot)) = self.alarms.pop(now) {
             match slot {
@@ -158,7 +158,6 @@ impl Orchestrator {
         }
     }
 
-    /// All of the service is looked at anew, or the service is gone.
     fn forget_alarms(&mut self, service: ServiceId) {
         let alarms = &mut self.alarms;
         alarms.clear_while((service, None), |(id, _)| *id == service);
@@ -170,7 +169,7 @@ impl Orchestrator {
             .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
     }
 
-    /// Marks the slots that a change of these nodes may matter to.
+    /// Marks the slots that the changed nodes may affect.
     fn look_at_nodes(&mut self, view: &State) {
         if self.nodes.is_empty() {
             return;
@@ -190,8 +189,8 @@ impl Orchestrator {
         }
     }
 
-    /// The first time, all tasks by service: read in one go, which is several times faster than
-    /// service by service. Tasks of services that are gone are looked at too.
+    /// Groups all tasks by service for the first plan. One scan is several times faster than a
+    /// lookup per service, and also finds the tasks of removed services.
     fn first_look<'a>(&mut self, view: &'a State) -> Grouped<'a> {
         let mut grouped = Grouped::new();
         if std::mem::take(&mut self.fresh) {
@@ -259,7 +258,7 @@ impl Orchestrator {
         self.slot_indexes.insert(id, slot_index);
     }
 
-    /// Settles the runs of a job that go on beside the present one. Whether there are any.
+    /// Reconciles the job runs that overlap the current one. Returns whether there are any.
     fn go_on_with_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
         let runs = schedule::open_earlier_runs(present);
         for (run, mode) in &runs {
@@ -285,7 +284,7 @@ impl Orchestrator {
         !runs.is_empty()
     }
 
-    /// The service is gone: its tasks follow, and the records of those that were over go at once.
+    /// Removes the tasks of a removed service. Finished tasks are deleted immediately.
     fn forget(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
         let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
         let mut slots = match dirty {
@@ -301,7 +300,7 @@ impl Orchestrator {
                     self.dirty.insert(id, Dirty::Slots(slots));
                     return;
                 }
-                // Its node would be told the whole task once more, only to forget it.
+                // Otherwise the node would be sent the whole task again, only to delete it.
                 if task.desired_state == TaskState::Shutdown && task.status.state.is_terminal() {
                     reaper::delete(task, &mut work.budget);
                     continue;
@@ -315,7 +314,7 @@ impl Orchestrator {
         }
     }
 
-    /// Settles one slot and says how it stands.
+    /// Reconciles one slot and returns its summary.
     fn visit<'a>(
         &mut self,
         service_view: &ServiceView<'a>,
@@ -377,8 +376,8 @@ impl Orchestrator {
         }
     }
 
-    /// Gives up numbered slots that are too many, and what is left of empty ones. Whether there
-    /// were any.
+    /// Removes surplus numbered slots, and the records of vacant ones. Returns whether there were
+    /// any.
     fn give_up(
         &mut self,
         service_view: &ServiceView<'_>,
@@ -402,8 +401,7 @@ impl Orchestrator {
         !slots.is_empty()
     }
 
-    /// Takes the update of the service further.
-    /// `untouched` is whether none of its slots needs anything now.
+    /// Advances the service's update. `untouched` means that this plan changes none of its slots.
     fn update(
         &mut self,
         service_view: &ServiceView<'_>,
@@ -414,7 +412,7 @@ impl Orchestrator {
         let turn = if !service_view.mode.is_job() {
             update::next(service_view, slot_index)
         } else if work.budget.is_spent() {
-            // The tasks of a run are made before the next run begins.
+            // All tasks of a run are created before the next run starts.
             return self.mark_whole(service_view.service.id);
         } else {
             let run = RunState::of(service_view, slot_index, untouched);
@@ -454,7 +452,7 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Puts a task into an empty slot. What was displaced comes back as it was.
+    /// Creates a task in an empty slot. A preempted or evicted task is recreated with its old spec.
     fn fill<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         if slot.tasks().any(|t| service_view.is_wanted(t)) {
             return;
@@ -467,7 +465,7 @@ impl Work<'_> {
         self.budget.push(step.finish());
     }
 
-    /// Gives a slot up with all its records.
+    /// Removes a slot with all its records.
     fn give_up<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         let mut step = SlotStep::new(service_view, slot, self.entropy);
         step.give_up();
@@ -484,15 +482,15 @@ fn is_stalled(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     })
 }
 
-/// Whether a change of a task can change a decision. Tasks that come nearer to running cannot,
-/// but for READY, from where on pull credentials no longer matter.
+/// Whether a task change can affect a decision. Progress towards `Running` cannot, except for
+/// `Assigned` and `Ready`, after which placement preferences and pull credentials stop mattering.
 fn task_matters(diff: &Diff<Task>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;
     };
     let (was, is) = (old.status.state, new.status.state);
     let crossed = |state| was < state && is >= state;
-    // What fits nowhere has its turn in an update after all others.
+    // An update replaces unschedulable tasks last.
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
         || (was != is && is >= TaskState::Running)

@@ -1,13 +1,13 @@
-//! Deletes the records of tasks that nobody needs any more.
+//! The task reaper: deletes task records that are no longer needed.
 //!
-//! A record goes at once when its task is to be removed and nothing of it can still run, or when
-//! it has no service and ended; but a service that is scaled to 0 keeps the last failure of each
-//! slot. Otherwise a slot keeps the cluster's retention limit of records,
-//! and beyond it only those that decisions are still made from: the newest one, the one that a
-//! task held back takes its delay from, the attempts that a restart policy counts, the tasks an
-//! update under way is judged by, and a job's completions. Of a job with a schedule each run
-//! counts by itself: those of the present run and as many before it as the schedule says are kept,
-//! and those that go on beside it.
+//! A record is deleted immediately if its task is marked for removal and cannot be running, or has
+//! no service and has ended. A service that is scaled to 0 keeps the last failure of each slot.
+//!
+//! Otherwise, a slot keeps as many records as the cluster's retention limit allows, plus those that
+//! decisions depend on: the newest, the predecessor of a delayed task, the attempts that the
+//! restart policy counts, the tasks that decide whether an update fails, and a job's completions. A
+//! scheduled job applies this to each run. It keeps the current run, runs that overlap it, and as
+//! many earlier ones as its history setting specifies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::service_view::ServiceView;
 use crate::slot::{Slot, age, ended_by_itself, records};
 use crate::terms::{iteration, retention, schedule, was_stopped};
 
-/// How long a task without a service is kept that failed or has no node. Whoever made it reads the
-/// reason and removes it, unless his manager died.
+/// How long to keep a task without a service that has failed or has no node. Its creator normally
+/// reads the error and removes the task, unless that manager has died.
 const STRAY_KEPT: Duration = Duration::from_secs(60);
 
 /// Deletes task records.
@@ -34,20 +34,20 @@ const STRAY_KEPT: Duration = Duration::from_secs(60);
 pub struct Reaper {
     slots: BTreeSet<(ServiceId, SlotKey)>,
     strays: BTreeSet<TaskId>,
-    /// Strays that are looked at again at these times.
+    /// Tasks without a service, and when to check them again.
     kept: BTreeSet<(Timestamp, TaskId)>,
-    /// Services whose update ended, or that had no replicas: they may need their records no more.
+    /// Services whose update ended or that had no replicas, so that their records may be obsolete.
     updated: BTreeSet<ServiceId>,
-    /// Tasks that the latest plan deletes: whatever moves one of them may have kept it.
+    /// The tasks that the latest plan deletes. A change to one may have dropped its deletion.
     planned: BTreeSet<TaskId>,
-    /// Services whose schedule began another run, or changed.
+    /// Services whose schedule changed or started a new run.
     rescheduled: BTreeSet<ServiceId>,
     /// The retention limit changed.
     limit_changed: bool,
 }
 
 impl Reaper {
-    /// A stage that has to look at every slot with something to delete.
+    /// Creates the stage, and marks every slot that may have records to delete.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         let mut reaper = Self::default();
         reaper.mark_all(view);
@@ -56,7 +56,7 @@ impl Reaper {
         reaper
     }
 
-    /// Marks every slot of the services that begin runs by a schedule.
+    /// Marks every slot of the rescheduled services.
     fn mark_rescheduled(&mut self, view: &State) {
         for service in std::mem::take(&mut self.rescheduled) {
             let tasks = view.tasks().of_service(service);
@@ -64,7 +64,7 @@ impl Reaper {
         }
     }
 
-    /// Marks every slot that may have something to delete, and all strays.
+    /// Marks every slot that may have records to delete, and all tasks without a service.
     fn mark_all(&mut self, view: &State) {
         for task in view.tasks().iter() {
             match task.service_id {
@@ -103,7 +103,7 @@ impl Reaper {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the slots that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Task(diff) => {
@@ -149,7 +149,7 @@ impl Reaper {
         }
     }
 
-    /// What to change now.
+    /// Plans the deletions for the marked slots.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         let mut budget = Budget::new();
         self.delete_strays(view, now, &mut budget);
@@ -198,7 +198,7 @@ impl Reaper {
         );
     }
 
-    /// A removed node frees the records of tasks that it was to stop.
+    /// Marks the slots with tasks on removed nodes, which will never report that they stopped.
     fn spread_lost_nodes(&mut self, view: &State) {
         let first = (ServiceId::MIN, SlotKey::Number(0));
         let marks: Vec<_> = self
@@ -219,7 +219,7 @@ impl Reaper {
     }
 }
 
-/// Deletes a record, unless it changes before.
+/// Deletes a record, unless it changes first.
 pub(crate) fn delete(task: &Task, budget: &mut Budget) {
     debug_assert!(
         !task.is_active() || task.desired_state == TaskState::Remove,
@@ -229,7 +229,7 @@ pub(crate) fn delete(task: &Task, budget: &mut Budget) {
     budget.push(Step::guarded(Guard::task(task), removal));
 }
 
-/// From when on the record of a task without a service is worth nothing, if it is as it is now.
+/// Returns when a task without a service can be deleted, given its current state.
 fn stray_end(task: &Task) -> Option<Timestamp> {
     let state = task.status.state;
     let was_told = state.is_terminal() && task.desired_state >= TaskState::Shutdown;
@@ -246,7 +246,7 @@ fn is_scaled_to_zero(service: &Service) -> bool {
     service.spec.mode == ServiceMode::Replicated { replicas: 0 }
 }
 
-/// The records of a slot to delete.
+/// Returns the records to delete from a slot.
 fn disposable(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<&Arc<Task>> {
     let mut all = records(view, id, key);
     all.sort_by_key(|t| age(t));
@@ -285,8 +285,8 @@ fn disposable(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<
     out
 }
 
-/// Those of the records of a slot, oldest first, that are beyond the limit and not needed. The
-/// newest are what shows a loop: they stay however many older ones are needed.
+/// Returns the records that exceed the limit and are not needed. `records` is oldest first. The
+/// newest always stay, however many older ones are needed, because they reveal a crash loop.
 fn excess<'a>(
     service_view: Option<&ServiceView<'_>>,
     mut records: Vec<&'a Arc<Task>>,
@@ -303,7 +303,7 @@ fn excess<'a>(
     records.into_iter()
 }
 
-/// Whether a task is to be removed and nothing of it can still run.
+/// Whether a task is marked for removal and cannot be running.
 fn is_removable(view: &State, task: &Task) -> bool {
     let state = task.status.state;
     let node_gone = || task.node_id.is_some_and(|n| !view.nodes().contains(n));
@@ -319,10 +319,10 @@ fn has_ended(task: &Task) -> bool {
         && (task.status.state.is_terminal() || task.status.state < TaskState::Assigned)
 }
 
-/// The records that decisions are still made from, whatever the limit. `tasks` is oldest first.
+/// Returns the records that decisions depend on. `tasks` is oldest first.
 fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTreeSet<TaskId> {
     let mut needed = BTreeSet::new();
-    // A task that is held back reads its delay from the one before it.
+    // The restart delay of a waiting task depends on its predecessor.
     let is_held = |t: &&Arc<Task>| t.desired_state < TaskState::Running;
     let newest = 1 + usize::from(tasks.last().is_some_and(is_held));
     needed.extend(tasks.iter().rev().take(newest).map(|t| t.id));
@@ -349,14 +349,14 @@ fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTree
     if let Some(task) = tasks.first()
         && !tasks.iter().any(|t| service_view.is_wanted(t))
     {
-        // What is to come back is made from it.
+        // The replacement of a displaced task is created from its record.
         let slot = Slot::read(service_view, SlotKey::of(task));
         needed.extend(slot.displaced(service_view).map(|t| t.id));
     }
     needed
 }
 
-/// The attempts that the newest task's restart policy counts, and the end before the first.
+/// Returns the attempts that the newest task's restart policy counts, and the exit before them.
 fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
     let newest = tasks.last();
     let policy = newest.and_then(|t| t.spec().restart.as_ref());
@@ -370,9 +370,9 @@ fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
         .map(|t| t.id)
 }
 
-/// The task that an update is judged by in the slot and the one it took over from. The first that
-/// the update made there stays too, if that is another: one that was stopped before it ran. Without
-/// its record, what follows it would pass for a task that took nothing from anybody.
+/// Returns the task that decides whether the slot's update fails, and the task that it replaced. If
+/// the update's first task was stopped before it ran, that is included too. Without it, its
+/// successor would appear to have filled an empty slot.
 fn judged(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
     if !is_updating(service_view.service) {
         return Vec::new();
@@ -386,7 +386,7 @@ fn judged(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
     kept.map(|t| t.id).collect()
 }
 
-/// Whether an update or a rollback is under way, or paused: it may be resumed.
+/// Whether an update or rollback is in progress, or paused and so may be resumed.
 fn is_updating(service: &Service) -> bool {
     let status = service.update_status.as_ref();
     status.is_some_and(|s| !s.state.is_over())

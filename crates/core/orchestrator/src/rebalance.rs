@@ -1,11 +1,11 @@
-//! Carries moves out: tasks that would be better placed elsewhere are replaced, a few at a time.
+//! The rebalancer: replaces tasks that would be better placed on other nodes, a few at a time.
 //!
-//! Which tasks those are is asked of [`scheduler::rebalance`] anew each time; a move is made by
-//! the same step as an update of its slot, after which the slot's own reconciler goes on with it.
-//! So there is no list of moves under way: a new leader sees the same slots and goes on.
+//! [`scheduler::rebalance`] recomputes the moves each time. A move uses the same step as an update
+//! of the slot, and the slot reconciler completes it. Moves in progress are not recorded, because a
+//! new leader can read them from the slots.
 //!
-//! A service has at most as many slots without a settled task as its update policy allows at a
-//! time, whatever the reason they are unsettled for: a service that is short of tasks is not moved.
+//! The update policy's parallelism limits how many slots of a service may be unsettled for any
+//! reason, so a service that is short of tasks is not rebalanced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,49 +21,48 @@ use crate::service_view::ServiceView;
 use crate::slot::{Slot, reached_at};
 use crate::update;
 
-/// Least time between two looks: a look costs as much as a new scheduler.
+/// The minimum time between evaluations. Each costs as much as creating a scheduler.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Most moves that one look plans for services that level themselves.
+/// The maximum number of automatic moves per evaluation.
 const AUTO_MOVES_MAX: usize = 100;
 
-/// How long a request goes on without a move: what has not settled by then will not let it.
+/// How long a rebalance request may make no move before it is abandoned.
 pub const REQUEST_IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Moves tasks of services that level themselves, and of all when somebody asked for it.
+/// The stage that moves tasks, automatically for `rebalance auto` and otherwise on request.
 #[derive(Debug, Default)]
 pub struct Rebalancer {
-    /// Something changed since the last look.
+    /// Whether anything changed since the last evaluation.
     stale: bool,
     looked_at: Timestamp,
-    /// When to look again although nothing changed.
     wake_at: Option<Timestamp>,
-    /// Services that the last look was about; `None` is all.
+    /// The services in the last evaluation; `None` means all.
     watched: Option<BTreeSet<ServiceId>>,
-    /// Services that level themselves.
+    /// The services with `rebalance auto`.
     autos: BTreeSet<ServiceId>,
-    /// What the scheduler knows of nodes where tasks keep failing.
+    /// The nodes on which tasks keep failing, tracked as in the scheduler.
     failures: Failures,
 }
 
-/// What there is to level.
+/// The services to rebalance.
 struct Work<'a> {
     autos: BTreeSet<ServiceId>,
     request: Option<(&'a Cluster, Rebalancing)>,
 }
 
-/// How much of a service may be moved now.
+/// How many tasks of a service may move now.
 #[derive(Debug, Default)]
 struct MoveBudget {
     moves: u64,
-    /// When a slot that is not settled now will be, if all goes well.
+    /// When the next unsettled slot is expected to settle.
     settled_at: Option<Timestamp>,
 }
 
 // === impl Rebalancer ===
 
 impl Rebalancer {
-    /// A stage that has everything to look at.
+    /// Creates the stage. Its first plan evaluates all services.
     pub fn new(view: &State, now: Timestamp) -> Self {
         let autos = view.services().iter().filter(|s| is_auto(s));
         Self {
@@ -74,7 +73,7 @@ impl Rebalancer {
         }
     }
 
-    /// Notes whether to look again.
+    /// Records whether a change requires a new evaluation.
     pub fn observe(&mut self, change: &Change) {
         self.failures.observe(change);
         if let Change::Service(diff) = change {
@@ -91,7 +90,7 @@ impl Rebalancer {
         };
     }
 
-    /// The moves to make now.
+    /// Plans the moves that are allowed now.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
         let mut plan = Plan::default();
         let due = self.wake_at.is_some_and(|at| at <= now);
@@ -133,7 +132,7 @@ impl Rebalancer {
         if let Some((cluster, request)) = work.request {
             plan.steps.extend(look.go_on(cluster, request));
         }
-        // What a request is about, it is about alone: a slot is moved once.
+        // Skip the services that the request covers, so that no slot is moved twice.
         let asked = work.request.map(|(_, request)| request.service);
         let free = |id: &ServiceId| asked.is_none_or(|only| only.is_some_and(|s| s != *id));
         let scope = Scope {
@@ -148,7 +147,7 @@ impl Rebalancer {
     }
 }
 
-/// One look at what there is to level.
+/// The context of one evaluation.
 struct Look<'a> {
     view: &'a State,
     now: Timestamp,
@@ -159,7 +158,7 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// Makes the moves of a request that may be made now, and counts them; or ends it.
+    /// Plans and counts the moves of a request that are allowed now, or ends the request.
     fn go_on(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
         let outlook = planner::plan_knowing(self.view, &scope_of(&request), self.failures);
         let mut step = Step::default();
@@ -188,7 +187,7 @@ impl Look<'_> {
         Some(step)
     }
 
-    /// Until when to wait for tasks that were made since the request and do not run yet.
+    /// Returns how long to wait for tasks that were created since the request and are not running.
     fn settling(&self, request: &Rebalancing) -> Option<Timestamp> {
         let in_scope = |id| request.service.is_none_or(|only| only == id);
         let fresh = self.view.tasks().iter().filter(|t| {
@@ -201,7 +200,7 @@ impl Look<'_> {
         until.max().filter(|at| *at > self.now)
     }
 
-    /// The step that makes a move, if its service allows one more now.
+    /// Returns the step for a move, if the service's budget allows it.
     fn make(&mut self, found: &Move) -> Option<Step> {
         let service = self.view.services().get(found.service)?;
         let service_view = ServiceView::new(self.view, service, self.now);

@@ -1,5 +1,5 @@
-//! Whether and when an ended task is replaced. History is the retained records of the slot and
-//! nothing else, so a new leader knows what the old one knew.
+//! Restart policies: whether and when an ended task is replaced. The only history is the slot's
+//! retained records, so it survives a leader change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,40 +19,35 @@ use crate::terms::retention;
 /// Failures in a row after which the delay starts to double.
 const CRASH_LOOP_MIN: usize = 3;
 
-/// The delay grows to at most this multiple: the records kept by default show no longer loop.
+/// The maximum backoff factor. The default task history is too short to show a longer loop.
 const BACKOFF_FACTOR_MAX: u32 = 8;
 
-/// The least delay after any end: what keeps a loop cool where no history is kept to see it by.
+/// The minimum delay. It prevents a hot loop when no history is kept to detect one.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The least delay in a loop, where the service asks for less or none.
+/// The minimum delay in a crash loop.
 const LOOP_DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// Doubling ends here. Services with a longer delay use it as a schedule, which is kept.
+/// The backoff limit. A longer configured delay serves as a schedule and is left unchanged.
 const BACKOFF_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// A task that lived longer than its greatest delay and this was not part of a crash loop.
+/// A task that outlived its maximum delay by this much was not in a crash loop.
 const QUICK_DEATH: Duration = Duration::from_secs(10);
 
-/// Rejections in a row after which another node is tried at once. The records kept by default show
-/// one more, so that what every node rejects is seen to loop.
+/// How many consecutive rejections are retried on another node immediately. The default history
+/// holds one more, so a task that every node rejects is detected as a loop.
 const QUICK_REJECTIONS_MAX: usize = 3;
 
-/// A task that is, or is about to be, in a slot.
+/// An existing or planned task whose start time is to be computed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Candidate<'a> {
-    /// Its id, if it exists.
     pub(crate) id: Option<TaskId>,
-    /// Its node, if it has one.
     pub(crate) node: Option<NodeId>,
-    /// When it was created.
     pub(crate) created_at: Timestamp,
-    /// What it is made from.
     pub(crate) spec: &'a Arc<ServiceSpec>,
 }
 
 impl<'a> Candidate<'a> {
-    /// A task that exists.
     pub(crate) fn task(task: &'a Task) -> Self {
         Self {
             id: Some(task.id),
@@ -67,8 +62,8 @@ fn policy(spec: &ServiceSpec) -> RestartPolicy {
     spec.task.restart.clone().unwrap_or_default()
 }
 
-/// Whether a task of the slot that does not run any more may be replaced under its policy.
-/// Tasks that lost their node are replaced without counting as attempts.
+/// Whether the restart policy allows replacing a task that no longer runs. Losing a node does not
+/// count as an attempt.
 pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
     let policy = policy(&task.service_spec);
     let is_job = task.service_spec.mode.is_job();
@@ -87,14 +82,14 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
     deaths(task, slot, policy.window) <= policy.max_attempts
 }
 
-/// Whether a task has done its work, and its policy asks for no other one.
+/// Whether a task completed and its policy does not restart it.
 pub(crate) fn is_done(task: &Task) -> bool {
     task.status.has_finished() && policy(&task.service_spec).condition != RestartCondition::Any
 }
 
-/// Ends of the same spec version in the window that closes with the latest of them, which need not
-/// be that of the newest task: a start-first service has two. The first end is not an attempt, so
-/// `n` ends mean that `n - 1` attempts are used up.
+/// Counts the exits of this spec version in the window that ends with the latest exit. With
+/// start-first, that need not be the newest task's. The first exit is not an attempt, so `n` exits
+/// mean `n - 1` attempts.
 fn deaths(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
     let window = window.filter(|w| !w.is_zero()).unwrap_or(Duration::MAX);
     let counts = |t: &&Arc<Task>| t.spec_version == last.spec_version && ended_by_itself(t);
@@ -103,8 +98,8 @@ fn deaths(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
     ends().filter(|at| closes.since(*at) < window).count() as u64
 }
 
-/// The pause before a candidate may start: none for replacements of tasks that were told to
-/// stop, lost their node or were made from another spec.
+/// Returns the restart delay. It is zero if the predecessor was stopped, lost its node or had a
+/// different spec.
 pub(crate) fn delay(
     service_view: &ServiceView<'_>,
     candidate: &Candidate<'_>,
@@ -140,8 +135,8 @@ pub(crate) fn delay(
     )
 }
 
-/// The delay of a candidate that follows rejections, if its node is none of theirs: what one node
-/// lacks, an image or a directory, says nothing of the next.
+/// Returns the delay after rejections, if the candidate is on a node that has not rejected it. An
+/// image or directory that is missing on one node may exist on the next.
 fn on_another_node<'t>(
     service_view: &ServiceView<'_>,
     candidate: &Candidate<'_>,
@@ -152,7 +147,7 @@ fn on_another_node<'t>(
     if nodes.is_empty() || candidate.node.is_none() || nodes.contains(&candidate.node) {
         return None;
     }
-    // The candidate's own record takes one place of the history.
+    // The candidate's own record counts towards the history limit.
     let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
     let is_quick = nodes.len() <= QUICK_REJECTIONS_MAX && nodes.len() < kept;
     Some(match is_quick {
@@ -161,7 +156,7 @@ fn on_another_node<'t>(
     })
 }
 
-/// The delay after so many quick ends in a row, of which so many were failures.
+/// Returns the delay after `ends` consecutive early exits, of which `failures` were failures.
 fn grown(base: Duration, ends: usize, failures: usize) -> Duration {
     debug_assert!(failures <= ends, "failures are among the ends");
     if ends < CRASH_LOOP_MIN {
@@ -173,8 +168,8 @@ fn grown(base: Duration, ends: usize, failures: usize) -> Duration {
     base.saturating_mul(factor).min(BACKOFF_DELAY_MAX.max(base))
 }
 
-/// When the restart delay of a task is over that is held ready; it may have to wait longer for the
-/// task before it. `None` if it is not held.
+/// Returns when the restart delay of a task that is held at `Ready` ends, or `None` if it is not
+/// held. The task may have to wait longer for its predecessor.
 pub fn delayed_until(view: &State, task: &Task, now: Timestamp) -> Option<Timestamp> {
     let held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
     let service = view.services().get(task.service_id.filter(|_| held)?)?;
@@ -184,9 +179,8 @@ pub fn delayed_until(view: &State, task: &Task, now: Timestamp) -> Option<Timest
     Some(task.meta.created_at.plus(delay))
 }
 
-/// When a candidate may start, as things stand: after its delay, and after every other task of
-/// the slot has ended or has been waited for long enough. `None` while a task that may still write
-/// to its volumes has not ended.
+/// Returns when a candidate may start: after its delay, and after every other task in the slot has
+/// ended or timed out. Returns `None` while another task may still write to its volumes.
 pub(crate) fn start_at(
     service_view: &ServiceView<'_>,
     slot: &Slot<'_>,
@@ -199,7 +193,7 @@ pub(crate) fn start_at(
     let after_delay = candidate
         .created_at
         .plus(delay(service_view, candidate, slot));
-    // A standby was made long before its predecessor was told to stop.
+    // A standby is created long before its predecessor is asked to stop.
     let since = |old: &Task| match standby::may_follow(service_view, old, candidate.spec) {
         true => candidate.created_at.max(old.meta.updated_at),
         false => candidate.created_at,
@@ -210,10 +204,10 @@ pub(crate) fn start_at(
     waits.chain([after_delay]).max()
 }
 
-/// How long a replacement waits for a task to end. SwarmKit waits one minute; a task whose stop
-/// may lawfully take longer is given that, or two tasks would run in one slot.
+/// Returns how long a replacement waits for a task to end. SwarmKit waits one minute. A longer stop
+/// grace period extends the wait, or two tasks would run in one slot.
 pub(crate) fn wait_max(task: &Task, service: &Service) -> Duration {
-    // A stop that has begun keeps its time when the change that gave it is taken back.
+    // A stop in progress keeps its grace period if the change that set it is rolled back.
     let before = service.previous_spec.as_ref().unwrap_or(&service.spec);
     wait_under(task, &service.spec).max(wait_under(task, before))
 }

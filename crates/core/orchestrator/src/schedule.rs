@@ -1,9 +1,9 @@
 //! Scheduled jobs: when the next run of a job begins.
 //!
-//! A run is an iteration of the job. `last_execution` is the newest due time that was dealt with,
-//! by a run or by leaving it out; it is committed together with the decision, so that whoever
-//! leads next neither repeats a due time nor passes one over. Iteration 0 of a scheduled job is
-//! the time before its first run: it has no tasks, unless the job ran before it had a schedule.
+//! A run is one iteration of the job. `last_execution` is the latest due time that was run or
+//! skipped. It is committed with that decision, so a new leader neither repeats nor misses a due
+//! time. Iteration 0 is the time before the first run; it has tasks only if the job ran before it
+//! had a schedule.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,27 +22,27 @@ use crate::slot_index::SlotIndex;
 use crate::terms::{iteration, retention, runs_beside_others, runs_overlap, schedule};
 use crate::turn::Turn;
 
-/// A run that begins later than this after it was due was missed. A change of leader takes
-/// seconds, and must not count.
+/// A run that would start more than this after its due time counts as missed. A leader change takes
+/// seconds, and must not cause a miss.
 pub const ON_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Failed attempts in a slot after which a run gives way to the next one. A single failure does not
-/// cost a long run its progress.
+/// The failed attempts in a slot after which a run yields to the next one. A single failure must
+/// not cost a long run its progress.
 const FAILURES_MIN: usize = 2;
 
-/// How a run of a job stands.
+/// The state of a job run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunState {
-    /// It is at work.
+    /// The run is in progress.
     Active,
-    /// Nothing of it runs, and all that is left are further attempts of tasks that keep failing.
+    /// No task is running, and only retries of repeatedly failing tasks remain.
     Failing,
-    /// Nothing of it is left to do.
+    /// The run has finished.
     Over,
 }
 
 impl RunState {
-    /// Reads the run that is looked at. `untouched` is whether no slot needs anything now.
+    /// Returns the state of the selected run. `untouched` means that this plan changes no slot.
     pub(crate) fn of(service_view: &ServiceView<'_>, index: &SlotIndex, untouched: bool) -> Self {
         if untouched && is_over(service_view, index) {
             Self::Over
@@ -60,7 +60,7 @@ pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> 
     if service_view.run.is_none() || slot.tasks().any(works) {
         return false;
     }
-    // The next attempt takes one place of the history, and the last failure is always kept.
+    // The next attempt counts towards the history limit, and the last failure is always kept.
     let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
     let failures = slot.tasks().filter(|t| t.status.has_failed()).count();
     failures >= kept.clamp(1, FAILURES_MIN)
@@ -72,18 +72,18 @@ pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool 
     takes_corrections(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
 }
 
-/// When the next run of a service is due; `None` if it has no schedule or is never due again.
+/// Returns when the next run is due, or `None` if there is no schedule or no further due time.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let schedule = schedule(service)?;
     let calendar = Calendar::of(schedule).ok()?;
     calendar.next_after(now.max(dealt_with(service)))
 }
 
-/// The state of a job after its service is updated to `spec`, at `now`; `None` for other modes.
+/// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
 ///
-/// Every update of a job runs it again, but for jobs with a schedule, which run when they are due
-/// and when their `force_update` changes. A schedule that changes counts from now on: what it
-/// would have been due before was not missed.
+/// An update reruns a job unless it has a schedule. A scheduled job runs only when it is due or
+/// `force_update` changes. A changed schedule applies from `now`, so earlier due times are not
+/// treated as missed.
 pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
     if !spec.mode.is_job() {
         return None;
@@ -95,7 +95,7 @@ pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) ->
     };
     let old = &before.spec;
     let Some(schedule) = &spec.options.schedule else {
-        // Who cancels a schedule does not ask for a run.
+        // Cancelling a schedule does not start a run.
         let is_cancelled = old.options.schedule.is_some() && old.task == spec.task;
         return Some(if is_cancelled { had } else { again });
     };
@@ -129,19 +129,19 @@ pub(crate) fn is_before_first_run(service_view: &ServiceView<'_>) -> bool {
         && !tasks_of_run(service_view).any(|_| true)
 }
 
-/// Every record of the run that is looked at.
+/// Returns all records of the selected run.
 fn tasks_of_run<'a>(service_view: &ServiceView<'a>) -> impl Iterator<Item = &'a Arc<Task>> {
     let (tasks, run) = (service_view.view.tasks(), service_view.run);
     let tasks = tasks.of_service(service_view.service.id);
     tasks.filter(move |t| t.job_iteration == run)
 }
 
-/// Whether a record belongs to a run that goes on beside later ones and is not over.
+/// Whether a task belongs to an unfinished run that may overlap later ones.
 pub(crate) fn is_of_open_run(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete && runs_beside_others(task)
 }
 
-/// Runs before the present one that are not over, with the mode that each last had.
+/// Returns the unfinished earlier runs, each with its latest mode.
 pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, ServiceMode)> {
     if !runs_overlap(service_view.service) {
         return Vec::new();
@@ -165,7 +165,7 @@ pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, Ser
     runs.into_iter().map(mode).collect()
 }
 
-/// Whether a run of a job is over: nothing of it is left to do.
+/// Whether a job run has finished.
 pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> bool {
     let begun = match service_view.mode {
         ServiceMode::ReplicatedJob {
@@ -180,13 +180,13 @@ pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
     begun && slot_index.busy() == 0
 }
 
-/// Begins the run that is due, or leaves it out. A run that keeps failing is in nobody's way.
+/// Starts or skips the run that is due. A run that keeps failing does not block it.
 pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     let service = service_view.service;
     let Some(schedule) = schedule(service) else {
         return Turn::default();
     };
-    // One that cannot be read is refused by validation.
+    // Validation rejects invalid schedules.
     let Ok(calendar) = Calendar::of(schedule) else {
         return Turn::default();
     };
@@ -205,7 +205,7 @@ pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     let over = run != RunState::Active;
     let beside = schedule.concurrency == Concurrency::Allow;
     if beside && !over && !tasks_of_run(service_view).all(|t| runs_beside_others(t)) {
-        // Nobody would go on with a run that began under another policy: it comes to its end first.
+        // A run that started under a different policy cannot overlap, so it must finish first.
         return Turn::wait(calendar.next_after(service_view.now));
     }
     let missed = service_view.now.since(due) > ON_TIME_MAX && schedule.missed == MissedRuns::Skip;
@@ -217,13 +217,13 @@ pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     Turn::status(next)
 }
 
-/// The newest moment whose due times were dealt with.
+/// Returns the time up to which all due times were run or skipped.
 fn dealt_with(service: &Service) -> Timestamp {
     let last = service.job_status.unwrap_or_default().last_execution;
     last.max(service.meta.created_at)
 }
 
-/// Marks what is left of a run that is over, so that it is never taken for one that goes on.
+/// Shuts down the remaining tasks of a finished run, so that it no longer counts as open.
 pub(crate) fn close(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
     let open = tasks_of_run(service_view).filter(|t| is_of_open_run(t));
     open.map(|task| {

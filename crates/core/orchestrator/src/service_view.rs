@@ -1,4 +1,4 @@
-//! What all decisions about one service are made from.
+//! The context for all decisions about one service.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -15,27 +15,24 @@ use crate::spec_diff::Difference;
 use crate::terms::iteration;
 use crate::update_number::UpdateNumber;
 
-/// One service in one view at one moment.
+/// One service, in one version of the cluster state, at one time.
 #[derive(Debug)]
 pub(crate) struct ServiceView<'a> {
-    /// All tables.
     pub(crate) view: &'a State,
-    /// The service.
     pub(crate) service: &'a Arc<Service>,
-    /// The moment.
     pub(crate) now: Timestamp,
-    /// The run of a job that is looked at: the present one but where an earlier one goes on.
+    /// The selected job run: the current one, or an earlier one that overlaps it.
     pub(crate) run: Option<u64>,
-    /// The mode of that run, else of the service.
+    /// The mode of that run, or of the service.
     pub(crate) mode: ServiceMode,
     differences: BTreeMap<u64, Difference>,
     /// Whether any node could take a new task of the service.
     has_node: OnceCell<bool>,
-    /// The node that was looked up last. The rules ask for the node of one task many times.
+    /// Caches the last node lookup, because the rules ask for the same task's node many times.
     last_node: Cell<Option<&'a Node>>,
 }
 
-/// How a task that is meant to run stands.
+/// The condition of a task that is meant to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TaskCondition {
     /// It ended.
@@ -44,14 +41,13 @@ pub(crate) enum TaskCondition {
     Lost,
     /// Its node is being drained.
     Leaving,
-    /// It may run, but is not what the service asks for any more.
+    /// It can run, but no longer matches the service's spec.
     Outdated,
-    /// It is as it should be.
+    /// It is up to date.
     Current,
 }
 
 impl<'a> ServiceView<'a> {
-    /// The view of one service.
     pub(crate) fn new(view: &'a State, service: &'a Arc<Service>, now: Timestamp) -> Self {
         Self {
             view,
@@ -65,7 +61,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// The same view for an earlier run of the job, which began with this mode.
+    /// Returns the view for an earlier job run that has the given mode.
     pub(crate) fn of_run(&self, run: u64, mode: ServiceMode) -> Self {
         Self {
             run: Some(run),
@@ -77,7 +73,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Whether what is looked at is not an earlier run of a job.
+    /// Whether the selected run is the current one. Always true for other services than jobs.
     pub(crate) fn is_present(&self) -> bool {
         self.run == iteration(self.service)
     }
@@ -95,7 +91,7 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Whether a task is not what the service asks for.
+    /// Whether a task no longer matches the service's spec.
     pub(crate) fn is_outdated(&self, task: &Task) -> bool {
         self.is_outdated_on(task, self.node_of(task))
     }
@@ -105,8 +101,8 @@ impl<'a> ServiceView<'a> {
         difference.outdates(task, self.is_misplaced(difference, node))
     }
 
-    /// Whether a task with this difference is where it may not be any more. A paused node keeps
-    /// what it has when it changes; only an update takes it away.
+    /// Whether the placement no longer allows the task's node. A change to a paused node does not
+    /// misplace its tasks; only a service update does.
     fn is_misplaced(&self, difference: Difference, node: Option<&Node>) -> bool {
         let spec = &self.service.spec;
         let before = self.service.previous_spec.as_ref();
@@ -130,9 +126,9 @@ impl<'a> ServiceView<'a> {
         known.copied().unwrap_or_else(found)
     }
 
-    /// Whether a task is to be followed by its like, since only an update, in its turn, takes a
-    /// slot to what is asked for now. Where nothing but the placement differs, that is so as long
-    /// as there is an update: afterwards a task that is misplaced was overtaken by its node.
+    /// Whether the task's replacement uses the task's own spec, because only the update may move a
+    /// slot to the new one. If only the placement differs, this holds until the update ends. After
+    /// that, a misplaced task is the result of a node change.
     pub(crate) fn is_followed_by_its_like(&self, task: &Task) -> bool {
         match self.difference(task) {
             Difference::Hard => true,
@@ -140,8 +136,8 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Whether an update has to come to a slot of which this is the latest task; `for_good` is
-    /// whether nothing follows that but an update.
+    /// Whether an update must visit the slot whose latest task this is. `is_final` means that the
+    /// restart policy will not replace the task.
     pub(crate) fn is_due(&self, task: &Task, for_good: bool) -> bool {
         if !task.status.state.is_terminal() {
             self.is_outdated(task)
@@ -152,22 +148,21 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Whether a task failed for good before its update was resumed.
+    /// Whether a task failed before its update was resumed.
     fn is_tried_again(&self, task: &Task) -> bool {
         task.status.has_failed() && self.is_earlier(task) && is_resumed(self.service)
     }
 
-    /// Whether a task is from before the newest update began.
+    /// Whether a task was created before the latest update started.
     pub(crate) fn is_earlier(&self, task: &Task) -> bool {
         !self.update().has_made(task)
     }
 
-    /// Whether a task ended before the newest update began: it says nothing of that.
+    /// Whether a task was stopped before the latest update started, and so does not count for it.
     pub(crate) fn was_tried(&self, task: &Task) -> bool {
         task.desired_state >= TaskState::Shutdown && !self.update().has_changed(task)
     }
 
-    /// The node of a task.
     pub(crate) fn node_of(&self, task: &Task) -> Option<&'a Node> {
         let id = task.node_id?;
         if self.last_node.get().is_none_or(|node| node.id != id) {
@@ -177,7 +172,7 @@ impl<'a> ServiceView<'a> {
         self.last_node.get()
     }
 
-    /// Whether the node that the task has is down or gone.
+    /// Whether the task's node is down or removed.
     pub(crate) fn is_lost(&self, task: &Task) -> bool {
         task.node_id.is_some() && gone(self.node_of(task))
     }
@@ -198,12 +193,11 @@ impl<'a> ServiceView<'a> {
         volumes::pinned_volume(self.view, task).is_some()
     }
 
-    /// Whether the node that the task has is being drained.
+    /// Whether the task's node is being drained.
     pub(crate) fn is_leaving(&self, task: &Task) -> bool {
         self.node_of(task).is_some_and(drains)
     }
 
-    /// How a task that is meant to run stands.
     pub(crate) fn standing(&self, task: &Task) -> TaskCondition {
         if task.status.state.is_terminal() {
             return match task.status.state {
@@ -223,12 +217,12 @@ impl<'a> ServiceView<'a> {
         }
     }
 
-    /// Whether the task may be running on a node that is there to stop it.
+    /// Whether the task may be running on a node that is up, and so can stop it.
     pub(crate) fn occupies(&self, task: &Task) -> bool {
         task.is_active() && !self.is_lost(task)
     }
 
-    /// What tasks of the service are meant to reach.
+    /// Returns the desired state of the service's active tasks.
     pub(crate) fn goal(&self) -> TaskState {
         if self.service.spec.mode.is_job() {
             TaskState::Complete
@@ -252,19 +246,17 @@ impl<'a> ServiceView<'a> {
         UpdateNumber::next(self.view, self.now)
     }
 
-    /// Where an update stands.
     pub(crate) fn update_state(&self) -> UpdateState {
         let status = self.service.update_status.as_ref();
         status.map_or(UpdateState::Unknown, |s| s.state)
     }
 
-    /// Whether an update stands still until somebody asks for another.
     pub(crate) fn is_paused(&self) -> bool {
         let state = self.update_state();
         matches!(state, UpdateState::Paused | UpdateState::RollbackPaused)
     }
 
-    /// The policy by which tasks are replaced now.
+    /// Returns the rollback policy during a rollback, and otherwise the update policy.
     pub(crate) fn update_config(&self) -> UpdateConfig {
         let spec = &self.service.spec;
         let back = matches!(

@@ -1,8 +1,8 @@
-//! The slot reconciler: what one slot needs now, whatever the mode of its service.
+//! The slot reconciler, shared by all service modes.
 //!
-//! A slot is settled when it has one current task, or one outdated task that waits for its turn
-//! in an update, or its last task ended and may not be replaced. Scaling and updates are decided
-//! for the service as a whole, elsewhere.
+//! A slot is settled when it has one current task, one outdated task that waits for the update, or
+//! a last task that ended and may not be restarted. Scaling and updates are decided for the whole
+//! service, in `mode` and `update`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,20 +20,19 @@ use crate::slot_step::SlotStep;
 use crate::standby;
 use crate::terms::{PLACED_DEADLINE, monitored, schedule};
 
-/// How long a task that was made to move another one may wait for a node: it was made because
-/// one had room.
+/// How long the new task of a move may wait for a node. It was created because one had capacity.
 const MOVE_UNPLACED_MAX: Duration = Duration::from_secs(60);
 
-/// How long an old task runs beside its successor at most. Monitor periods of an hour are meant for
-/// updates, and must not hold up a drain.
+/// The longest that an old task runs alongside its successor. A monitor period of an hour is meant
+/// for updates, and must not delay a drain.
 const OVERLAP_MAX: Duration = Duration::from_secs(30);
 
-/// What a slot needs.
+/// The result of reconciling a slot.
 #[derive(Debug)]
 pub(crate) struct Settled {
     /// What to change; empty when there is nothing to do now.
     pub(crate) step: Step,
-    /// When to look again although nothing changed.
+    /// When to reconcile the slot again if nothing changes.
     pub(crate) wake_at: Option<Timestamp>,
 }
 
@@ -44,7 +43,7 @@ impl Settled {
     }
 }
 
-/// The tasks of a slot that are meant to run, by how they stand; each list oldest first.
+/// The tasks of a slot that are meant to run, by condition. Each list is oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Reading<'a> {
     pub(crate) gone: Vec<&'a Arc<Task>>,
@@ -54,7 +53,6 @@ pub(crate) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// Sorts the tasks of a slot.
     pub(crate) fn of(service_view: &ServiceView<'_>, slot: &Slot<'a>) -> Self {
         let mut reading = Self::default();
         for task in slot.tasks().filter(|t| service_view.is_wanted(t)) {
@@ -69,7 +67,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Decides what a slot needs.
+/// Plans the changes that a slot needs.
 pub(crate) fn settle<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
@@ -182,9 +180,9 @@ impl Settler<'_, '_> {
         standby::is_misdirected(standby) && predecessor.is_some_and(|t| t.id == old.id)
     }
 
-    /// The task that is to take over from one like it that runs: a move of a start-first service.
-    /// It goes on beside the other until it has proved itself; one that does not run in time is
-    /// given up.
+    /// Handles a start-first move, in which a slot has two current tasks, and returns the new one.
+    /// Both run until the new one has passed monitoring. It is abandoned if it does not start in
+    /// time.
     fn moved<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
         let [old, new] = tasks else {
             return None;
@@ -204,7 +202,7 @@ impl Settler<'_, '_> {
         Some(new)
     }
 
-    /// The task to keep of several that are alike: one that runs, else the oldest.
+    /// Keeps one of several equivalent tasks, a running one or else the oldest, and stops the rest.
     fn single<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
         let running = |t: &&&Arc<Task>| t.status.state == TaskState::Running;
         let keeper = *tasks.iter().find(running).or(tasks.first())?;
@@ -214,8 +212,9 @@ impl Settler<'_, '_> {
         Some(keeper)
     }
 
-    /// Old tasks stop at once. If the service starts first they stop when the new one runs, and
-    /// those that run when it has proved itself. For a standby they stop when it is prepared.
+    /// Stops the old tasks. With stop-first, that is immediate, or once a standby is prepared. With
+    /// start-first, it waits until the new task runs; running old tasks also wait for its
+    /// monitoring.
     fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
         if self.service_view.view.predecessor(new).is_some() {
             let is_awaited = standby::is_awaited(new, self.slot);
@@ -262,7 +261,7 @@ impl Settler<'_, '_> {
         }
     }
 
-    /// The tasks of a node that is being drained.
+    /// Replaces the tasks of a node that is being drained.
     fn move_away(&mut self, leaving: &[&Arc<Task>], gone: &[&Arc<Task>]) {
         let Some(task) = self.single(leaving) else {
             return;
@@ -280,10 +279,10 @@ impl Settler<'_, '_> {
         }
         let present = || self.service_view.is_paused().then_some(self.present());
         let Some(version) = version.or_else(present) else {
-            // It goes on until the update, which is under way, comes to its slot.
+            // The task keeps running until the update reaches its slot.
             return self.stop_all(gone);
         };
-        // What a paused update tried beside it says nothing of its like.
+        // Attempts of a paused update have a different spec, and do not count here.
         let alike = |t: &Task| t.spec_version == Some(version);
         let tried = |t: &&Arc<Task>| {
             let later = t.id != task.id && t.meta.created_at >= task.meta.created_at;
@@ -301,7 +300,7 @@ impl Settler<'_, '_> {
         }
     }
 
-    /// When the next task may start beside one that goes on, after this one ended.
+    /// Returns when the next attempt may start alongside a running task, after `last` has ended.
     fn retry_at(&self, last: &Task, version: u64) -> Timestamp {
         let service = self.service_view.service;
         let revision = self.service_view.view.revision(service.id, version);
@@ -314,7 +313,7 @@ impl Settler<'_, '_> {
         reached_at(last).plus(delay(self.service_view, &next, self.slot))
     }
 
-    /// Nothing of the slot runs: the last task is replaced if its policy says so.
+    /// Replaces the last task of a slot in which nothing runs, if its restart policy allows.
     fn replace(&mut self, gone: &[&Arc<Task>]) {
         let Some((last, earlier)) = gone.split_last() else {
             return;
@@ -334,8 +333,8 @@ impl Settler<'_, '_> {
         self.follow(last, version_after(self.service_view, last));
     }
 
-    /// Stops a task for good and makes the next one. Without a version to make it from, the slot is
-    /// given up, to be filled with the present spec like any empty one.
+    /// Stops a task and creates its successor. Without a version, the slot is left empty, and is
+    /// later filled from the current spec.
     fn follow(&mut self, task: &Task, version: Option<u64>) {
         self.step.stop(task);
         if let Some(version) = version {
@@ -343,10 +342,9 @@ impl Settler<'_, '_> {
         }
     }
 
-    /// A replacement that was to start beside an outdated task ended, or a standby did: it is tried
-    /// again after the restart delay, while the outdated task goes on. The slot has yet to have its
-    /// turn where the order is another by now, or what ended is the older of the two, which a
-    /// rollback made the current one.
+    /// Retries a start-first replacement or standby that ended, after the restart delay, while the
+    /// outdated task keeps running. The slot waits for the update instead if the update order has
+    /// changed, or if the ended task is the older one, which a rollback made current.
     fn retry_beside(&mut self, outdated: &Task, gone: &[&Arc<Task>]) {
         let Some((last, earlier)) = gone.split_last() else {
             return;
@@ -384,13 +382,13 @@ impl Settler<'_, '_> {
     }
 }
 
-/// When a task has run for long enough to take over from one that runs; `None` unless it runs.
+/// Returns when a running task has run long enough to replace its predecessor.
 fn proved_at(service_view: &ServiceView<'_>, task: &Task) -> Option<Timestamp> {
     let overlap = monitored(&service_view.update_config()).min(OVERLAP_MAX);
     (task.status.state == TaskState::Running).then(|| reached_at(task).plus(overlap))
 }
 
-/// Until when a task that is to take over from one that goes on may take to run.
+/// Returns the time by which the new task of a move must be running.
 fn moves_until(new: &Task) -> Timestamp {
     let patience = if new.status.state >= TaskState::Assigned {
         PLACED_DEADLINE
@@ -400,8 +398,8 @@ fn moves_until(new: &Task) -> Timestamp {
     new.meta.created_at.plus(patience)
 }
 
-/// Whether an outdated task that runs is on its way to another node, by its like that is to run
-/// there first. An update that came to the slot now would stop the like, which would be made again.
+/// Whether an outdated task is moving to another node with start-first. An update must wait,
+/// because it would stop the new task, which would then be recreated.
 pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let runs = |t: &Task| t.status.state == TaskState::Running;
     let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
@@ -413,7 +411,7 @@ pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool
     })
 }
 
-/// Whether the slot of a job has its completion.
+/// Whether a job's slot has completed.
 pub(crate) fn is_completed(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let done = |t: &Arc<Task>| t.status.has_finished();
     service_view.service.spec.mode.is_job() && slot.tasks().any(done)

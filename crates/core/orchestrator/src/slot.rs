@@ -1,5 +1,4 @@
-//! A slot: the place in a service that one task at a time fills, with the records of all tasks
-//! that filled it.
+//! A slot: a position in a service that one task fills at a time, with its task history.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,19 +14,17 @@ use crate::terms::{runs_beside_others, runs_overlap, schedule};
 /// All records of one slot.
 #[derive(Debug, Clone)]
 pub(crate) struct Slot<'a> {
-    /// Which slot.
     pub(crate) key: SlotKey,
-    /// Every record, oldest first; where runs of a job go on beside one another, not those of
-    /// other runs that do.
+    /// All records, oldest first, except those of other job runs that may overlap this one.
     pub(crate) records: Vec<&'a Arc<Task>>,
-    /// The run that counts, for jobs.
+    /// The selected run of a job.
     run: Option<u64>,
 }
 
 impl<'a> Slot<'a> {
     fn new(service_view: &ServiceView<'a>, key: SlotKey, mut records: Vec<&'a Arc<Task>>) -> Self {
         if runs_overlap(service_view.service) {
-            // What an earlier policy left of a run that is not to go on beside this one is past.
+            // Keep the tasks from an earlier policy that forbade overlap. They count as past.
             let left = |t: &Task| service_view.is_present() && !runs_beside_others(t);
             records.retain(|t| t.job_iteration == service_view.run || left(t));
         }
@@ -45,7 +42,6 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// One slot of a service.
     pub(crate) fn read(service_view: &ServiceView<'a>, key: SlotKey) -> Self {
         Self::new(
             service_view,
@@ -54,8 +50,7 @@ impl<'a> Slot<'a> {
         )
     }
 
-    /// All slots of a service that have records; of global services also the empty slots of all
-    /// nodes.
+    /// Reads all slots that have records. For a global service, includes every node's slot.
     pub(crate) fn read_all(service_view: &ServiceView<'a>) -> Vec<Self> {
         let tasks = service_view
             .view
@@ -64,7 +59,7 @@ impl<'a> Slot<'a> {
         Self::sort_all(service_view, tasks.map(|t| (t.slot, t)).collect())
     }
 
-    /// The same from all tasks of the service, in any order, with the numbers of their slots.
+    /// Like [`Self::read_all`], from the service's tasks and slot numbers in any order.
     pub(crate) fn sort_all(
         service_view: &ServiceView<'a>,
         mut tasks: Vec<(u64, &'a Arc<Task>)>,
@@ -90,8 +85,8 @@ impl<'a> Slot<'a> {
             .collect()
     }
 
-    /// The records that say how the slot stands, oldest first: not those on their way out, and
-    /// of jobs only those of the present iteration.
+    /// Returns the records, oldest first, except those marked for removal or from an earlier job
+    /// run.
     pub(crate) fn tasks(&self) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> + '_ {
         self.records
             .iter()
@@ -104,8 +99,8 @@ impl<'a> Slot<'a> {
         self.tasks().next_back()
     }
 
-    /// The task that was displaced or evicted from the slot and is to come back. It need not be the
-    /// newest: an update may have tried another beside it before, which says nothing of its like.
+    /// Returns the preempted or evicted task that must be recreated. It need not be the newest,
+    /// because an update may have tried a different spec alongside it.
     pub(crate) fn displaced(&self, service_view: &ServiceView<'_>) -> Option<&'a Arc<Task>> {
         let newest = self.newest()?;
         let last = self
@@ -127,7 +122,7 @@ impl<'a> Slot<'a> {
     }
 }
 
-/// Every record of a slot, in no particular order.
+/// Returns all records of a slot, in no particular order.
 pub fn records(view: &State, service: ServiceId, key: SlotKey) -> Vec<&Arc<Task>> {
     match key {
         SlotKey::Number(number) => view.tasks().of_slot(service, number).collect(),
@@ -135,13 +130,12 @@ pub fn records(view: &State, service: ServiceId, key: SlotKey) -> Vec<&Arc<Task>
     }
 }
 
-/// Orders the records of a slot by creation; of two made at one moment, the one that was told to
-/// stop was there first.
+/// The key that sorts records by creation time. In a tie, the stopped task is the older one.
 pub(crate) fn age(task: &Task) -> (Timestamp, Reverse<TaskState>, TaskId) {
     (task.meta.created_at, Reverse(task.desired_state), task.id)
 }
 
-/// When the present state was reached, by a manager's clock if one noted it.
+/// Returns when the task reached its state, by a manager's clock if available.
 pub(crate) fn reached_at(task: &Task) -> Timestamp {
     if task.status.applied_at.is_set() {
         task.status.applied_at
@@ -150,7 +144,7 @@ pub(crate) fn reached_at(task: &Task) -> Timestamp {
     }
 }
 
-/// Whether the task was told that no node fits.
+/// Whether the allocator or scheduler has reported that the task cannot be placed.
 pub(crate) fn fits_nowhere(task: &Task) -> bool {
     matches!(
         task.status.reason(),
@@ -158,14 +152,14 @@ pub(crate) fn fits_nowhere(task: &Task) -> bool {
     )
 }
 
-/// Whether the task ended without being told to.
+/// Whether the task ended without being asked to stop.
 pub(crate) fn ended_by_itself(task: &Task) -> bool {
     let reason = task.status.reason();
     reason.is_some_and(|reason| reason == TaskReason::Finished || reason.is_failure())
 }
 
-/// The version to make a replacement from: the task's own where it is followed by its like, else
-/// the present one. `None` if its like could never start, because what it needs was removed.
+/// Returns the spec version for a task's replacement: its own or the current one. Returns `None` if
+/// its own applies but cannot start, because a dependency was removed.
 pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
     let like = service_view.is_followed_by_its_like(task)
         && !(task.status.has_failed() && takes_corrections(service_view));
@@ -177,8 +171,8 @@ pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Opti
     }
 }
 
-/// Whether further attempts of the run are made from the present spec. An update of a scheduled job
-/// begins no run, so a run that fails would otherwise never see its correction.
+/// Whether the run's retries use the current spec. Updating a scheduled job does not start a run,
+/// so a failing run would otherwise never receive the fix.
 pub(crate) fn takes_corrections(service_view: &ServiceView<'_>) -> bool {
     service_view.is_present() && schedule(service_view.service).is_some()
 }

@@ -1,73 +1,70 @@
-//! What is known of every slot of one service, summed up so that a change of one slot costs the
-//! same however many slots there are. A cache: rebuilt from the state whenever the service
-//! changes or the leader does.
+//! Summaries and totals for the slots of one service, so that a change to one slot does not require
+//! reading the others. This cache is rebuilt when the service or the leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use types::{SlotKey, TaskId, Timestamp};
 
-/// How one slot stands.
+/// The state of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SlotSummary {
-    /// The slot is taken: by a task that is meant to run, or by one that ended for good.
+    /// The slot is occupied by a task that is meant to run, or that ended and will not restart.
     pub(crate) held: bool,
     /// A job's slot has a task that is not done yet.
     pub(crate) busy: bool,
     /// A busy slot of a job is between two attempts, after repeated failures.
     pub(crate) failing: bool,
-    /// The slot waits for its turn in an update; whether something runs in it.
+    /// Set if the slot is waiting for the update.
     pub(crate) outdated: Option<Outdated>,
-    /// The slot will wait for its turn in an update: something else comes first, such as a task
-    /// like the outdated one that ended.
+    /// The slot needs the update, but something else comes first, such as restarting its old task.
     pub(crate) owed: bool,
     /// What the latest update did to the slot.
     pub(crate) touch: Option<Touch>,
 }
 
-/// A slot that waits for its turn. What does not run is updated first: it costs nothing. What waits
-/// for a node comes last: what follows it may wait as long, and must not hold up the others.
+/// The priority of a slot in an update. Idle slots come first, because replacing them costs no
+/// availability. Unschedulable slots come last, because their replacements may block the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outdated {
     /// Nothing runs in it.
     Idle,
     /// An outdated task runs in it.
     Running,
-    /// Its task fits nowhere.
+    /// Its task is unschedulable.
     Unplaced,
 }
 
 /// What an update did to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Touch {
-    /// The first task that the update made and that was not stopped before it ran.
+    /// The update's first task that was not stopped before it ran.
     pub(crate) task: TaskId,
-    /// It belongs to the update under way, and not to an earlier one.
+    /// Whether it belongs to the current update.
     pub(crate) present: bool,
-    /// When that task was seen to run. The one fact that its record loses when it ends; a new
-    /// leader that has not seen it takes the end for an early one.
+    /// When that task started running. Its record loses this when it ends, so a new leader treats
+    /// the exit as an early one.
     pub(crate) ran_at: Option<Timestamp>,
-    /// Where it stands.
     pub(crate) progress: Progress,
-    /// It ended by itself while it was watched, and not because its work was done.
+    /// Whether the task exited during the monitor period without having completed its work.
     pub(crate) failed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// No task of the slot has run yet; none may take longer than this.
+    /// No new task has run yet.
     Waiting { deadline: Timestamp },
-    /// A task has run (or ended) since then.
+    /// A new task has started or ended.
     Done { at: Timestamp },
 }
 
 impl SlotSummary {
-    /// Whether the update under way did something to the slot, or is still to come to it.
+    /// Whether the current update has visited the slot or still has to.
     fn is_in_update(&self) -> bool {
         self.owed || self.outdated.is_some() || self.touch.is_some_and(|t| t.present)
     }
 
-    /// The slot needs something else first; its turn in an update comes when that is done.
+    /// Postpones the slot's update until its other changes are done.
     pub(crate) fn defer(&mut self) {
         self.owed |= self.outdated.take().is_some();
     }
@@ -83,7 +80,7 @@ pub(crate) struct SlotIndex {
     /// Slots that have records and are not held.
     vacant: BTreeSet<SlotKey>,
     owed: u64,
-    /// Those of them that are taken.
+    /// The deferred slots that are occupied.
     postponed: u64,
     outdated: BTreeSet<(Outdated, SlotKey)>,
     waiting: BTreeSet<(Timestamp, SlotKey)>,
@@ -91,17 +88,16 @@ pub(crate) struct SlotIndex {
     /// Slots that belong to the update under way.
     in_update: u64,
     failed: BTreeMap<SlotKey, TaskId>,
-    /// Earlier runs of the job go on beside the present one.
+    /// Whether earlier runs of the job overlap the current one.
     pub(crate) has_earlier_runs: bool,
 }
 
 impl SlotIndex {
-    /// What is known of a slot.
     pub(crate) fn get(&self, key: SlotKey) -> Option<&SlotSummary> {
         self.slots.get(&key)
     }
 
-    /// Notes how a slot stands; `None` when it has no records.
+    /// Replaces the summary of a slot. `None` means that it has no records.
     pub(crate) fn put(&mut self, key: SlotKey, facts: Option<SlotSummary>) {
         if let Some(old) = self.slots.remove(&key) {
             self.held -= u64::from(old.held);
@@ -171,38 +167,37 @@ impl SlotIndex {
         self.failed.remove(&key);
     }
 
-    /// Slots that are taken.
+    /// Counts the occupied slots.
     pub(crate) fn held(&self) -> u64 {
         self.held
     }
 
-    /// Slots that are taken, and that no update has to come to.
+    /// Counts the occupied slots that need no update.
     pub(crate) fn up_to_date(&self) -> u64 {
         self.held - self.outdated.len() as u64 - self.postponed
     }
 
-    /// Whether a slot is taken.
+    /// Whether a slot is occupied.
     pub(crate) fn holds(&self, key: SlotKey) -> bool {
         self.slots.get(&key).is_some_and(|f| f.held)
     }
 
-    /// Slots of a job that have a task which is not done.
+    /// Counts the job slots that have an unfinished task.
     pub(crate) fn busy(&self) -> u64 {
         self.busy
     }
 
-    /// Those of them that only wait to fail again.
+    /// Counts the busy slots that are waiting to retry after repeated failures.
     pub(crate) fn failing(&self) -> u64 {
         self.failing
     }
 
-    /// Slots that have records and are not taken.
+    /// Returns the unoccupied slots that have records.
     pub(crate) fn vacant(&self) -> impl Iterator<Item = SlotKey> + '_ {
         self.vacant.iter().copied()
     }
 
-    /// Numbered slots that are not taken: first those that had a task, then new ones, each lowest
-    /// first.
+    /// Returns the unoccupied numbered slots in ascending order, those with records first.
     pub(crate) fn free_numbers(&self, range: Range<u64>) -> impl Iterator<Item = SlotKey> + '_ {
         let numbers = SlotKey::Number(range.start)..SlotKey::Number(range.end);
         let vacant = self.vacant.range(numbers.clone()).copied();
@@ -215,8 +210,8 @@ impl SlotIndex {
         vacant.chain(new)
     }
 
-    /// The number after the last slot if the slots are one row without a gap that has `start`,
-    /// as they mostly are; else `start`.
+    /// Returns the number after the last slot if the slots are contiguous and include `start`,
+    /// which is the usual case. Otherwise returns `start`.
     fn end_of_row(&self, start: u64) -> u64 {
         let mut keys = self.slots.keys();
         match (keys.next(), keys.next_back()) {
@@ -234,47 +229,47 @@ impl SlotIndex {
         !self.outdated.is_empty()
     }
 
-    /// Slots that wait for their turn in an update, in that turn.
+    /// Returns the schedulable outdated slots, in update order.
     pub(crate) fn in_turn(&self) -> impl Iterator<Item = SlotKey> + '_ {
         let outdated = self.outdated.iter();
         let placed = outdated.take_while(|(how, _)| *how != Outdated::Unplaced);
         placed.map(|(_, key)| *key)
     }
 
-    /// Slots to update whose tasks fit nowhere: they need no turn, since nothing is taken there.
+    /// Returns the unschedulable outdated slots. They run nothing, so parallelism does not limit
+    /// them.
     pub(crate) fn unplaced(&self) -> impl Iterator<Item = SlotKey> + '_ {
         let first = (Outdated::Unplaced, SlotKey::Number(0));
         let unplaced = self.outdated.range(first..);
         unplaced.map(|(_, key)| *key)
     }
 
-    /// Whether there is something to update. What has yet to be filled is not: it gets what its
-    /// service asks for.
+    /// Whether any slot needs an update. Empty slots do not, because they get the current spec.
     pub(crate) fn asks_for_update(&self) -> bool {
         self.is_outdated() || self.postponed > 0
     }
 
-    /// Whether slots will wait for their turn that do not yet: the update is not over.
+    /// Whether any slot's update is deferred, so that the update cannot finish yet.
     pub(crate) fn owes(&self) -> bool {
         self.owed > 0
     }
 
-    /// The slot of the update that has waited longest for a task to run, and until when it may.
+    /// Returns the earliest progress deadline, and its slot.
     pub(crate) fn waiting(&self) -> Option<(Timestamp, SlotKey)> {
         self.waiting.first().copied()
     }
 
-    /// All slots of the update that wait for a task to run, and until when each may, soonest first.
+    /// Returns the slots whose new task has not run yet, by progress deadline.
     pub(crate) fn all_waiting(&self) -> impl Iterator<Item = (Timestamp, SlotKey)> + '_ {
         self.waiting.iter().copied()
     }
 
-    /// How many slots of the update wait for a task to run.
+    /// Counts the slots whose new task has not run yet.
     pub(crate) fn waiting_count(&self) -> usize {
         self.waiting.len()
     }
 
-    /// When slots of the update were done, latest first.
+    /// Returns the times at which slots finished updating, latest first.
     pub(crate) fn done(&self) -> impl Iterator<Item = Timestamp> + '_ {
         self.done.iter().rev().map(|(at, _)| *at)
     }

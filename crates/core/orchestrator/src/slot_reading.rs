@@ -1,4 +1,4 @@
-//! Reads the tasks of a slot into its summary for the [index](crate::slot_index).
+//! Computes the summary of a slot for the [index](crate::slot_index).
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use crate::terms::{monitored, was_stopped};
 use crate::update;
 
 impl SlotSummary {
-    /// Reads a slot that is kept and needs nothing, as nearly all slots do: its one record is a
-    /// task as it should be, on its way or there. `None` says that [`Self::of`] must look closer.
+    /// The fast path for the common slot whose only record is a current task. Returns `None` if
+    /// [`Self::of`] is needed.
     pub(crate) fn of_quiet(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Option<Self> {
         let [task] = slot.records[..] else {
             return None;
@@ -33,7 +33,7 @@ impl SlotSummary {
         })
     }
 
-    /// Reads a slot. `before` is what was known of it.
+    /// Summarizes a slot. `before` is its previous summary.
     pub(crate) fn of(
         service_view: &ServiceView<'_>,
         slot: &Slot<'_>,
@@ -42,9 +42,8 @@ impl SlotSummary {
     ) -> Self {
         let touch_before = before.and_then(|f| f.touch);
         let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
-        // What a slot has that is not wanted any more, or too many where it is completed, is busy
-        // until it was told to stop: the step that tells it may be dropped, and one that fills
-        // another slot not.
+        // An unwanted or completed slot stays busy until its tasks are asked to stop. That step may
+        // be dropped while a step that fills another slot succeeds.
         let stops = || slot.tasks().any(|t| t.is_runnable());
         let Some(newest) = slot.newest().filter(|_| want == Want::Keep) else {
             return Self {
@@ -58,8 +57,8 @@ impl SlotSummary {
         let over = || !may_restart(slot.displaced(service_view).unwrap_or(newest), slot);
         let held = live || completed || over();
         let current = wanted().any(|t| service_view.standing(t) == TaskCondition::Current);
-        // Beside an older task that goes on, a new one that was stopped, or tried by an earlier
-        // update, has changed nothing.
+        // While an older task keeps running, ignore newer ones that were stopped or that belong to
+        // an earlier update.
         let undone = |t: &Arc<Task>| {
             live && !service_view.is_wanted(t) && (service_view.is_earlier(t) || was_stopped(t))
         };
@@ -67,7 +66,7 @@ impl SlotSummary {
         let old = !current && service_view.is_due(latest, held && !live);
         let waits = held && old;
         let takes_part = old && takes_updates(service_view, slot.key);
-        // A policy, or a node that is paused, may forbid another task.
+        // The restart policy or a paused node may forbid another task.
         let is_over = !live && (held || !takes_updates(service_view, slot.key));
         let has_turn = held && !(takes_part && is_moving(service_view, slot));
         Self {
@@ -87,7 +86,7 @@ impl SlotSummary {
 impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
         let wanted: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
-        // Such a slot is given up and filled anew, which its policy may forbid.
+        // Such a slot is emptied and refilled, which its restart policy may forbid.
         if !wanted.is_empty() && wanted.iter().all(|t| fits_nowhere(t)) && may_restart(newest, slot)
         {
             Self::Unplaced
@@ -99,8 +98,8 @@ impl Outdated {
     }
 }
 
-/// Whether the only new task of a slot waits for a node and nothing went for it: all that was there
-/// had been told to stop by earlier transactions, and no two of them have the same moment.
+/// Whether a slot's only new task is unassigned and replaced nothing: all older tasks were stopped
+/// in earlier transactions. Transaction times are unique, so comparing them is exact.
 fn fills_a_gap(old: &[&Arc<Task>], made: &[&Arc<Task>]) -> bool {
     let [new] = made else { return false };
     let gone = |t: &&Arc<Task>| {
@@ -132,7 +131,7 @@ impl Touch {
         let ran_at = before
             .and_then(|b| b.ran_at)
             .or_else(|| runs.then(|| reached_at(first)));
-        // One that was resumed is judged by what it made before as well, if that ends since.
+        // A resumed update also counts its earlier tasks, if they exit after it resumed.
         let present = !service_view.is_earlier(first) || is_resumed(service_view.service);
         let ended = ended_by_itself(first) && reached_at(first) >= service_view.update().0;
         let monitor = service_view
@@ -157,9 +156,8 @@ impl Touch {
         })
     }
 
-    /// What an update did to a slot that is wanted no more. Its new task is in flight until it was
-    /// told to stop: the step that tells it may be dropped, and one that takes the update further
-    /// not.
+    /// Returns the update state of an unwanted slot. It stays in flight until its new task is asked
+    /// to stop, because that step may be dropped while a step that advances the update succeeds.
     fn of_unwanted(
         service_view: &ServiceView<'_>,
         slot: &Slot<'_>,
@@ -170,8 +168,7 @@ impl Touch {
         touch.filter(|t| matches!(t.progress, Progress::Waiting { .. }))
     }
 
-    /// Nothing of the slot runs or is going to. However its last one ended, the update has nothing
-    /// left to wait for.
+    /// Marks a slot as done because it will run no further task, however its last one ended.
     fn over(self, last: &Task) -> Self {
         let at = match self.progress {
             Progress::Waiting { .. } => reached_at(last),
@@ -183,8 +180,8 @@ impl Touch {
 }
 
 impl Progress {
-    /// Reads the tasks that an update made in a slot. One that was stopped before it ran does not
-    /// take the slot any further: what replaces it is still in flight. `old` are the tasks before.
+    /// Computes the progress from the update's tasks; `old` are the tasks before them. A task that
+    /// was stopped before it ran does not count, so its replacement is still in flight.
     fn of(
         service_view: &ServiceView<'_>,
         old: &[&Arc<Task>],
@@ -210,7 +207,7 @@ impl Progress {
         let trial: Vec<_> = trial.collect();
         let patience = update::patience(service_view, trial.iter().any(placed), old);
         let since = trial.last().map(|t| t.meta.created_at).or(newest);
-        // Who asks again for what an earlier update did not come to gives it as much time again.
+        // A repeated or resumed update gets the full timeout again.
         let began = service_view.update().0;
         let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(patience));
         Self::Waiting { deadline }

@@ -1,4 +1,4 @@
-//! Writes the step that changes one slot.
+//! Builds the step that changes one slot.
 
 use store::{Action, Guard, NewTask, Step};
 use types::task::{TaskStatus, message};
@@ -18,7 +18,6 @@ pub(crate) struct SlotStep<'a, 'g> {
 }
 
 impl<'a, 'g> SlotStep<'a, 'g> {
-    /// An empty step.
     pub(crate) fn new(
         service_view: &'g ServiceView<'a>,
         slot: &'g Slot<'a>,
@@ -32,8 +31,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         }
     }
 
-    /// The step. Whatever it does, it does for what the service asks for now and for nodes as they
-    /// are now: what is taken back at once must not cost a task.
+    /// Returns the step, guarded by the service and the relevant nodes, so that a change that is
+    /// reverted immediately does not stop a task.
     pub(crate) fn finish(mut self) -> Step {
         if !self.step.actions.is_empty() {
             self.guard_service();
@@ -42,13 +41,12 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.step
     }
 
-    /// The task shall stop and its record stay as history. A task that no node has seen is
-    /// ended on the spot.
+    /// Stops a task and keeps its record. An unassigned task is marked as shut down immediately.
     pub(crate) fn stop(&mut self, task: &Task) {
         self.stop_because(task, "");
     }
 
-    /// The same, with a reason for its status unless it has ended.
+    /// Like [`Self::stop`], and records a reason unless the task has ended.
     pub(crate) fn stop_because(&mut self, task: &Task, why: &str) {
         self.guard(task);
         if task.desired_state < TaskState::Shutdown {
@@ -73,7 +71,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         });
     }
 
-    /// The task shall stop and its record be deleted.
+    /// Stops a task and marks its record for deletion.
     pub(crate) fn forget(&mut self, task: &Task) {
         if task.desired_state < TaskState::Remove {
             self.guard(task);
@@ -81,27 +79,27 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         }
     }
 
-    /// The task shall stop because another one of the slot does its work.
+    /// Stops a task, provided that `other`, which replaces it, is unchanged.
     pub(crate) fn stop_beside(&mut self, task: &Task, other: &Task) {
         debug_assert_ne!(task.id, other.id, "another task does its work");
         self.guard(other);
         self.stop(task);
     }
 
-    /// All records of the slot go.
+    /// Marks all records of the slot for deletion.
     pub(crate) fn give_up(&mut self) {
         let slot = self.slot;
         slot.records.iter().for_each(|t| self.forget(t));
     }
 
-    /// The task that was held back may start.
+    /// Starts a task that was held at `Ready`.
     pub(crate) fn start(&mut self, task: &Task) {
         self.guard(task);
         self.guard_open();
         self.desire(task, self.service_view.goal());
     }
 
-    /// A new task that starts as soon as delay and slot allow.
+    /// Creates a task that starts once its restart delay has passed and the slot is free.
     pub(crate) fn create(&mut self, spec_version: u64) {
         let spec = self
             .service_view
@@ -122,8 +120,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.create_as(spec_version, if due { goal } else { TaskState::Ready });
     }
 
-    /// A new task that starts at once, beside one of the slot that goes on. Should that one end by
-    /// itself meanwhile, it is for its restart policy to say what follows.
+    /// Creates a task that starts immediately, alongside `old`. If `old` exits first, the step is
+    /// dropped and its restart policy applies.
     pub(crate) fn create_beside(&mut self, old: &Task, spec_version: u64) {
         debug_assert!(
             self.service_view.starts_first(),
@@ -133,12 +131,12 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.create_as(spec_version, self.service_view.goal());
     }
 
-    /// A new task of the present spec that is prepared while `old` keeps running.
+    /// Creates a task from the current spec that is prepared while `old` keeps running.
     pub(crate) fn create_standby(&mut self, old: &Task) {
         self.create_standby_on(old, standby::node(self.service_view, old));
     }
 
-    /// The same for a given node; `None` leaves the choice to the scheduler.
+    /// Creates a standby on the given node. `None` leaves the choice to the scheduler.
     pub(crate) fn create_standby_on(&mut self, old: &Task, node: Option<NodeId>) {
         self.guard(old);
         let node = self.slot.key.node().or(node);
@@ -188,7 +186,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.push_guard(Guard::service(self.service_view.service));
     }
 
-    /// A task of a job that was given up may complete after all, and then its slot is done.
+    /// Guards a job's unfinished tasks, because an abandoned one may still complete the slot.
     fn guard_open(&mut self) {
         if self.service_view.service.spec.mode.is_job() {
             let open = self.slot.tasks().filter(|t| !t.status.state.is_terminal());
@@ -196,9 +194,8 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         }
     }
 
-    /// What was on a node that is down is not waited for, and what is on one that is being drained
-    /// moves: a node that is back has it running. Of a service with a task per node it is the node
-    /// that decides.
+    /// Guards the down and drained nodes of the slot's tasks, which keep running if the node
+    /// returns. For a global service, also guards the slot's own node.
     fn guard_nodes(&mut self) {
         let service_view = self.service_view;
         let active = self.slot.records.iter().filter(|t| t.is_active());

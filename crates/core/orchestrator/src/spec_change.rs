@@ -1,5 +1,5 @@
-//! What another spec means to an update or rollback of its service that is not over. Only the
-//! service is written here; what becomes of its tasks is for the stages.
+//! How a new spec affects an unfinished update or rollback. This module changes only the service;
+//! the stages handle its tasks.
 
 use std::sync::Arc;
 
@@ -10,19 +10,18 @@ use crate::spec_diff::Difference;
 use crate::terms::canary_limit;
 
 enum Course {
-    /// Another one begins, and this one is what it would go back to.
+    /// A new update starts, and the current spec becomes the rollback target.
     New,
-    /// It goes on, or stays paused, and the spec to go back to is still the one before it: whoever
-    /// scales meanwhile, an autoscaler mostly, says nothing of what the tasks are to run. SwarmKit
-    /// starts the update anew and would go back to the spec that fails.
+    /// The update continues or stays paused, with the same rollback target, because scaling does
+    /// not change what tasks run. SwarmKit restarts the update, and would roll back to the failing
+    /// spec.
     Kept,
-    /// It was paused, and who asks for the same tasks again wants it tried again.
+    /// The update was paused, and submitting the same task spec resumes it.
     Resumed,
-    /// It is over, and only the number of replicas changes. In an incident people scale first and
-    /// roll back next: the spec to go back to is still the one before the update.
+    /// The update has finished, and only the replica count changes. The rollback target stays,
+    /// because in an incident people scale first and roll back next.
     Scaled,
-    /// Another one begins in place of a canary that was never promoted, and is nothing to go back
-    /// to.
+    /// A new update replaces an unpromoted canary, which does not become the rollback target.
     Superseded,
 }
 
@@ -65,8 +64,8 @@ impl Course {
     }
 }
 
-/// Gives a service another spec, whose version is that of the service, and decides what becomes of
-/// its update. `now` is the moment of the transaction: it numbers an update that is resumed.
+/// Sets a new spec and adjusts the service's update status and rollback target. `now` is the
+/// transaction's time, which identifies a resumed update.
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let course = Course::of(service, &spec);
     if let Course::New = course {
@@ -95,7 +94,7 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     service.spec_version = service.meta.version;
 }
 
-/// Sets the number of replicas for the autoscaler. The update and the way back stay as they are.
+/// Sets the replica count for the autoscaler, keeping the update status and the rollback target.
 pub fn rescale(service: &mut Service, replicas: u64) {
     Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
     service.spec_version = service.meta.version;
@@ -108,7 +107,8 @@ pub fn rescale(service: &mut Service, replicas: u64) {
     }
 }
 
-/// What was said meanwhile of anything but the tasks holds after a rollback too.
+/// Copies changed settings that do not affect tasks to the previous spec, so they survive a
+/// rollback.
 fn keep_wishes(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec) {
     fn keep<T: Clone + PartialEq>(previous: &mut T, old: &T, new: &T) {
         if old != new {
@@ -132,7 +132,7 @@ fn keep_wishes(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec)
 }
 
 fn resume(status: &mut UpdateStatus, now: Timestamp) {
-    // At feature level 1 these words are all that says so.
+    // At feature level 1, only this message records the origin.
     let (state, message) = match status.state {
         UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback resumed"),
         _ => (UpdateState::Updating, "update resumed"),
@@ -150,7 +150,7 @@ fn resume(status: &mut UpdateStatus, now: Timestamp) {
     };
 }
 
-/// Whether an update is under way that had been paused.
+/// Whether the update was resumed after a pause.
 pub(crate) fn is_resumed(service: &Service) -> bool {
     let status = service.update_status.as_ref();
     status.and_then(UpdateStatus::origin) == Some(UpdateOrigin::Resumed)

@@ -1,24 +1,24 @@
-//! Whether a task still is what its service asks for.
+//! Compares a task's spec with its service's current spec.
 
 use types::container::PullOptions;
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
 
 use crate::fit;
 
-/// How the spec of a task's version differs from the service's present one. Number of replicas,
-/// update policies, names and labels of the service never make a difference.
+/// How a task's spec differs from the current one. The replica count, update policies, and the
+/// service's name and labels are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// Only in what a running task need not be replaced for.
+    /// A difference that does not always require replacing a running task.
     Soft {
-        /// Placement differs: a task may stay where the new one allows its node.
+        /// The placement differs. A task may stay if the new one allows its node.
         placement: bool,
-        /// Pull credentials differ: they no longer matter once the image is there.
+        /// The pull credentials differ, which matters only until the image is pulled.
         credentials: bool,
-        /// Affinities, strategy or priority differ: they no longer matter once it has a node.
+        /// The affinities, strategy or priority differ, which matters only until assignment.
         wishes: bool,
     },
-    /// In what the task runs.
+    /// A difference in what the task runs.
     Hard,
 }
 
@@ -83,8 +83,8 @@ impl Difference {
         misplaced || (credentials && !has_image) || ((placement || wishes) && waits)
     }
 
-    /// Whether a task with this difference that ended for good is to be made anew: it runs
-    /// something else, or never had its image and may get it now.
+    /// Whether this difference justifies recreating a task that would not restart: the new task
+    /// runs something else, or may now be able to pull its image.
     pub(crate) fn revives(self, task: &Task) -> bool {
         let Self::Soft { credentials, .. } = self else {
             return true;
@@ -92,7 +92,7 @@ impl Difference {
         credentials && task.status.state == TaskState::Rejected
     }
 
-    /// Whether a task that runs what it should is where it should not be by now.
+    /// Whether only the placement requires a replacement, because it no longer allows the node.
     pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
         let fits = || node.is_some_and(|n| fit::constraints_hold(n, &new.task));
         matches!(

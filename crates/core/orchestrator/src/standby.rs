@@ -1,5 +1,5 @@
-//! Stop-first updates to another image: the new task is prepared, which pulls the image, before the
-//! old one is told to stop. Until then it is a standby, see [`store::State::predecessor`].
+//! Stop-first updates to a different image. The new task is prepared, which pulls the image, before
+//! the old one is stopped. Until then it is a standby; see [`store::State::predecessor`].
 
 use scheduler::in_place;
 use types::service::PublishMode;
@@ -23,9 +23,9 @@ pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
         && may_follow(service_view, old, &service_view.service.spec)
 }
 
-/// The node that the standby for `old` is made for: that of `old`, because the scheduler would
-/// count both tasks and spread them apart. `None` leaves it to the scheduler, if the update is
-/// meant to move the task or its volumes decide.
+/// Returns the node for a standby. It is normally the node of `old`, because the scheduler would
+/// count both tasks and spread them. Returns `None`, which lets the scheduler choose, if the update
+/// is meant to move the task or its volumes decide.
 pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId> {
     let (had, has) = (&old.service_spec, &service_view.service.spec);
     let takes_it = |node: &&Node| {
@@ -37,8 +37,8 @@ pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId>
     in_place::keeps_node(had, has).then_some(node.id)
 }
 
-/// Whether the predecessor has to keep running for now. It gives way to a standby that is prepared,
-/// and to one that may need its room, unless that version has already been rejected in this slot.
+/// Whether the predecessor must keep running. It stops for a prepared standby, and for one that may
+/// need its resources, unless that version was already rejected in this slot.
 pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
     let was_rejected = || {
         let mut alike = slot.tasks().filter(|t| t.spec() == standby.spec());
@@ -53,7 +53,7 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
     standby.status.state < TaskState::Ready && (!needs_room || was_rejected())
 }
 
-/// Whether the other tasks of a node can keep a task of this spec away from it.
+/// Whether other tasks on a node can prevent a task of this spec from being placed there.
 fn competes(spec: &ServiceSpec) -> bool {
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let placement = spec.task.placement.as_ref();
@@ -67,7 +67,7 @@ fn competes(spec: &ServiceSpec) -> bool {
         || ports.any(|port| port.publish_mode == PublishMode::Host)
 }
 
-/// Whether a replica that was made for a node does not fit there. Another node may take a new one.
+/// Whether a replica does not fit its preassigned node. A new task may fit elsewhere.
 pub(crate) fn is_misdirected(task: &Task) -> bool {
     is_unplaceable(task) && task.node_id.is_some() && !task.service_spec.mode.is_global()
 }

@@ -1,4 +1,4 @@
-//! What a spec, a task or the cluster's settings mean, for all parts of the orchestrator.
+//! Reads the effective policies of services, tasks and the cluster.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ pub(crate) fn schedule(service: &Service) -> Option<&Schedule> {
     schedule.filter(|_| service.spec.mode.is_job())
 }
 
-/// Whether runs of the service go on beside later ones.
+/// Whether the service's runs may overlap.
 pub(crate) fn runs_overlap(service: &Service) -> bool {
     schedule(service).is_some_and(|s| s.concurrency == Concurrency::Allow)
 }
 
-/// Whether a task was made when runs went on beside one another.
+/// Whether a task was created while runs could overlap.
 pub(crate) fn runs_beside_others(task: &Task) -> bool {
     let schedule = task.service_spec.options.schedule.as_ref();
     schedule.is_some_and(|s| s.concurrency == Concurrency::Allow)
 }
 
-/// The iteration of a job that counts now; `None` for services.
+/// Returns a job's current iteration, or `None` for other modes.
 pub(crate) fn iteration(service: &Service) -> Option<u64> {
     let run = || service.job_status.map_or(0, |s| s.iteration);
     service.spec.mode.is_job().then(run)
 }
 
-/// Old tasks kept per slot; `None` keeps all.
+/// Returns the task history limit per slot. `None` means unlimited.
 pub(crate) fn retention(view: &State) -> Option<usize> {
     let limit = view.cluster().map_or(TASK_HISTORY_RETENTION_LIMIT, |c| {
         c.spec.task_history_retention_limit
@@ -41,7 +41,7 @@ pub(crate) fn retention(view: &State) -> Option<usize> {
     usize::try_from(limit).ok()
 }
 
-/// How long a new task is watched once it runs: not at all where its failure would change nothing.
+/// Returns the monitor period, which is zero if a failure would not affect the update.
 pub(crate) fn monitored(config: &UpdateConfig) -> Duration {
     match config.failure_action {
         FailureAction::Continue => Duration::ZERO,
@@ -49,19 +49,18 @@ pub(crate) fn monitored(config: &UpdateConfig) -> Duration {
     }
 }
 
-/// How long a new task of an update that has a node may take to run: image pulls and health
-/// checks can lawfully be slow.
+/// How long an update's assigned task may take to start. Image pulls and health checks can be slow.
 pub const PLACED_DEADLINE: Duration = Duration::from_secs(3600);
 
-/// Whether a task was told to stop (or lost its node) before its record shows that it ran.
+/// Whether a task was stopped or orphaned, and its record does not show that it ran.
 pub(crate) fn was_stopped(task: &Task) -> bool {
     let state = task.status.state;
     matches!(state, TaskState::Shutdown | TaskState::Orphaned)
         || (task.desired_state >= TaskState::Shutdown && state < TaskState::Running)
 }
 
-/// How many slots may have the present spec; `None` if all may. A return to the tasks of the
-/// previous spec needs no trial.
+/// Returns how many slots may use the current spec, or `None` if all may. Returning to the previous
+/// task spec needs no canary.
 pub(crate) fn canary_limit(service: &Service) -> Option<u64> {
     let (status, previous) = (
         service.update_status.as_ref()?,

@@ -1,18 +1,18 @@
-//! What an update, a canary or a schedule asks for in one pass over a service.
+//! The changes that an update, a canary or a schedule requests in one pass over a service.
 
 use store::{Action, Object, Step};
 use types::{Service, SlotKey, Timestamp};
 
-/// What an update needs now.
+/// The next changes of an update.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     /// The service with its new update status (and, for a rollback, its previous spec).
     pub(crate) status: Option<Step>,
-    /// Slots to be emptied: their tasks fit nowhere.
+    /// Slots to empty, because their tasks are unschedulable.
     pub(crate) unplaced: Vec<SlotKey>,
-    /// Slots whose turn it is.
+    /// Slots to update.
     pub(crate) slots: Vec<SlotKey>,
-    /// When to look again although nothing changed.
+    /// When to plan again if nothing changes.
     pub(crate) wake_at: Option<Timestamp>,
 }
 
@@ -25,7 +25,7 @@ impl Turn {
         }
     }
 
-    /// Looks again at this moment.
+    /// Plans again at the given time.
     pub(crate) fn wait(until: Option<Timestamp>) -> Self {
         Self {
             wake_at: until,

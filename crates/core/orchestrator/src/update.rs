@@ -1,9 +1,8 @@
 //! Rolling updates and rollbacks: which slots are replaced next, and when an update ends.
 //!
-//! Where an update stands is read from the tasks' spec versions and times and from the service's
-//! update status. A slot is outdated (its turn is to come), in flight (its new task has not run
-//! yet, or the monitor period or the delay after that is not over) or done; so a new leader goes on
-//! exactly where the old one stopped.
+//! An update's progress is derived from the tasks' spec versions and times, and from the service's
+//! update status, so a new leader resumes exactly where the old one stopped. A slot is outdated, in
+//! flight or done. It is in flight until its new task has run for the monitor period and the delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +27,9 @@ use crate::turn::Turn;
 /// are what Kubernetes gives a rollout.
 pub const UNPLACED_DEADLINE: Duration = Duration::from_secs(600);
 
-/// How long a new task of an update may take to run, depending on whether it has a node; as long
-/// as the service says, if it does. `old` are the tasks before it, oldest first: it may need what
-/// the last of them holds, and has at least half of the time once that one must have stopped.
+/// Returns how long an update's new task may take to start, unless the service overrides it. `old`
+/// are its predecessors, oldest first. It may need the resources of the last one, so at least half
+/// of the default remains after that one must have stopped.
 pub(crate) fn patience(
     service_view: &ServiceView<'_>,
     placed: bool,
@@ -53,7 +52,7 @@ pub(crate) fn patience(
     }
 }
 
-/// Decides what the update of a service needs.
+/// Plans the next changes of a service's update.
 pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => go_on(service_view, slot_index),
@@ -67,8 +66,8 @@ pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Tu
     }
 }
 
-/// The same for a job, which has no slots to roll: another run with the spec asked for is all there
-/// is to an update. Without an end, clients that watch a rollback would wait for ever.
+/// Like [`next`], for a job, whose update is only a new run. The update must still be marked as
+/// complete, or clients that watch a rollback would wait forever.
 pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
@@ -92,7 +91,7 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
 fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     let status = service_view.service.update_status.as_ref();
     if let Some(status) = status.filter(|s| !s.started_at.is_set()) {
-        // A rollback asked for without a time: from now on its tasks can be told apart.
+        // A requested rollback has no start time yet, which is needed to identify its tasks.
         return begin(service_view, status.state, &status.message);
     }
     let config = service_view.update_config();
@@ -128,14 +127,13 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     }
 }
 
-/// Brings up to date what the latest update left as it was, such as the task of a node that was
-/// paused. Nobody asked for another update: there is no status, nothing is judged or rolled back,
-/// and what fails is followed as its restart policy says.
+/// Updates the slots that the last update skipped, such as that of a paused node. This is not a new
+/// update: it has no status, monitoring or rollback, and failures follow the restart policy.
 fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     if !slot_index.is_outdated() {
         return Turn::default();
     }
-    // Nobody is told of a task that waits in vain, so it must not hold up the others.
+    // A stuck task is not reported here, so it must not block the others.
     let may_run = |(deadline, key): &(Timestamp, SlotKey)| {
         let slot = Slot::read(service_view, *key);
         *deadline > service_view.now && !slot.newest().is_some_and(|t| fits_nowhere(t))
@@ -147,8 +145,8 @@ fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     }
 }
 
-/// The slots whose turn it is, when so many wait for a new task to run, and in so many others the
-/// pause after one ran is not over.
+/// Selects the next slots to update. `waiting` slots have a new task that has not run yet, and
+/// `cooling` slots are in their monitor period or delay.
 fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling: usize) -> Turn {
     let parallelism = match config.parallelism {
         0 => usize::MAX,
@@ -157,7 +155,7 @@ fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling:
     let unplaced = slot_index
         .unplaced()
         .take(crate::budget::ACTIONS_PER_PLAN_MAX);
-    // Before that they would compete for the room of those that are under way.
+    // Any earlier, unschedulable slots would compete for capacity with the slots in flight.
     let is_last = slot_index.in_turn().next().is_none() && waiting == 0;
     Turn {
         unplaced: unplaced.filter(|_| is_last).collect(),
@@ -170,7 +168,7 @@ fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling:
     }
 }
 
-/// Why the update has failed, if it has.
+/// Returns the reason if the update has failed.
 fn failure(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
@@ -179,7 +177,7 @@ fn failure(
     if service_view.update_state() == UpdateState::RollbackStarted
         && let Some(why) = needs::removed(service_view.view, &service_view.service.spec)
     {
-        // It was there when the rollback was decided on. No task of that spec could start.
+        // The dependency was removed after the rollback was planned, so no task could start.
         return Some(format!("because {why}"));
     }
     if config.failure_action == FailureAction::Continue {
@@ -210,7 +208,7 @@ fn failure(
     ))
 }
 
-/// A task for people who look for it by its id or by its slot.
+/// Formats a task's ID and slot name.
 fn named(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
     format!(
         "{task} ({}.{key})",
@@ -227,7 +225,7 @@ fn stands(task: &Task) -> String {
     }
 }
 
-/// A span of time for people: seconds up to two minutes, minutes beyond.
+/// Formats a duration in seconds up to two minutes, and in minutes above that.
 fn span(time: Duration) -> String {
     match time.as_secs() {
         secs @ ..120 => format!("{secs} seconds"),
@@ -235,8 +233,8 @@ fn span(time: Duration) -> String {
     }
 }
 
-/// The step that rolls back the update under way, or pauses it if there is no way back. `reason`
-/// continues the words "update rolled back".
+/// Returns the step that rolls back the running update, or pauses it if it cannot be rolled back.
+/// `reason` completes the message "update rolled back".
 pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str) -> Option<Step> {
     let service_view = ServiceView::new(view, service, now);
     let is_under_way = service_view.update_state() == UpdateState::Updating;
@@ -264,7 +262,7 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
             status.state = UpdateState::RollbackStarted;
             status.started_at = service_view.next_update().0;
             status.stated_origin = Some(UpdateOrigin::Failure);
-            // At feature level 1 these words are all that says so.
+            // At feature level 1, only this message records the origin.
             status.message = format!("update rolled back {reason}");
         }
         (false, FailureAction::Rollback, None, _) => {
@@ -284,7 +282,7 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
     Turn::status(service)
 }
 
-/// Every slot has its new task: the update is complete when the last one was watched.
+/// Completes the update once the last new task has passed its monitor period.
 fn finish(service_view: &ServiceView<'_>, slot_index: &SlotIndex, config: &UpdateConfig) -> Turn {
     debug_assert!(
         !slot_index.is_outdated() && !slot_index.owes(),
@@ -311,7 +309,7 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
     );
     let status = service.update_status.get_or_insert_default();
     (status.state, status.message) = match service_view.update_state() {
-        // Who asks later how the update ended is told why it went back.
+        // Keep the reason for the rollback in the final message.
         UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => (
             UpdateState::RollbackCompleted,
             format!("rollback completed; {}", status.message),
@@ -326,8 +324,8 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
     Turn::status(service)
 }
 
-/// The step that empties a slot whose task fits nowhere. It is filled like any empty slot, with
-/// what the service asks for now, and counts as in flight only when that has a node.
+/// Returns the step that empties a slot whose task is unschedulable. The slot is then filled from
+/// the current spec, and counts as in flight only once the new task has a node.
 pub(crate) fn empty<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
@@ -339,7 +337,7 @@ pub(crate) fn empty<'a>(
     step.finish()
 }
 
-/// The step that gives a slot its new task.
+/// Returns the step that replaces a slot's task with one from the current spec.
 pub(crate) fn replace<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,

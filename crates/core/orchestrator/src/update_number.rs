@@ -1,7 +1,7 @@
 //! Which update a task belongs to.
 //!
-//! No two transactions have the same moment, and moments rise whatever clocks say. So the moment
-//! at which an update began is its number, and a task carries a number too: when it was made.
+//! Transaction times increase strictly, regardless of clocks. An update's start time therefore
+//! identifies it, and comparing that with a task's creation time is exact.
 
 use store::State;
 use types::{Service, Task, Timestamp};
@@ -11,18 +11,18 @@ use types::{Service, Task, Timestamp};
 pub(crate) struct UpdateNumber(pub(crate) Timestamp);
 
 impl UpdateNumber {
-    /// For one that is planned on `view`: above all that is there, and above nothing that follows.
+    /// Returns a number that is above every time in `view`, and not above any later transaction's.
     pub(crate) fn next(view: &State, now: Timestamp) -> Self {
         Self(view.next_moment(now))
     }
 
-    /// That of a service's newest update. One that has yet to begin is above every task.
+    /// Returns the number of the latest update. If that has not started, it is above every task.
     pub(crate) fn of(service: &Service) -> Self {
         let status = service.update_status.as_ref();
         Self(status.map_or(Timestamp::MAX, |s| s.started_at))
     }
 
-    /// Whether a task was made in this update, or since.
+    /// Whether a task was created in this update or later.
     pub(crate) fn has_made(self, task: &Task) -> bool {
         task.meta.created_at >= self.0
     }

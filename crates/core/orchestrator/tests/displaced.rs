@@ -1,5 +1,4 @@
-//! What happens to a task that the scheduler displaces: its service replaces it as any other, and
-//! the two stages come to rest.
+//! A preempted task is replaced like any other, and the orchestrator and scheduler converge.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 

@@ -31,7 +31,7 @@ fn held(order: UpdateOrder) -> Cluster {
     c
 }
 
-/// The tasks of `v1`, `v2` and `v3` that run once nothing moves any more.
+/// Counts the running tasks of `v1`, `v2` and `v3` once the cluster has settled.
 fn versions(c: &mut Cluster) -> [usize; 3] {
     c.run(LONG);
     let images = c.images_running();

@@ -111,7 +111,7 @@ fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it
     assert_eq!(c.running().len(), 2);
 }
 
-/// Two tasks on one node, where they may be as long as it is not in zone b.
+/// Creates two tasks on one node, with a constraint that excludes zone b.
 fn outside_of_zone_b() -> Cluster {
     let mut spec = replicated(2);
     spec.task.placement = Some(types::task::Placement {
@@ -159,7 +159,7 @@ fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// The update that comes next starts first and finds no place for its tasks.
+/// The last update is start-first, and its tasks are unschedulable.
 #[test]
 fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_one_allows_it() {
     let mut c = outside_of_zone_b();
@@ -188,11 +188,11 @@ fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_o
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// While the other spec held, the node was judged by it; nothing about the node changes later.
+/// The node changes while the intermediate spec is current, and not afterwards.
 #[test]
 fn what_a_rollback_comes_back_to_is_moved_though_it_was_made_from_an_earlier_version() {
     let mut c = outside_of_zone_b();
-    // The tasks stay: nothing of them is another.
+    // A service label does not replace the tasks.
     c.update(|s| drop(s.annotations.labels.insert("a".into(), "b".into())));
     c.settle();
     c.update(|s| s.task.placement = None);
@@ -217,7 +217,7 @@ fn tasks_that_a_rollback_comes_back_to_are_moved_from_nodes_that_changed_meanwhi
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// The task of a standalone container that asks for what no node has.
+/// Creates a standalone container's task that reserves more than any node has.
 fn standalone(c: &mut Cluster, state: TaskState) -> TaskId {
     let mut spec = ServiceSpec::default();
     spec.task.runtime = types::standalone::runtime("busybox");

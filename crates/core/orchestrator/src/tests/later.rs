@@ -1,5 +1,4 @@
-//! What follows long after a change of the spec that replaced no task, and what an update that goes
-//! on over other changes is judged by.
+//! The delayed effects of spec changes that replace no task, and spec changes during an update.
 
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ fn set_zone(c: &mut Cluster, at: usize, zone: &str) {
     });
 }
 
-/// Nodes in zone a, and a service whose tasks are older than its wish to be there.
+/// Creates nodes in zone a, and a service whose tasks predate its constraint for that zone.
 fn settled_in_zone_a(nodes: usize, spec: ServiceSpec) -> Cluster {
     let mut c = Cluster::new(nodes, spec);
     (0..nodes).for_each(|at| set_zone(&mut c, at, "a"));
@@ -165,7 +164,7 @@ fn what_failed_for_good_is_not_run_again_for_other_credentials() {
     );
 }
 
-/// Before the update has begun, which the stage after the enforcer writes.
+/// The enforcer runs before the orchestrator, and so before the update has started.
 #[test]
 fn tasks_that_a_new_constraint_moves_go_in_their_turn_whatever_happens_to_nodes_and_leaders() {
     for new_leader in [false, true] {
@@ -274,7 +273,7 @@ fn a_displaced_task_comes_back_although_what_was_tried_beside_it_was_given_up() 
     assert!(c.images_running().values().all(|i| i == "v1"));
 }
 
-/// Who scales while an update goes on makes another version that runs the same.
+/// Scaling during an update creates a new spec version with the same task spec.
 #[test]
 fn the_records_an_update_is_judged_by_stay_when_its_service_is_scaled() {
     let mut spec = replicated(2);

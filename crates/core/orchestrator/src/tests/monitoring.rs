@@ -1,4 +1,4 @@
-//! What a bad version costs, and a node that rejects a task.
+//! The monitor period of updates, and retries of rejected tasks.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::cluster::{Behaviour, Cluster, replicated, restart, set_image};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A service on two nodes with the default policies, but for `edit`.
+/// Creates a service on two nodes. `edit` changes its default update policy.
 fn service(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Cluster {
     let mut spec = replicated(replicas);
     edit(spec.update.insert(UpdateConfig::default()));

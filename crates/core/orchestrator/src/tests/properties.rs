@@ -1,5 +1,5 @@
-//! What holds for every mode whatever happens: checked after every transaction by the cluster
-//! itself (tasks per slot) and here (updates, bounds, convergence, idempotence).
+//! Property tests for all modes: updates, limits, convergence and idempotence. The fixture also
+//! checks the number of tasks per slot after every transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -130,7 +130,7 @@ fn heal(c: &mut Cluster) {
             Behaviour::Runs
         },
     );
-    // What an update paused for may be long over: the user asks again.
+    // The cause of the pause is gone, so the user resumes the update.
     if matches!(c.update_state(), UpdateState::Paused) {
         c.update(|_| {});
     }
@@ -214,7 +214,7 @@ fn a_task_that_outlives_those_tried_beside_it_stays_with_their_history() {
     assert_eq!(c.in_state(TaskState::Rejected).len(), 2);
 }
 
-/// When tasks were made, by slot.
+/// Returns the creation times of the tasks in each slot.
 fn by_slot(c: &Cluster) -> BTreeMap<SlotKey, Vec<Timestamp>> {
     let mut slots: BTreeMap<_, Vec<Timestamp>> = BTreeMap::new();
     for (at, slot, _) in &c.created {

@@ -1,4 +1,4 @@
-//! What happens between a plan and its application: the tables change, and nothing is forgotten.
+//! Races in which the cluster state changes between planning and applying a step.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn a_step_dropped_by_a_change_that_decides_nothing_is_planned_again() {
     c.settle();
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 0 });
     let plan = c.plan();
-    // The task says something about itself that matters to nobody.
+    // This report changes the task's version but affects no decision.
     let task = c.running()[0].clone();
     let report = c.report(&task, TaskState::Running);
     c.act(report);
@@ -197,7 +197,7 @@ fn a_task_that_ends_while_it_is_about_to_be_moved_is_replaced_only_if_its_policy
     assert_eq!(c.created.len(), 1, "it is done for good");
 }
 
-/// A change of the service's record that is no new spec.
+/// Changes the service without changing its spec.
 fn edit_service(c: &mut Cluster, edit: impl FnOnce(&mut Service)) {
     let mut service = Service::clone(c.get());
     edit(&mut service);
@@ -259,7 +259,7 @@ fn no_task_is_made_for_a_node_that_is_drained_by_then() {
     assert_eq!(c.running().len(), 1, "the slot was not used up");
 }
 
-/// A service that starts first, whose new task has just proved itself beside the old one.
+/// Creates a start-first service whose new task has just passed its monitor period.
 fn taken_over() -> (Cluster, TaskId, TaskId) {
     let mut spec = replicated(1);
     spec.update = update_config(1);
@@ -377,7 +377,7 @@ fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
     c.images.insert("v1".into(), Behaviour::Slow);
     c.settle();
     let [first, second] = [0, 1].map(|n| c.in_state(TaskState::Preparing)[n].clone());
-    // The first one makes room for something urgent, and its slot is empty.
+    // The first task is preempted, which empties its slot.
     c.act(Action::Desire {
         task: first.id,
         state: TaskState::Shutdown,

@@ -198,7 +198,7 @@ fn history_that_is_shortened_goes_at_once() {
     assert_eq!(by_run(&c, TaskState::Complete).len(), 2);
 }
 
-/// Nobody leads for this long.
+/// Advances the clock while there is no leader.
 fn without_leader(c: &mut Cluster, time: Duration) {
     c.now = c.now.plus(time);
     c.change_leader();
@@ -431,7 +431,7 @@ proptest! {
     }
 }
 
-/// A run that somebody asks for.
+/// The event that forces a run.
 const FORCE: u8 = 5;
 
 fn happen(c: &mut Cluster, event: u8, which: usize) {
@@ -453,8 +453,8 @@ fn happen(c: &mut Cluster, event: u8, which: usize) {
     }
 }
 
-/// Each slot of a run completed once; where runs go on beside one another, each of them is whole
-/// unless it failed (a node that was away during an earlier run of a global job had no part in it).
+/// Checks that no slot completed twice in a run, and that overlapping runs are complete unless they
+/// failed. An earlier run of a global job may lack the nodes that were down.
 fn check_completions(c: &Cluster, concurrency: Concurrency, slots: usize) {
     let mut done: BTreeMap<(u64, SlotKey), usize> = BTreeMap::new();
     for task in c.in_state(TaskState::Complete) {

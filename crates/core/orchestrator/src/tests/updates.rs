@@ -498,8 +498,7 @@ fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
     assert_eq!(c.slots_in_flight_max, 1);
 }
 
-/// What the simulator suspected: while the first new task of a slot was stopped before it ran (its
-/// node was drained), the slot is in flight until the one after it runs.
+/// The first new task is stopped by a drain, so the slot is in flight until the next one runs.
 #[test]
 fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
     for leaders in [false, true] {
@@ -730,7 +729,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
     all_run(&c, "v2", 4);
 }
 
-/// What ends before its turn is replaced by its like first: the update owes the slot its turn then.
+/// A task that ends early is first restarted with its old spec, which defers the slot's update.
 #[test]
 fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
     let mut c = service(6, |u| u.parallelism = 2);
@@ -752,8 +751,8 @@ fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
     assert_eq!(c.slots_in_flight_max, 1);
 }
 
-/// The old tasks end while their replacements are on their way, and a rollback makes them the
-/// current ones: what is on its way is replaced slot by slot all the same.
+/// The old tasks end while their replacements are starting, and a rollback makes the old spec
+/// current. The replacements must still be rolled back one slot at a time.
 #[test]
 fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
     let mut c = service(2, |u| {
@@ -785,7 +784,7 @@ fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
     all_run(&c, "v1", 2);
 }
 
-/// What failed beside the old task is not tried beside it again once the order is another.
+/// After the order changes to stop-first, a failed task is not retried alongside the old one.
 #[test]
 fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again() {
     let mut c = service(1, |u| {
@@ -810,7 +809,7 @@ fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again(
     all_run(&c, "v2", 1);
 }
 
-/// A service whose present spec asks for a config. Updates [`to`] another image do without it.
+/// Creates a service that uses a config. An update [`to`] another image drops the config.
 fn service_with_config(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> (Cluster, ConfigId) {
     let mut c = service(replicas, edit);
     let id = ConfigId::random(&mut c.entropy);
@@ -852,7 +851,7 @@ fn an_update_is_not_rolled_back_to_a_spec_whose_config_was_removed() {
     all_run(&c, "v1", 2);
 }
 
-/// It is removed after the rollback was decided on and before that is written.
+/// The config is removed after the rollback is planned, but before it is applied.
 #[test]
 fn a_rollback_to_a_spec_whose_config_was_removed_meanwhile_replaces_nothing() {
     for action in [FailureAction::Pause, FailureAction::Continue] {
@@ -966,7 +965,7 @@ fn a_drained_task_moves_to_its_like_although_an_update_that_cannot_run_goes_on()
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     let before = c.created.len();
-    // The like takes a while to start.
+    // The replacement with the old spec is slow to start.
     c.images.insert("v1".to_owned(), Behaviour::Slow);
     c.set_availability(0, Availability::Drain);
     c.run(10 * SECOND);

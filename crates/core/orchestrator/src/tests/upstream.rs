@@ -1,5 +1,5 @@
-//! The defects of SwarmKit's orchestration that are known, each with the test that shows that it
-//! did not come along. Rules about specs are tested where specs are checked.
+//! Regression tests for known defects of SwarmKit's orchestrator. Each name states the defect.
+//! Validation rules are tested in `validate`.
 
 use std::sync::Arc;
 use std::time::Duration;
