@@ -1,5 +1,4 @@
-//! Many seeds on all cores. What a seed does follows from the seed alone, so the result of a batch
-//! does not depend on the number of threads.
+//! Runs many seeds in parallel. Each run depends only on its seed, not on the number of threads.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -10,16 +9,16 @@ use std::thread;
 
 use sim::{Failure, Marks, Options, RunOutcome, run_with};
 
-/// What a batch of seeds came to.
+/// The results of a batch of seeds.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Seeds that were run.
     pub seeds: u64,
-    /// Simulated time of the runs that held, in seconds.
+    /// The simulated time of the successful runs, in seconds.
     pub simulated_secs: u64,
-    /// Events of the runs that held.
+    /// The number of events in the successful runs.
     pub events: u64,
-    /// Situations, and how often each was reached.
+    /// The total count of each coverage mark.
     pub marks: Marks,
     /// Runs that broke an invariant, in the order of their seeds.
     pub failures: Vec<Failure>,
@@ -41,13 +40,13 @@ impl Batch {
     }
 }
 
-/// Threads to use when nobody says how many.
+/// Returns the default number of threads.
 pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, NonZeroUsize::get)
 }
 
-/// Runs seeds on `threads` threads. Ends at the first failure unless told to keep going; then the
-/// failure with the lowest seed of those that were begun is among the results.
+/// Runs seeds on `threads` threads. Without `keep_going`, starts no new seed after a failure.
+/// Started seeds always finish, so the lowest failing seed is among the results.
 pub fn run_batch(seeds: Range<u64>, options: &Options, threads: usize, keep_going: bool) -> Batch {
     let results = Mutex::new(BTreeMap::new());
     let (next, stop) = (AtomicU64::new(seeds.start), AtomicBool::new(false));

@@ -1,5 +1,4 @@
-//! What is done with simulated clusters: batches of seeds on all cores, failing runs made small,
-//! and planted bugs that must be caught. What a cluster does is in the crate `sim`.
+//! Tools around the `sim` crate: parallel batches, shrinking of failures, and planted bug trials.
 
 mod batch;
 mod marks;

@@ -1,5 +1,5 @@
-//! The simulator's command line: batches of seeds, one seed shown event by event, scenarios,
-//! shrinking, planted bugs, and the proof that a seed is a history.
+//! The simulator's command line: batches, event traces, scenarios, shrinking, planted bugs and the
+//! determinism check.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -10,21 +10,19 @@ use swarm_sim::{
     Batch, Effort, catch_all, cores, is_enough, not_shown, run_batch, shrink, table, unreached,
 };
 
-/// The C library's allocator walks and merges lists of what was freed, an eighth of the time.
+/// The C library's allocator spends an eighth of the run time on its free lists.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Seeds of a batch that must reach every mark.
+/// The batch size from which every coverage mark must be reached.
 const LARGE_BATCH: u64 = 200;
 
-/// What shrinking may take.
 const SHRINK_EFFORT: Effort = Effort {
     runs: 2_000,
     time: Duration::from_secs(180),
 };
 
-/// The batch of the soak, which must see planted bugs: seeds from 0 on, and
-/// ticks of faults in each.
+/// The soak's batch, which must catch the planted bugs: the number of seeds, and ticks of faults.
 const BATCH: (u64, u64) = (500, 10_000);
 
 const USAGE: &str =
@@ -32,7 +30,6 @@ const USAGE: &str =
            [--bug NAME] [--scenario FILE] [--show] [--until SECS] [--shrink]
            [--bugs [--write FILE]] [--twice] [--print]";
 
-/// What the command line asks for.
 #[derive(Default)]
 struct Args {
     seed: u64,
@@ -64,7 +61,7 @@ impl Args {
         asked.unwrap_or_else(cores)
     }
 
-    /// The scenario asked for: a file's, or a seed's.
+    /// Returns the scenario from the file, or else from the seed.
     fn scenario(&self) -> Result<Scenario, String> {
         let Some(path) = &self.scenario else {
             let chaos = self.ticks.map(|t| t * 100_000);
@@ -160,14 +157,14 @@ fn one(args: &Args) -> Result<bool, String> {
     Ok(true)
 }
 
-/// When and what, without the commands that do it again.
+/// Formats a failure without the commands that reproduce it.
 fn heading(failure: &Failure) -> String {
     let Failure { seed, at, what, .. } = failure;
     let (secs, ms) = (at / 1_000_000, at / 1_000 % 1_000);
     format!("seed {seed} at {secs}.{ms:03} s: {what}")
 }
 
-/// Says what failed, how to see it again and how to make it small.
+/// Prints a failure, with the commands to reproduce and shrink it.
 fn tell(args: &Args, failure: &Failure) {
     let ticks = failure.ticks.map(|t| format!(" --ticks {t}"));
     let bug = args.bug.map(|b| format!(" --bug {b:?}"));
@@ -255,7 +252,7 @@ fn first_line(failure: &Failure) -> String {
         .collect()
 }
 
-/// A text with the table between its marks.
+/// Replaces the table between the marker comments.
 fn replaced(text: &str, table: &str) -> Option<String> {
     const BEGIN: &str = "<!-- planted bugs: begin -->\n";
     const END: &str = "<!-- planted bugs: end -->";
@@ -264,7 +261,7 @@ fn replaced(text: &str, table: &str) -> Option<String> {
     Some(format!("{before}{BEGIN}\n{table}\n{END}{after}"))
 }
 
-/// Makes a failing run small and prints it as a scenario.
+/// Shrinks a failing run and prints it as a scenario.
 fn shrunk(args: &Args) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
     let Some(found) = shrink(&args.scenario()?, args.bug, SHRINK_EFFORT) else {

@@ -1,6 +1,6 @@
-//! Situations that a large batch of runs must have reached, or it proves less than it seems to.
+//! The coverage marks that a large batch must reach to be meaningful.
 
-/// What a large batch must have reached.
+/// The required marks.
 pub const MARKS: &[&str] = &[
     "a backup is taken",
     "a call passed on to the leader",
@@ -154,7 +154,7 @@ pub const MARKS: &[&str] = &[
     "write of a manager's log fails",
 ];
 
-/// What was never reached.
+/// Returns the required marks that were never reached.
 pub fn unreached(marks: &sim::Marks) -> Vec<&'static str> {
     let mut all = MARKS.iter().copied();
     all.by_ref().filter(|m| !marks.contains_key(m)).collect()

@@ -1,4 +1,4 @@
-//! How many seeds each planted bug takes until an invariant sees it, and the table of that.
+//! Measures how many seeds it takes to catch each planted bug.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,11 +7,11 @@ use std::thread;
 
 use sim::{Bug, Failure, Options, run_with};
 
-/// Share of planted bugs that a batch must catch, in hundredths.
+/// The percentage of planted bugs that a batch must catch.
 pub const CAUGHT_MIN_PERCENT: usize = 95;
 
-/// Invariants that planted bugs are to show to be able to fail. What is not here has no object, or
-/// cannot be broken from outside the cores: `invariants` has a test for R9.
+/// The invariants that some planted bug is expected to violate. R9 cannot be broken from outside
+/// the raft core, and has a unit test in `invariants`.
 pub const SHOWN: &[&str] = &[
     "R1", "R2", "R3", "R4", "R5", "R6", "R7", "R8", "R10", "R11", "O1", "O2", "O3", "O4", "O5",
     "O6", "O7", "O8", "O9", "O10", "O11", "O12", "L1", "L2", "L3", "U1", "W2", "W4", "X1", "X4",
@@ -23,17 +23,17 @@ pub const SHOWN: &[&str] = &[
 pub struct Catch {
     /// The bug.
     pub bug: Bug,
-    /// Seeds that it took, and what was seen; nothing if it was not caught.
+    /// The number of seeds that it took, and the failure. `None` if it was not caught.
     pub caught: Option<(u64, Failure)>,
 }
 
-/// One bug on its way through the seeds.
+/// The progress of one bug's trial.
 struct Trial {
     bug: Bug,
     next: u64,
-    /// Seeds that are run right now.
+    /// The number of runs in progress.
     running: usize,
-    /// The lowest seed that saw it.
+    /// The lowest seed that caught it.
     caught: Option<(u64, Failure)>,
 }
 
@@ -52,8 +52,8 @@ impl Trial {
     }
 }
 
-/// Runs each bug over the seeds until it is caught. Threads take different bugs as long as there
-/// are enough; the lowest seed counts, so their number changes nothing.
+/// Runs each bug over the seeds until it is caught. Threads prefer different bugs. The lowest seed
+/// counts, so the result does not depend on the number of threads.
 pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: usize) -> Vec<Catch> {
     let trial = |bug: &Bug| Trial {
         bug: *bug,
@@ -93,7 +93,7 @@ pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: us
     caught.collect()
 }
 
-/// Invariants that no bug was seen by.
+/// Returns the expected invariants that caught no bug.
 pub fn not_shown(caught: &[Catch]) -> Vec<&'static str> {
     let seen = caught.iter().filter_map(|c| c.caught.as_ref());
     let seen: BTreeSet<_> = seen.map(|(_, failure)| short_rule(failure)).collect();
@@ -107,7 +107,7 @@ pub fn is_enough(caught: &[Catch]) -> bool {
     count * 100 >= caught.len() * CAUGHT_MIN_PERCENT
 }
 
-/// The table for people.
+/// Formats the results as a Markdown table.
 pub fn table(caught: &[Catch], seeds: u64) -> String {
     let mut rows = String::from("| bug | what is wrong | seen as | seeds |\n|---|---|---|---|\n");
     for Catch { bug, caught } in caught {
@@ -121,7 +121,7 @@ pub fn table(caught: &[Catch], seeds: u64) -> String {
     rows
 }
 
-/// The invariant's name; what the cores assert is an assertion.
+/// Returns the invariant's name, or "assertion" for any other panic.
 fn short_rule(failure: &Failure) -> String {
     let rule = failure.rule();
     let is_name = rule.len() <= 3 && rule.starts_with(|c: char| c.is_ascii_uppercase());

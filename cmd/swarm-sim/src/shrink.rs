@@ -1,24 +1,23 @@
-//! Makes a failing run small: leaves out steps and makes the cluster smaller as long as the same
-//! invariant still breaks.
+//! Shrinks a failing run: removes steps and nodes for as long as the same invariant fails.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use sim::{Bug, Failure, Options, SEC, Scenario, run_scenario};
 
-/// What shrinking may take; what it has when either is used up is what it gives back.
+/// The limits of shrinking. It returns its best result when either is reached.
 #[derive(Debug, Clone, Copy)]
 pub struct Effort {
-    /// Runs.
+    /// The maximum number of runs.
     pub runs: usize,
-    /// Time.
+    /// The maximum duration.
     pub time: Duration,
 }
 
 /// The smallest scenario that was found, and how it fails.
 #[derive(Debug)]
 pub struct Shrunk {
-    /// What is left.
+    /// The reduced scenario.
     pub scenario: Scenario,
     /// How it fails.
     pub failure: Failure,
@@ -36,7 +35,7 @@ struct Shrinker {
     until: Instant,
 }
 
-/// Shrinks a scenario that fails; `None` if it holds.
+/// Shrinks a failing scenario. Returns `None` if it passes.
 pub fn shrink(scenario: &Scenario, bug: Option<Bug>, effort: Effort) -> Option<Shrunk> {
     let until = Instant::now() + effort.time;
     let options = Options {
@@ -87,7 +86,7 @@ impl Shrinker {
         true
     }
 
-    /// What comes after the failure has no part in it.
+    /// Removes the steps after the failure.
     fn end_early(&mut self) {
         let end = self.failure.at;
         let mut candidate = self.best.clone();
@@ -96,7 +95,7 @@ impl Shrinker {
         self.try_out(candidate);
     }
 
-    /// Leaves out all steps of a kind, where none of them is needed.
+    /// Tries removing all steps of each kind.
     fn leave_out_kinds(&mut self) {
         let kinds: BTreeSet<_> = self.best.steps.iter().map(|s| s.act).collect();
         for kind in kinds {
@@ -107,7 +106,7 @@ impl Shrinker {
         self.end_early();
     }
 
-    /// Leaves out ever smaller runs of steps, until none of one step can go.
+    /// Removes ever smaller ranges of steps, until no single step can be removed.
     fn leave_out(&mut self) {
         let mut size = self.best.steps.len().div_ceil(2);
         while size > 0 {

@@ -1,4 +1,4 @@
-//! Whole clusters from a few seeds, and proof that the simulator sees what it is for.
+//! Runs a few seeds, and checks that the simulator catches some planted bugs.
 //!
 //! `SIM_SEEDS=n` runs more, from `SIM_SEED=s` on. `cargo xtask sim` runs hundreds, optimised, and
 //! all planted bugs.
@@ -6,7 +6,7 @@
 use sim::{BUGS, Bug, Options, run};
 use swarm_sim::{catch_all, cores, run_batch};
 
-/// Seeds of a normal test run: some hours of simulated time, in seconds.
+/// The default number of seeds. They simulate hours within seconds.
 const SEEDS: u64 = 12;
 
 /// Planted bugs that a normal test run must catch, in a handful of seeds each.
@@ -48,7 +48,7 @@ fn one_seed_gives_one_history() {
 
 #[test]
 fn planted_bugs_are_caught_within_a_handful_of_seeds() {
-    // Some are caught by asserts of the cores, which need not print.
+    // Some bugs trip assertions, whose panic messages are only noise here.
     std::panic::set_hook(Box::new(|_| {}));
     let caught = catch_all(&QUICK, 0..10, &Options::default(), cores());
     drop(std::panic::take_hook());

@@ -1,4 +1,4 @@
-//! One seed is one history, also in two processes: nothing of the machine shows in it.
+//! A seed produces the same history in every process.
 
 use std::process::{Command, Output};
 

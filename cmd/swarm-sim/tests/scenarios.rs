@@ -1,9 +1,9 @@
-//! Known disasters of clusters like this one, and failures that were found, each as a scenario that
-//! must hold: every invariant at every step, and a cluster that comes to be as desired.
+//! Regression scenarios for known orchestrator outages and for failures that the simulator found.
+//! Each must keep all invariants and converge.
 
 use sim::{Marks, Options, Scenario, run_scenario};
 
-/// Scenarios in which an operator asks for what cannot be.
+/// The scenarios in which an operator request is expected to be rejected.
 const REFUSED: &[&str] = &[
     "a_port_goes_from_one_service_to_another",
     "volumes_are_moved_and_restored_under_faults",
@@ -16,7 +16,7 @@ fn run(name: &str, text: &str) -> Marks {
     outcome.marks
 }
 
-/// A line that is refused by mistake would leave a scenario without what it is about.
+/// Also fails on an unexpected rejection, which would make the scenario meaningless.
 fn holds(name: &str, text: &str) {
     let refused = run(name, text).contains_key("operator refused");
     assert_eq!(
@@ -36,7 +36,7 @@ macro_rules! scenario {
     };
 }
 
-/// Nothing is placed but what was asked for: no leader change and no sick leader moves a task.
+/// Neither a leader change nor a stalled leader reschedules a task.
 #[test]
 fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
     let placed = [
@@ -67,7 +67,7 @@ fn traffic_keys_are_rotated_whoever_leads() {
     assert!(marks.contains_key("agent lost for good"), "{marks:?}");
 }
 
-/// Each of the two managers is told by the leader, before anybody asks it for a vote.
+/// The leader detects both copies before any election.
 #[test]
 fn managers_that_were_restored_from_old_copies_are_told_by_their_leader() {
     let text = scenario!(a_manager_restored_from_an_old_copy_joins_as_another_member);
@@ -141,7 +141,7 @@ fn workers_keep_the_tasks_that_a_restored_backup_knows() {
     assert_eq!(run(text, text).get("task assigned"), Some(&13));
 }
 
-/// Histories shift with what takes part in them: each scenario must still reach its situation.
+/// Code changes alter histories, so check that each scenario still reaches its marks.
 #[test]
 fn scenarios_reach_what_they_are_about() {
     let situations: &[(&str, &[&str])] = &[

@@ -1,4 +1,4 @@
-//! A failing run is made small, and what is left fails by itself.
+//! Shrinking produces a smaller scenario that still fails.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const EFFORT: Effort = Effort {
     time: Duration::from_secs(120),
 };
 
-/// Most of this has no part in a secret that is sent without need.
+/// Most of these steps are irrelevant to the planted bug.
 const WHOLE: &str = "seed 5
 set managers 1
 set agents 2

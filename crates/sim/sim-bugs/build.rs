@@ -1,5 +1,6 @@
-//! Plants bugs in the source of `leadership`, for the module `planted`. The product has no switch
-//! for them, and a line that was rewritten there fails this build until its bug is planted anew.
+//! Generates `bugs::planted`, a copy of the `leadership` source with switchable bugs. The product
+//! has no such switches. If a mutated expression changes there, update `MUTATIONS` to fix the
+//! build.
 
 use std::error::Error;
 use std::fs;
@@ -7,12 +8,12 @@ use std::path::Path;
 
 const SOURCE: &str = "../../core/leadership/src";
 
-/// The modules that are taken; the others are used as they are.
+/// The modules to copy. The others are used unchanged.
 const MODULES: [&str; 4] = ["leading", "level", "lifecycle", "pipeline"];
 
 const STAGE_PLANS: &str = "self.stages[self.turns - 1].plan(&self.head, now, entropy)";
 
-/// When a bug acts, an expression that stands once in those modules, and what stands there then.
+/// Each bug's condition, an expression that occurs once in those modules, and its replacement.
 const MUTATIONS: [(&str, &str, &str); 9] = [
     (
         "LeadTooEarly.is_planted()",

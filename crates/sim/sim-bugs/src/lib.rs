@@ -1,5 +1,6 @@
-//! Bugs that can be planted, to prove that the invariants see them: in the source of `leadership`
-//! ([`planted`]), in the plans of the stages ([`spoil()`]), and in how the cores are driven.
+//! Planted bugs, which prove that the invariants can fail. They are planted in the source of
+//! `leadership` ([`planted`]), in the stages' plans ([`corrupt_plan`]), or in the simulator's
+//! drivers.
 
 pub mod planted;
 mod spoil;
@@ -9,11 +10,12 @@ use std::cell::Cell;
 pub use spoil::spoil;
 
 thread_local! {
-    /// A run has one thread, and the product's functions take no bug.
+    /// Thread-local, because a run has one thread and the product's functions take no bug
+    /// parameter.
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Says which bug [`planted`] has on this thread from now on.
+/// Selects the bug that is active in [`planted`] on this thread.
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
@@ -34,7 +36,7 @@ macro_rules! bugs {
                 PLANTED.get() == Some(self)
             }
 
-            /// What is wrong, in words.
+            /// Returns a description of the bug.
             pub fn text(self) -> &'static str {
                 match self {
                     $(Bug::$name => concat!($($text),+).trim_ascii(),)+
@@ -53,17 +55,17 @@ bugs! {
     LoseLastEntry,
     /// Writes that contain entries leave the hard state out.
     DropHardState,
-    /// A manager whose disk was lost goes on under its old id.
+    /// A manager that lost its disk keeps its old raft ID.
     ReuseRaftId,
-    /// A manager goes on although its leader knows of entries that it should have.
+    /// A manager keeps running although its leader reports that it lost entries.
     TrustCopy,
-    /// Committed entries are skipped while a snapshot is being made.
+    /// Committed entries are skipped while a snapshot is being created.
     SkipApply,
     /// Some committed entries are applied a second time.
     ApplyTwice,
-    /// Snapshots carry the membership of the beginning.
+    /// Snapshots contain the initial membership.
     SnapshotWithoutMembership,
-    /// A snapshot claims an index that its content is ahead of.
+    /// A snapshot's content is newer than its index.
     SnapshotTooEarly,
     /// A restored snapshot lacks the records of tasks that ended.
     SnapshotWithoutHistory,
@@ -71,33 +73,33 @@ bugs! {
     DropActions,
     /// Clients are answered when a write is proposed.
     AckBeforeCommit,
-    /// An unknown outcome is told to the client as a failure.
+    /// An unknown outcome is reported to the client as a failure.
     UnknownIsFailure,
-    /// Whoever believes to lead answers reads at once.
+    /// A leader serves reads without a read barrier.
     StaleRead,
     /// A watch leaves out a change after a reconnect.
     WatchGap,
-    /// A leader begins before it has applied everything of earlier terms.
+    /// A leader starts before it has applied all earlier terms.
     LeadTooEarly,
     /// A deposed leader's view stays in use after a proposal was refused.
     KeepRefusedView,
-    /// A manager that led once does not take up again until it restarts.
+    /// A manager that has led once does not lead again until it restarts.
     LeadOnce,
-    /// Steps of plans are applied without looking whether their guards still hold.
+    /// Steps are applied without checking their guards.
     SkipGuards,
-    /// The pipeline rests although its stages saw something after they planned.
+    /// The pipeline sleeps although the head changed after a stage planned.
     SleepThroughNews,
-    /// The pipeline looks again every second, whatever it was told.
+    /// The pipeline runs every second, even when idle.
     PollAtRest,
-    /// Nobody deletes records.
+    /// Task records are never deleted.
     NoReaper,
     /// Records of tasks that ended are kept as long as their service lives.
     HoardHistory,
     /// Records of tasks that run are deleted.
     ReapTooEarly,
-    /// Nobody evicts tasks whose node no longer fits.
+    /// Tasks are not evicted from nodes that no longer fit them.
     NoEnforcer,
-    /// Replacements start at once, whatever delay and slot ask for.
+    /// Replacements start without waiting for the delay or the old task.
     ForgetDelay,
     /// An update replaces one more task at a time than it may.
     OneMoreInFlight,
@@ -107,7 +109,7 @@ bugs! {
     ForgetServices,
     /// A job has one more task at a time than it may.
     OneMoreOfJob,
-    /// A slot that was given up is tried again.
+    /// A task is restarted against its restart policy.
     RestartForever,
     /// Tasks are placed on any node.
     AssignAnywhere,
@@ -119,71 +121,71 @@ bugs! {
     SecondWriter,
     /// A port of the routing mesh is given to a second service.
     PortTwice,
-    /// A port that was chosen is chosen anew when anything is allocated.
+    /// An assigned port changes whenever anything is allocated.
     PortWanders,
     /// A task is given an address that another one has.
     AddressTwice,
-    /// The dispatcher sees what is not committed.
+    /// The dispatcher sees uncommitted state.
     ShowSpeculation,
-    /// A leader sends complete sets without asking a majority whether it still leads.
+    /// A leader sends complete assignments without a read barrier.
     TrustOwnLeadership,
     /// A secret is sent to a node before a task there needs it.
     SecretEarly,
-    /// A node is never told that a secret is no longer needed.
+    /// Secrets are never removed from a node.
     SecretForever,
-    /// A node is told of a task of another node.
+    /// A node is sent another node's task.
     TellOthers,
-    /// Nodes that fall silent are never called down.
+    /// Nodes that miss heartbeats are never marked as down.
     NeverDown,
-    /// Agents never hear that a task is no longer theirs.
+    /// Agents are never notified of task removals.
     DropRemovals,
     /// An agent accepts assignments of streams and sessions that it replaced.
     OldGeneration,
-    /// An agent without database does not look for remains.
+    /// An agent that lost its database ignores existing containers.
     ForgetRemains,
-    /// Reports are taken for delivered when they are sent.
+    /// Reports count as delivered when they are sent.
     ForgetReports,
-    /// An agent stops what it runs when it loses its manager.
+    /// An agent stops its tasks when it loses its manager.
     StopWhenAlone,
-    /// A container is called stopped when the signal is sent.
+    /// A container is reported as stopped when the signal is sent.
     LieAboutStop,
-    /// An agent that restarts knows nothing of what it did, and starts what has ended again.
+    /// A restarted agent forgets task statuses, and starts finished tasks again.
     StartAgain,
-    /// A join token counts for ever.
+    /// Rotated join tokens stay valid.
     AnyToken,
-    /// A renewed certificate names the role of the one before.
+    /// A renewed certificate keeps the previous role.
     OldRole,
-    /// The gate does not know of nodes that were removed.
+    /// The authorization layer accepts removed nodes.
     ForgetRemoved,
-    /// Calls that a worker passes on count as those of whom it names.
+    /// A worker may forward calls under another identity.
     BelieveAnybody,
-    /// The feature level rises while a member is silent.
+    /// The feature level is raised while a member is unreachable.
     RaisePastSilence,
-    /// A manager is let in whatever level its program knows.
+    /// A manager may join without supporting the feature level.
     AdmitAnyProgram,
-    /// A forced manager is taken to have had the whole log.
+    /// A manager that forced a new cluster is assumed to have the whole log.
     BelieveForced,
-    /// A rotation of the root does not wait for nodes that are away.
+    /// A CA rotation does not wait for unreachable nodes.
     RotatePastAbsent,
-    /// A rotation ends when trust changes, before every node has heard of that.
+    /// A CA rotation ends before every node trusts the new root.
     NeverSettle,
-    /// A second rotation forgets the bridge of the first.
+    /// A second CA rotation drops the first one's cross-signed certificate.
     OneBridge,
-    /// A node reports a certificate and a root that its disk did not take.
+    /// A node reports a certificate and a root that it failed to store.
     ReportUnstored,
     /// A locked manager starts without its keys.
     StartLocked,
-    /// Old data keys are given up before everything is sealed with the new one.
+    /// Old data keys are deleted before all data is re-encrypted.
     DropKeyEarly,
-    /// Tables that catch up bring an older unlock key back.
+    /// A manager that is catching up reverts to an older unlock key.
     FollowOldTables,
-    /// A new unlock key brings no new data key.
+    /// Rotating the unlock key does not rotate the data key.
     KeepDataKey,
-    /// A backup holds what the leader has only proposed.
+    /// A backup includes uncommitted writes.
     BackUpHead,
-    /// A restore asks only the first manager of its backup whether the cluster lives.
+    /// A restore asks only the backup's first manager whether the cluster is running.
     AskOneManager,
-    /// Nodes give up their tasks when their cluster is restored.
+    /// Nodes stop their tasks when the cluster is restored.
     ForgetOnRestore,
 }
 

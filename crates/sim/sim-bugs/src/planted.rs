@@ -1,5 +1,5 @@
-//! The source of `leadership` with the bugs of `build.rs` in it. While none of them is planted,
-//! every expression is the product's.
+//! The source of `leadership` with the mutations from `build.rs`. Unless one of those bugs is
+//! planted, it behaves exactly like the product.
 
 #![allow(unused_parens, rustdoc::all, clippy::all, reason = "generated code")]
 

@@ -83,7 +83,7 @@ fn first_new(plan: &Plan, wanted: impl Fn(&NewTask) -> bool) -> Option<NewTask> 
     new.find(|n| wanted(n)).cloned()
 }
 
-/// A further slot of an update that is replacing one right now.
+/// Updates one more slot than the plan does.
 fn one_more(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     let replaced = plan.steps.iter().find_map(|step| {
         let new = step.actions.iter().find_map(|a| match a {
@@ -112,7 +112,7 @@ fn one_more(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     Some(Step::together([stop, Action::NewTask(new)]))
 }
 
-/// A task of a job in a slot of its own, above all others.
+/// Creates an extra job task in a new highest slot.
 fn one_more_of_job(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     let of_job = |new: &NewTask| {
         let service = head.services().get(new.service);
@@ -131,7 +131,7 @@ fn one_more_of_job(plan: &Plan, head: &State, rng: &mut dyn Entropy) -> Option<S
     Some(Step::unguarded(Action::NewTask(new)))
 }
 
-/// A new task where the policy says that there is none to be.
+/// Restarts a task whose policy forbids it.
 fn once_more(head: &State, rng: &mut dyn Entropy) -> Option<Step> {
     let given_up = |t: &&Arc<Task>| {
         let never = t.spec().restart.as_ref().map(|r| r.condition) == Some(RestartCondition::None);
@@ -195,7 +195,7 @@ fn scatter(plan: &mut Plan, head: &State, rng: &mut dyn Entropy) {
     }
 }
 
-/// Every task that reserves something goes to one node.
+/// Assigns every task with reservations to the same node.
 fn overbook(plan: &mut Plan, head: &State) {
     let first = head.nodes().iter().find(|n| n.accepts_tasks());
     let Some(node) = first.map(|n| n.id) else {
@@ -291,7 +291,7 @@ fn port_twice(service: &mut Arc<Service>, head: &State) {
     }
 }
 
-/// The service with another port in place of one that was chosen for it.
+/// Returns the service with a different automatically assigned port.
 fn other_port(service: &Arc<Service>, head: &State) -> Option<Arc<Service>> {
     let asked = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     asked
@@ -310,7 +310,7 @@ fn mesh(service: &Arc<Service>) -> impl Iterator<Item = &PortConfig> {
     ports.filter(|p| ingress(p))
 }
 
-/// The service with its first port of the mesh changed.
+/// Returns the service with its first routing mesh port changed.
 fn with_endpoint(
     service: &Service,
     change: impl FnOnce(&mut PortConfig) -> Option<()>,

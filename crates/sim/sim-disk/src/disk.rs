@@ -6,8 +6,8 @@ use consensus::{Entry, EntryKind, HardState, Persist, Restored, SnapshotMeta};
 use storage::{LoadedLog, SnapshotMark};
 use store::State;
 
-/// The log and the snapshots. A write of the log is all or nothing, as the log promises and
-/// `files` has the real one show.
+/// The raft log and the snapshots. Log writes are atomic; [`log_files`] checks that the real log
+/// keeps this guarantee.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
     /// Term, vote and commit index.
@@ -17,14 +17,13 @@ pub struct Disk {
     /// The log.
     pub entries: Vec<Entry>,
     files: BTreeMap<(u64, u64), State>,
-    /// Writes that a lying disk said were done; a crash loses them.
+    /// Writes that were falsely reported as durable. A crash loses them.
     pub unsynced: VecDeque<Persist>,
 }
 
 // === impl Disk ===
 
 impl Disk {
-    /// Writes all of it.
     pub fn write(&mut self, persist: Persist) {
         if let Some(snapshot) = persist.snapshot {
             self.entries.clear();
@@ -60,17 +59,16 @@ impl Disk {
         changes_members(&self.entries, index)
     }
 
-    /// Keeps the file of a snapshot.
+    /// Stores a snapshot file.
     pub fn put(&mut self, meta: &SnapshotMeta, state: State) {
         self.files.insert((meta.index, meta.term), state);
     }
 
-    /// The file of a snapshot, if it is here.
     pub fn file(&self, meta: &SnapshotMeta) -> Option<&State> {
         self.files.get(&(meta.index, meta.term))
     }
 
-    /// Drops what a durable snapshot covers.
+    /// Compacts the log up to a durable snapshot.
     pub fn truncate(&mut self, mark: SnapshotMeta, first_index: u64) {
         let keep_from = first_index.min(mark.index + 1);
         self.entries.retain(|e| e.index >= keep_from);
@@ -78,7 +76,7 @@ impl Disk {
         self.mark = Some(mark);
     }
 
-    /// What the log holds, as the real one would read it.
+    /// Returns the content as the real log would load it.
     pub fn content(&self) -> LoadedLog {
         let mark = self.mark.as_ref();
         LoadedLog {
@@ -91,7 +89,7 @@ impl Disk {
         }
     }
 
-    /// What a member starts from, and the tables of its snapshot.
+    /// Returns the raft state to restart from, and the snapshot's cluster state.
     pub fn restore(&self) -> (Restored, State) {
         let file = self.mark.as_ref().and_then(|m| self.file(m));
         let restored = Restored {

@@ -1,9 +1,9 @@
-//! A manager's log in the files of the real one, broken as disks break them: torn, short and
-//! misdirected writes and flipped bits. What a crash left must be read back as it was; damage to
-//! what was acknowledged must be reported, or do no harm.
+//! Writes a simulated log with the real log store, and corrupts its file with torn, short and
+//! misdirected writes and flipped bits. A crash must lose nothing that was acknowledged, and
+//! corruption must be reported or harmless.
 //!
-//! Lives as long as one look: between looks the world keeps entries, not bytes. Never draws from
-//! the sequence of the world, so that nothing else shifts with what is broken here.
+//! The files exist only during one check. Callers pass a separate random generator, so that the
+//! rest of the run does not depend on these draws.
 
 use std::fs;
 use std::io::{self, Read};
@@ -17,32 +17,32 @@ use storage::{
 };
 use tempfile::TempDir;
 
-/// The unit that every disk writes whole.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// No log has as many zeros in a row, in bytes; the room behind it has more.
+/// A run of zeros this long marks the preallocated space after the log.
 const WINDOW: u64 = 64 << 10;
 
-/// Batches that a log is written in: damage to the last one can look like a torn write.
+/// The maximum number of batches per log. Corruption of the last can look like a torn write.
 const BATCHES_MAX: u64 = 6;
 
-/// Bits that flip together.
+/// The maximum number of flipped bits.
 const FLIPS_MAX: u64 = 3;
 
-/// What the real log made of damage to acknowledged writes.
+/// How the real log handled the corruption of acknowledged writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// It does not open.
+    /// It failed to open.
     Reported,
-    /// It holds all it held.
+    /// Its content is intact.
     Harmless,
 }
 
-/// Crashes while the last write is under way: all of it `reached` the disk, or some sectors did,
-/// or its beginning. What the log holds afterwards.
+/// Crashes during a write, and returns what the log then contains. Unless the write `reached` the
+/// disk, only some of its sectors did.
 ///
 /// # Errors
-/// In words, why the real log could not be written or read.
+/// Fails if the real log cannot be written or read.
 pub fn after_crash(
     before: &LoadedLog,
     write: &Persist,
@@ -70,10 +70,10 @@ pub fn after_crash(
     files.read().map_err(|e| e.to_string())
 }
 
-/// Damages what was acknowledged.
+/// Corrupts acknowledged data and reopens the log.
 ///
 /// # Errors
-/// In words: the real log opened and holds something else, or could not be written.
+/// Fails if the log opens with different content, or cannot be written.
 pub fn after_damage(held: &LoadedLog, rng: &mut Rng) -> Result<Found, String> {
     let mut files = Files::write(held, 1 + rng.under(BATCHES_MAX))?;
     let (fault, bytes) = files.damaged(rng);
@@ -100,7 +100,7 @@ struct Files {
 // === impl Files ===
 
 impl Files {
-    /// Writes a log that holds this, its entries in so many batches or fewer.
+    /// Writes a log with the given content, in at most `batches` batches of entries.
     fn write(held: &LoadedLog, batches: u64) -> Result<Self, String> {
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let dir = dir.map_err(|e| format!("no scratch directory: {e}"))?;
@@ -145,7 +145,7 @@ impl Files {
         }
     }
 
-    /// Notes the newest snapshot where the log reaches back behind it.
+    /// Records the latest snapshot if the log retains entries that it covers.
     fn truncate(&mut self, held: &LoadedLog) -> Result<(), String> {
         let covered = |e: &&Entry| e.index <= held.snapshot.index;
         let Some(first) = held.entries.first().filter(covered) else {
@@ -165,7 +165,7 @@ impl Files {
         self.log.as_mut().expect("open until it is read")
     }
 
-    /// Keeps the bytes as they are now, without the room that the engine allocated ahead.
+    /// Saves the file's current bytes, without the preallocated space.
     fn note(&mut self) -> Result<(), String> {
         let bytes = used(&self.file()?).map_err(|e| e.to_string())?;
         self.steps.push(bytes);
@@ -188,7 +188,7 @@ impl Files {
         &self.steps[step]
     }
 
-    /// A sector of the file after `step`; zeros where it does not reach.
+    /// Returns a sector of the file after `step`, padded with zeros.
     fn sector(&self, step: usize, at: usize) -> [u8; SECTOR] {
         let mut sector = [0; SECTOR];
         let there = self.bytes(step).iter().skip(at * SECTOR);
@@ -209,7 +209,7 @@ impl Files {
         self.sector(step, at) != self.sector(step - 1, at)
     }
 
-    /// The same, but for those that a later step wrote again, with what was there.
+    /// Returns the sectors that a step wrote and no later step rewrote.
     fn own(&self, step: usize) -> Vec<usize> {
         let later = |at: &usize| (step + 1..self.steps.len()).any(|s| self.wrote(s, *at));
         let mut own = self.written(step);
@@ -245,9 +245,9 @@ impl Files {
         bytes
     }
 
-    /// Breaks what was acknowledged, and says how.
+    /// Corrupts acknowledged data. Returns the fault's name and the bytes.
     fn damaged(&self, rng: &mut Rng) -> (&'static str, Vec<u8>) {
-        // The very last batch is not among them: nothing says that it was acknowledged.
+        // Skip the last batch, because nothing in the file shows that it was acknowledged.
         let steps = (1..self.newest()).filter(|s| !self.own(*s).is_empty());
         let steps: Vec<usize> = steps.collect();
         match rng.under(3) {
@@ -279,20 +279,20 @@ impl Files {
         bytes
     }
 
-    /// Closes the log and gives its file other bytes.
+    /// Closes the log and overwrites its file.
     fn put(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.log = None;
         fs::write(self.file()?, bytes).map_err(|e| e.to_string())
     }
 
-    /// What the real log reads when it is opened anew.
+    /// Reopens the log and returns its content.
     fn read(mut self) -> Result<LoadedLog, OpenLogError> {
         self.log = None;
         EngineLog::open(config(self.dir.path())).map(|(_, loaded)| loaded)
     }
 }
 
-/// What was written of a file, in whole sectors: all before the first window of zeros.
+/// Returns the file's used sectors, which end at the first window of zeros.
 fn used(path: &Path) -> io::Result<Vec<u8>> {
     let blank = |bytes: &[u8]| bytes.iter().all(|b| *b == 0);
     let (mut file, mut bytes, mut from) = (fs::File::open(path)?, Vec::new(), 0);
@@ -350,7 +350,7 @@ mod tests {
         }
     }
 
-    /// A log without a snapshot, behind one, or one that reaches back behind it.
+    /// Returns a log that has no snapshot, starts after one, or overlaps one.
     fn log(rng: &mut Rng) -> LoadedLog {
         let (first, covered) = rng.one_of(&[(1, 0), (21, 20), (11, 20)]);
         let entries = entries(first, rng.between(10, 30), rng);

@@ -1,5 +1,5 @@
-//! Every certificate and who holds it. One is what it says, and its serial number stands for the
-//! signature; where the root is to be replaced, [`Trust`] has a real one for it.
+//! All node certificates and their holders. A serial number represents the signature. In runs that
+//! rotate the root CA, [`Trust`] also keeps a real chain for each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,34 +11,29 @@ use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
 use crate::trust::Trust;
 
-/// Certificates out of use that somebody may still show.
+/// The number of superseded certificates to keep for the intruder.
 const OLD_MAX: usize = 64;
 
-/// A certificate begins this long before it is handed out (the authority's number).
+/// How far certificates are backdated, as in the real CA.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
 /// A certificate with the beginning of its validity.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity {
-    /// What it says.
     pub certificate: Certificate,
-    /// When it begins.
     pub not_before: Timestamp,
 }
 
 /// Every certificate and who holds it.
 #[derive(Debug)]
 pub struct Identities {
-    /// The cluster that they name.
     pub cluster: ClusterId,
     held: BTreeMap<NodeId, Identity>,
-    /// Out of use: renewed since, or of nodes that were removed.
+    /// Certificates that were renewed, or whose nodes were removed.
     pub old: Vec<Identity>,
-    /// All that were handed out.
     pub issued: Certificates,
-    /// Join tokens that were rotated away.
     pub old_tokens: Vec<String>,
-    /// What nodes said of tasks of others.
+    /// The reports that nodes sent about other nodes' tasks.
     pub hearsay: Hearsay,
     /// The real certificates, in a run that has them.
     pub trust: Option<Trust>,
@@ -46,7 +41,6 @@ pub struct Identities {
 }
 
 impl Identities {
-    /// Those of a new cluster: none.
     pub fn new(cluster: ClusterId, trust: Option<Trust>) -> Self {
         Self {
             cluster,
@@ -60,7 +54,7 @@ impl Identities {
         }
     }
 
-    /// What a machine holds.
+    /// Returns a machine's current certificate.
     pub fn of(&self, node: NodeId) -> Option<Identity> {
         self.held.get(&node).copied()
     }
@@ -70,7 +64,7 @@ impl Identities {
         Some(self.held.get(&node)?.certificate.subject.role)
     }
 
-    /// A certificate by whoever signs in these tables; by the first root while they are empty.
+    /// Issues a certificate with the cluster's current signer, or the first root if there is none.
     pub fn sign(
         &mut self,
         tables: &State,
@@ -97,7 +91,7 @@ impl Identities {
         }
     }
 
-    /// What the tables keep of a certificate.
+    /// Converts a certificate to its form in the node object.
     pub fn record(&self, new: Identity) -> types::node::Certificate {
         let Certificate {
             serial, subject, ..
@@ -109,8 +103,7 @@ impl Identities {
         control::certificate::issued(subject.node_id, subject.role, Vec::new(), chain)
     }
 
-    /// The cluster goes on with older tables. Those cannot be asked to refuse nodes that came and
-    /// went since.
+    /// Forgets the nodes that joined and left after a restored backup, which cannot know them.
     pub fn rewind(&mut self, tables: &State) {
         self.old.retain(|old| {
             let node = old.certificate.subject.node_id;
@@ -118,7 +111,7 @@ impl Identities {
         });
     }
 
-    /// A machine has another certificate from now on, or none.
+    /// Replaces or removes a machine's certificate.
     pub fn hold(&mut self, node: NodeId, new: Option<Identity>) {
         if let (Some(trust), Some(new)) = (&mut self.trust, new) {
             trust.hold(node, new.certificate.serial);

@@ -1,5 +1,5 @@
-//! A manager's data keys: the real ring and its real file, and which keys its log and snapshots
-//! are sealed with (X6). The steps of a change are those of the node's protector, one at each look.
+//! A manager's data keys: the real key ring and key file, and which keys its data is encrypted with
+//! (X6). A rotation takes the same steps as on a real node, one per call.
 
 use invariants::{Verdict, Violation};
 use seal::{Key, KeyId, Protection, Ring};
@@ -11,24 +11,24 @@ use types::Cluster;
 #[derive(Debug, Default)]
 pub struct Safe {
     file: Option<Vec<u8>>,
-    /// What the process has read, while there is one that could.
+    /// The keys that the running process has loaded.
     open: Option<Open>,
-    /// The keys that some of the data needs; `None` for what is in clear.
+    /// The keys that the stored data needs. `None` stands for plaintext.
     sealed: Vec<Option<KeyId>>,
-    /// The newest that the manager has heard of and could store: its operator has that key.
+    /// The latest settings that the manager received and could store. Its operator has that key.
     due: Protection,
-    /// Data keys that can be read without the present unlock key, from an older file.
+    /// Data keys that an older key file reveals without the current unlock key.
     exposed: Vec<KeyId>,
-    /// Data keys that were made.
+    /// The number of data keys generated.
     made: u64,
 }
 
 #[derive(Debug, Default)]
 struct Open {
     ring: Ring,
-    /// Version of the cluster object that was followed last, and whether as the leader.
+    /// The cluster object's version at the last reconciliation, and whether the manager led.
     followed: Option<(u64, bool)>,
-    /// All data was sealed anew with this key.
+    /// The key that all data was last re-encrypted with.
     copied: Option<Key>,
 }
 
@@ -44,15 +44,15 @@ impl Safe {
         self.open.is_none() && self.file.as_deref().is_some_and(Ring::is_locked)
     }
 
-    /// The key that its operator has for it.
+    /// Returns the unlock key that the operator has.
     pub fn unlock_key(&self) -> Option<&Key> {
         self.due.unlock_key.as_ref()
     }
 
-    /// A process reads the file, with the key that its operator has if it needs one.
+    /// Loads the key file with the operator's unlock key.
     ///
     /// # Errors
-    /// If that does not open it, or some data is lost.
+    /// Fails if the file does not open, or lacks a key that the data needs.
     pub fn open(&mut self, bug: Option<Bug>) -> Verdict {
         if self.open.is_none() {
             let key = self.unlock_key();
@@ -76,7 +76,7 @@ impl Safe {
         must(is_whole, "a manager runs without a key that its data needs")
     }
 
-    /// The process ends. Returns whether that is in the middle of a change of keys.
+    /// Drops the loaded keys. Returns whether that interrupts a rotation.
     pub fn close(&mut self) -> bool {
         let open = self.open.take();
         open.is_some_and(|open| open.ring.resealing().is_some())
@@ -86,7 +86,7 @@ impl Safe {
         self.open.as_ref().map_or(&[], |open| open.ring.keys())
     }
 
-    /// Something is written to the log.
+    /// Records a log write with the current key.
     pub fn write(&mut self) {
         let key = self.keys().first().map(Key::id);
         if !self.sealed.contains(&key) {
@@ -94,10 +94,10 @@ impl Safe {
         }
     }
 
-    /// A manager that joins, or is restored, is told how its cluster protects disks.
+    /// Adopts the cluster's encryption settings when joining or restoring.
     ///
     /// # Errors
-    /// As [`Safe::open`], were it to restart now.
+    /// Fails if [`Self::open`] would fail after a restart.
     pub fn adopt(&mut self, cluster: &Cluster) -> Verdict {
         let Some(wanted) = Protection::of(cluster) else {
             return Ok(());
@@ -107,10 +107,10 @@ impl Safe {
         self.change(|ring| ring.adopt(&wanted, has_data, || fresh))
     }
 
-    /// Takes the next step towards what the manager's own tables ask for.
+    /// Takes the next step towards the cluster's encryption settings.
     ///
     /// # Errors
-    /// As [`Safe::open`], were it to restart now.
+    /// Fails if [`Self::open`] would fail after a restart.
     pub fn look(&mut self, cluster: &Cluster, leads: bool, bug: Option<Bug>) -> Verdict {
         let Some(open) = &mut self.open else {
             return Ok(());
@@ -152,7 +152,7 @@ impl Safe {
         Key::draw(&mut Rng::new(self.made))
     }
 
-    /// Replaces the file, and tries whether a restart would get by with it.
+    /// Replaces the key file, and checks that the manager could restart with it.
     fn change(&mut self, change: impl FnOnce(Ring) -> Ring) -> Verdict {
         let Some(mut open) = self.open.take() else {
             return Ok(());
@@ -170,11 +170,8 @@ impl Safe {
         verdict
     }
 
-    /// X6: in a cluster at rest a manager needs the cluster's key and no other, and nothing on its
-    /// disk can be read without that.
-    ///
-    /// # Errors
-    /// What is left to do.
+    /// X6: after convergence, the cluster's unlock key is necessary and sufficient to read the
+    /// disk.
     pub fn at_rest(&self, cluster: &Cluster) -> Verdict {
         let Some(Protection { unlock_key, .. }) = Protection::of(cluster) else {
             return Ok(());

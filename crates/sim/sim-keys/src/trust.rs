@@ -1,9 +1,11 @@
-//! Real roots, bridges and leaves, and which of them each machine has in memory and on its disk
-//! (X5).
+//! Real root, cross-signed and leaf certificates, and which ones each machine has in memory and on
+//! disk (X5).
 //!
-//! Roots have Ed25519 keys that follow from the seed and sign without chance, and all leaves are
-//! for one key that nobody has. So a seed gives the same bytes in every run: they go into the log,
-//! whose sizes and damage would otherwise steer the history. All are valid at one fixed moment.
+//! Certificates end up in the log, where their bytes affect sizes and corruption, so they must be
+//! the same in every run of a seed. The product's key generation is random and has no switch for
+//! tests. Instead, the simulator supplies roots as an operator would, with seeded Ed25519 keys,
+//! whose signatures are deterministic. All leaves use one stored request and one fixed time.
+//! Generated roots and expiry are tested in `pki` and with real processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,13 +27,13 @@ use types::{Cluster, Entropy, Node, NodeId, NodeState, SecretBytes, Timestamp};
 /// When everything is signed and verified.
 const NOW: Timestamp = Timestamp(1_700_000_000_000_000_000);
 
-/// What every node asks for.
+/// The certificate signing request that every node uses.
 const REQUEST: &[u8] = include_bytes!("request.pem");
 
-/// An Ed25519 key as PKCS#8 (RFC 8410), up to its 32 bytes.
+/// The PKCS#8 prefix (RFC 8410) before the 32 bytes of an Ed25519 key.
 const KEY_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// A root by its place among all, and a chain by its serial number.
+/// The index of a root, and the serial number of a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Files {
     root: usize,
@@ -44,7 +46,7 @@ struct Machine {
     disk: Files,
 }
 
-/// Every root and chain of a run, and who has which.
+/// All roots and chains of a run, and the machines that hold them.
 #[derive(Debug)]
 pub struct Trust {
     bug: Option<Bug>,
@@ -52,13 +54,13 @@ pub struct Trust {
     request: CheckedCsr,
     first: RootCa,
     roots: Vec<RootBundle>,
-    /// Each with the root that nodes were to trust when it was signed.
+    /// Each chain, with the root that was trusted when it was signed.
     chains: BTreeMap<u64, (NodeChain, usize)>,
     machines: BTreeMap<NodeId, Machine>,
     verified: BTreeMap<(usize, u64), bool>,
 }
 
-/// A root and its key, as an operator brings them.
+/// Generates a root certificate and key, such as an operator would supply.
 fn new_root(rng: &mut Rng) -> Result<(Vec<u8>, SecretBytes), rcgen::Error> {
     let secret = (0..4).flat_map(|_| rng.next_u64().to_be_bytes());
     let der: Vec<u8> = KEY_HEAD.iter().copied().chain(secret).collect();
@@ -77,7 +79,7 @@ fn new_root(rng: &mut Rng) -> Result<(Vec<u8>, SecretBytes), rcgen::Error> {
 }
 
 impl Trust {
-    /// The first root of a seed, which nobody has yet.
+    /// Generates the first root of a seed.
     pub fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut rng = Rng::new(seed);
         let (ca_cert, ca_key) = new_root(&mut rng).expect("a root is made");
@@ -139,7 +141,7 @@ impl Trust {
         self.chains[&serial].0.pem()
     }
 
-    /// A machine is given a chain. With its first it gets the root, and stores both.
+    /// Gives a machine a chain. The first one comes with the root, and both are stored.
     pub(crate) fn hold(&mut self, node: NodeId, chain: u64) {
         let root = self.chains[&chain].1;
         let (memory, disk) = (Files { root, chain }, Files { root, chain });
@@ -155,9 +157,9 @@ impl Trust {
         })
     }
 
-    // What machines do.
+    // Nodes.
 
-    /// A machine is told which root to trust. Returns whether it trusts another one now.
+    /// Offers a root to a machine. Returns whether it switched to that root.
     pub fn hear(&mut self, node: NodeId, offered: &[u8]) -> bool {
         let (Files { root, chain }, new) = (self.machines[&node].memory, self.place(offered));
         let is_taken = new != root
@@ -169,20 +171,20 @@ impl Trust {
         is_taken
     }
 
-    /// A machine stores what it has. Returns whether that was anything.
+    /// Writes a machine's credentials to disk. Returns whether they had changed.
     pub fn store(&mut self, node: NodeId) -> bool {
         let machine = self.machines.get_mut(&node);
         machine.is_some_and(|m| std::mem::replace(&mut m.disk, m.memory) != m.memory)
     }
 
-    /// The process of a machine ends.
+    /// Reloads a machine's credentials from disk.
     pub fn forget(&mut self, node: NodeId) {
         if let Some(machine) = self.machines.get_mut(&node) {
             machine.memory = machine.disk;
         }
     }
 
-    /// What a machine says that it has.
+    /// Returns the TLS information that a machine reports.
     pub fn report(&self, node: NodeId) -> Option<TlsInfo> {
         let machine = self.machines.get(&node)?;
         let Files { root, chain } = match self.bug {
@@ -192,9 +194,9 @@ impl Trust {
         self.chains[&chain].0.tls_info(&self.roots[root]).ok()
     }
 
-    // What leaders do.
+    // Leaders.
 
-    /// An operator gives the cluster a new root, or with `back` the one that it trusts.
+    /// Rotates to a new root, or with `back` to the currently trusted one.
     ///
     /// # Errors
     /// If the control API refuses.
@@ -223,11 +225,7 @@ impl Trust {
         steps::install(draft, &cluster, roots).map(drop)
     }
 
-    /// A leader with these committed tables drafts the next step of a rotation. Returns the phase
-    /// that it ends.
-    ///
-    /// # Errors
-    /// If the tables refuse it.
+    /// Drafts the next step of a rotation from the committed state. Returns the phase that it ends.
     pub fn lead(
         &mut self,
         (rotator, tables): (&mut Rotator, &State),
@@ -250,7 +248,7 @@ impl Trust {
         }
     }
 
-    /// Plants a bug: a phase ends unchecked, or takes the next one with it.
+    /// Plants a bug: ends a phase unchecked, or skips the next one.
     fn advance_wrongly(&self, draft: &mut Draft, cluster: &Cluster) -> Result<(), ControlError> {
         let (mut next, tokens) = (cluster.clone(), &cluster.root_ca.join_tokens);
         next.root_ca = rotation::advance(&cluster.root_ca, |_| JoinTokens::clone(tokens));
@@ -260,12 +258,9 @@ impl Trust {
         control::crud::update(draft, next, State::clusters).map(drop)
     }
 
-    // What must hold.
+    // Invariants.
 
-    /// X5: each node of these tables accepts what each shows, also after a restart of either.
-    ///
-    /// # Errors
-    /// The first two that refuse each other.
+    /// X5: all nodes accept each other's certificates, also after either restarts.
     pub fn check(&mut self, tables: &State, is_there: impl Fn(NodeId) -> bool) -> Verdict {
         let counts = |node: NodeId| tables.nodes().contains(node) && is_there(node);
         let machines = self.machines.iter().filter(|(node, _)| counts(**node));
@@ -281,11 +276,8 @@ impl Trust {
         Ok(())
     }
 
-    /// X5: in a cluster at rest a rotation has ended, or waits only for nodes that are gone, and
-    /// the others have the cluster's root on their disks.
-    ///
-    /// # Errors
-    /// What is left to do.
+    /// X5: after convergence, a rotation has ended or waits only for lost nodes, and all other
+    /// nodes have stored the cluster's root.
     pub fn at_rest(&self, tables: &State, is_there: impl Fn(NodeId) -> bool) -> Verdict {
         let Some(roots) = tables.cluster().map(|c| &c.root_ca) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Backups: written and read by the real codec, and held to the true history (B1).
+//! Backups of the cluster state, encoded by the real codec and checked against the oracle (B1).
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -15,11 +15,9 @@ use crate::oracle::{Oracle, same};
 /// A backup as it is read from its file.
 #[derive(Clone)]
 pub struct Backup {
-    /// What it says of itself.
     pub header: Header,
-    /// What it holds.
     pub tables: State,
-    /// What was remembered of the cluster's past when it was taken.
+    /// The invariant checker as it was when the backup was taken.
     pub(crate) checker: Checker,
 }
 
@@ -28,11 +26,11 @@ fn broken(why: impl ToString) -> Violation {
 }
 
 impl Backup {
-    /// Writes these tables and reads them with the unlock key that the cluster had. The backup is
-    /// kept if they are the newest: the past is remembered for those only.
+    /// Writes a backup and reads it back with the cluster's unlock key. Returns it only if it has
+    /// the latest version, because the checker's state exists for no other.
     ///
     /// # Errors
-    /// Unless it holds exactly what was committed at one version.
+    /// Fails unless it holds exactly what was committed at one version.
     pub fn take(
         oracle: &Oracle,
         header: &Header,
@@ -63,10 +61,10 @@ impl Backup {
         }))
     }
 
-    /// The tables of the first manager that is made from it.
+    /// Returns the cluster state of a manager that is restored from this backup.
     ///
     /// # Errors
-    /// Unless they are those of the backup without its active operations, and that manager.
+    /// Fails if the restore does more than add the manager and remove active operations.
     pub fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
         let key = Key::Node(manager.id);
         let restored = recovery::restored(&self.tables, manager, None, now).map_err(broken)?;
@@ -83,7 +81,7 @@ impl Backup {
         }
     }
 
-    /// What the manager on `node`, which sees these members, says against a restore.
+    /// Returns why the manager on `node`, which sees these members, blocks a restore.
     pub fn objection(&self, node: NodeId, members: &[control::Member]) -> Option<Alive> {
         let mut nodes = self.tables.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager)?;
@@ -102,8 +100,8 @@ impl Backup {
         recovery::objection(&status, "", former.id)
     }
 
-    /// Whether the nodes of a cluster that is `now` like this can follow the backup's root: no
-    /// rotation has got anywhere since, and one that was under way need not wait for `strangers`.
+    /// Whether the current nodes can use the backup's root: no rotation has advanced since, and
+    /// none in the backup would have to wait for `unknown_nodes`.
     pub fn has_roots_for(&self, now: &State, strangers: &BTreeSet<NodeId>) -> bool {
         let Some((then, now)) = self.tables.cluster().zip(now.cluster()) else {
             return false;

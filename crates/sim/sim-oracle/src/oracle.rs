@@ -1,5 +1,5 @@
-//! The one true history of a cluster: what was committed, in which order, and what clients know
-//! of it. Every manager is compared with it, and every transaction is checked once.
+//! The oracle: the authoritative history of commits and client responses. Every manager is compared
+//! with it, and every transaction is checked once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,40 +12,40 @@ use types::{Task, TaskId, TaskState, Timestamp};
 
 use crate::backup::Backup;
 
-/// Versions between two comparisons of whole tables.
+/// The number of versions between full state comparisons.
 const FULL_COMPARISON_EVERY: u64 = 128;
 
 /// One committed transaction.
 struct Fact {
     /// Hash of its encoded form.
     hash: u64,
-    /// Tables after it.
+    /// The resulting cluster state.
     state: State,
     /// Hash of what watchers see of it.
     seen: u64,
-    /// What came of it on the first manager that took it from the log.
+    /// The result on the first manager that decoded it from the log.
     replayed: Option<Replayed>,
 }
 
-/// Tables that equal tables become by the same bytes, so that each manager need not find them anew.
+/// The cached result of applying an entry, shared by all managers that had an equal state.
 struct Replayed {
-    /// Managers of one line hold equal tables at equal versions.
+    /// Managers of one lineage have equal states at equal versions.
     line: u64,
     state: State,
-    /// What the transaction changed; nothing where the line began here.
+    /// The transaction's changes, or `None` if the lineage starts here.
     commit: Option<Arc<Commit>>,
-    /// Whether the tables were compared with the true ones as a whole.
+    /// Whether the state was fully compared with the oracle's.
     compared: bool,
 }
 
-/// What is known of a write by its client.
+/// The response that a client received for a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Acknowledged,
     Refused,
 }
 
-/// The true history.
+/// The authoritative history.
 #[derive(Default)]
 pub struct Oracle {
     checker: Checker,
@@ -53,13 +53,13 @@ pub struct Oracle {
     empty: State,
     answers: BTreeMap<u64, (u64, Answer)>,
     by_hash: BTreeMap<u64, u64>,
-    /// Lines of tables that were begun.
+    /// The number of lineages.
     lines: u64,
-    /// What is remembered of the members of the log.
+    /// The checker for the raft invariants.
     pub members: Replication,
-    /// Tasks of which nodes were told more than a backup that was restored knows.
+    /// Tasks whose assignments changed after the backup that was restored.
     overtaken: BTreeSet<TaskId>,
-    /// Newest version that a client was told of.
+    /// The latest version that was acknowledged to a client.
     pub newest_ack: u64,
 }
 
@@ -73,12 +73,11 @@ pub fn hash_of(data: &Bytes) -> u64 {
 }
 
 impl Oracle {
-    /// The newest committed tables.
+    /// Returns the latest committed state.
     pub fn state(&self) -> &State {
         self.facts.last().map_or(&self.empty, |f| &f.state)
     }
 
-    /// What is remembered of the cluster's past.
     pub fn checker(&self) -> &Checker {
         &self.checker
     }
@@ -87,8 +86,8 @@ impl Oracle {
         self.facts.get(place(version)?)
     }
 
-    /// The line of these tables. Those that equal the ones of a line, indexes and all, give way to
-    /// them and belong to it; others begin a line of their own.
+    /// Returns the lineage of a state. If the state equals a cached one, including its indexes, it
+    /// is replaced by that one. Otherwise it starts a new lineage.
     pub fn line(&mut self, state: &mut State) -> u64 {
         let fact = place(state.version()).and_then(|v| self.facts.get_mut(v));
         let Some(fact) = fact else { return 0 };
@@ -109,14 +108,14 @@ impl Oracle {
         line
     }
 
-    /// What a transaction with this hash made of the tables of this line, once that is known.
+    /// Returns the cached result of applying a transaction in this lineage.
     pub fn replayed(&self, line: u64, version: u64, hash: u64) -> Option<(State, Arc<Commit>)> {
         let fact = self.fact(version).filter(|f| f.hash == hash)?;
         let known = fact.replayed.as_ref().filter(|r| r.line == line)?;
         Some((known.state.clone(), known.commit.clone()?))
     }
 
-    /// Remembers what the newest entry that a manager took from the log made of tables of a line.
+    /// Caches the result of applying a transaction in this lineage.
     pub fn remember(&mut self, line: u64, state: &State, commit: &Arc<Commit>) {
         let fact = place(commit.version).and_then(|v| self.facts.get_mut(v));
         if let Some(fact) = fact.filter(|f| f.replayed.is_none()) {
@@ -129,7 +128,7 @@ impl Oracle {
         }
     }
 
-    /// A manager applied an entry of this hash and has these tables now.
+    /// Checks a manager's state after it has applied the entry with this hash.
     ///
     /// # Errors
     /// If managers differ, or the transaction broke an invariant.
@@ -176,10 +175,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A manager restored these tables.
-    ///
-    /// # Errors
-    /// If they are not what was committed.
+    /// R8: checks that a state loaded from a snapshot is one that was committed.
     pub fn restored(&mut self, state: &State) -> Verdict {
         let version = state.version();
         let fact = place(version).and_then(|v| self.facts.get_mut(v));
@@ -201,12 +197,12 @@ impl Oracle {
         Ok(())
     }
 
-    /// The tables as they were committed at a version.
+    /// Returns the committed state at a version.
     pub(crate) fn at(&self, version: u64) -> Option<&State> {
         self.fact(version).map(|fact| &fact.state)
     }
 
-    /// What was committed after a backup is lost, and a new log begins with tables made from it.
+    /// Discards the history after a backup, and continues from the restored state.
     pub fn rewind(&mut self, backup: &Backup, restored: &State) {
         let (version, lost) = (backup.tables.version(), self.state().clone());
         assert_eq!(
@@ -215,7 +211,7 @@ impl Oracle {
             "B1: a restore is one write"
         );
         let orders = |task: &Task| {
-            // A task of a global service has its node before that is told.
+            // A global service's task has a node before it is assigned.
             let is_told = task.status.state >= TaskState::Assigned;
             (task.node_id, is_told, task.desired_state)
         };
@@ -241,15 +237,12 @@ impl Oracle {
         (self.members, self.newest_ack) = (Replication::default(), version);
     }
 
-    /// Whether a node may have orders for this task that a restore has lost.
+    /// Whether a node may have an assignment for this task that a restore has lost.
     pub fn is_overtaken(&self, task: TaskId) -> bool {
         self.overtaken.contains(&task)
     }
 
-    /// R11: a watcher that has seen everything up to a version is shown this next.
-    ///
-    /// # Errors
-    /// If something is left out, comes again, or is not what was committed.
+    /// R11: checks that `commit` is exactly the one that follows version `seen`.
     pub fn watched(&self, seen: u64, commit: &Commit) -> Verdict {
         let version = commit.version;
         if version != seen + 1 {
@@ -263,10 +256,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// A client was told that its write is safe.
-    ///
-    /// # Errors
-    /// If it is not.
+    /// R1: records an acknowledged write, and checks that it is committed.
     pub fn acknowledged(&mut self, serial: u64, hash: u64) -> Verdict {
         self.answers.insert(serial, (hash, Answer::Acknowledged));
         let version = self.by_hash.get(&hash).copied();
@@ -274,24 +264,17 @@ impl Oracle {
         self.check_answer(serial)
     }
 
-    /// A client was told that its write did not and will not happen.
-    ///
-    /// # Errors
-    /// If it did.
+    /// R6: records a rejected write, and checks that it is not committed.
     pub fn refused(&mut self, serial: u64, hash: u64) -> Verdict {
         self.answers.insert(serial, (hash, Answer::Refused));
         self.check_answer(serial)
     }
 
-    /// Checks everything that clients were told.
-    ///
-    /// # Errors
-    /// The first answer that was wrong.
+    /// Checks all recorded responses again.
     pub fn check_answers(&self) -> Verdict {
         self.answers.keys().try_for_each(|s| self.check_answer(*s))
     }
 
-    /// Writes that were acknowledged.
     pub fn acknowledged_count(&self) -> usize {
         let told = self.answers.values();
         told.filter(|a| a.1 == Answer::Acknowledged).count()
@@ -316,12 +299,12 @@ impl Oracle {
     }
 }
 
-/// Where the fact of a version is; the empty tables have none.
+/// Returns a version's index in the history. Version 0 has none.
 fn place(version: u64) -> Option<usize> {
     usize::try_from(version.checked_sub(1)?).ok()
 }
 
-/// Hash of the kinds of changes of a commit, in their order, and of when it was made.
+/// Hashes a commit's time and the kinds of its changes, in order.
 fn seen_of(commit: &Commit) -> u64 {
     let start = fold(commit.version, commit.at.0);
     let one = |hash, c: &Change| {
@@ -341,7 +324,7 @@ pub(crate) fn same(rule: &'static str, state: &State, truth: &State) -> Verdict 
     }
 }
 
-/// Compares the rows that a commit wrote with the rows of the true tables.
+/// Compares the objects that a commit wrote with the oracle's.
 fn rows_differ(commit: &Commit, state: &State, truth: &State) -> Option<String> {
     let differs = |change: &&Change| match change {
         Change::Task(d) => {

@@ -1,4 +1,4 @@
-//! Actions in few words, for the rows that people read.
+//! Short descriptions of actions and messages for `--show`.
 
 use dispatcher::{AssignmentChange, Assignments, Item, ItemId};
 use store::{Action, Object};
@@ -9,7 +9,6 @@ pub fn short(id: impl std::fmt::Display) -> String {
     text[text.len().saturating_sub(5)..].to_owned()
 }
 
-/// An action.
 pub fn action(action: &Action) -> String {
     match action {
         Action::Create(object) => format!("create {}", object_name(object)),
@@ -56,7 +55,6 @@ fn object_name(object: &Object) -> String {
     }
 }
 
-/// What an agent is told.
 pub fn assignments(message: &Assignments) -> String {
     let one = |change: &AssignmentChange| match change {
         AssignmentChange::Update(Item::Task(t)) => {

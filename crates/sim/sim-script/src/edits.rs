@@ -1,4 +1,4 @@
-//! What operators ask for, drafted by the functions of the control API.
+//! Random operator edits, drafted with the control API.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,16 +28,16 @@ use wire::api::KeyRotation;
 use crate::params::Params;
 use crate::rng::Rng;
 
-/// Nothing, or why the control API refuses.
+/// The result of an edit.
 pub type Edited = Result<(), ControlError>;
 
-/// What images do. Long-running ones end only while faults last.
+/// The simulated images. Long-running ones exit only while faults last.
 pub const IMAGES: [&str; 10] = [
     "stable", "stable", "stable", "slow", "crash", "oneshot", "flaky", "missing", "stubborn",
     "sick",
 ];
 
-/// Ports that services ask for on their nodes.
+/// The host-mode ports that services request.
 const HOST_PORTS: [u32; 3] = [8_080, 8_081, 8_082];
 
 /// The cluster object of a new cluster.
@@ -71,7 +71,7 @@ pub fn cluster(rng: &mut Rng, id: ClusterId, params: &Params) -> Cluster {
 
 // Services.
 
-/// A new service.
+/// Creates a random service.
 pub fn create(
     draft: &mut Draft,
     rng: &mut Rng,
@@ -132,12 +132,12 @@ fn mount_volume(spec: &mut ServiceSpec, number: u64) {
     }
 }
 
-/// Whether urgent tasks may displace others.
+/// Whether preemption is enabled.
 fn preempts(head: &State) -> bool {
     head.cluster().is_some_and(|c| c.spec.options.preemption)
 }
 
-/// Gives a service a priority, and mostly has it want much of a node.
+/// Gives a service a priority, and usually a large reservation.
 fn compete(spec: &mut ServiceSpec, rng: &mut Rng) {
     spec.options.priority = rng.one_of(&[0, 0, 10, 50, 90]);
     if rng.chance(7_000) {
@@ -149,7 +149,7 @@ fn compete(spec: &mut ServiceSpec, rng: &mut Rng) {
     }
 }
 
-/// Ports of the routing mesh, chosen or asked for, or on the nodes.
+/// Draws a routing mesh or host-mode port, fixed or automatic, or none.
 fn endpoint(rng: &mut Rng) -> Option<EndpointSpec> {
     let port = |publish_mode, published_port| PortConfig {
         target_port: 80,
@@ -214,7 +214,7 @@ fn task(rng: &mut Rng, head: &State) -> TaskSpec {
     task
 }
 
-/// One of the networks that there are, or all.
+/// Picks one existing network, or all.
 fn networks(rng: &mut Rng, head: &State) -> Vec<NetworkAttachmentConfig> {
     let usable = head.networks().iter().filter(|n| !n.spec.ingress);
     let mut ids: Vec<_> = usable.map(|n| n.id).collect();
@@ -254,12 +254,12 @@ fn update_config(rng: &mut Rng) -> UpdateConfig {
     }
 }
 
-/// Another spec.
+/// Updates a service to `spec`.
 pub fn change(draft: &mut Draft, old: &Service, spec: ServiceSpec, now: Timestamp) -> Edited {
     service::update(draft, Update::to(old, spec), now).map(drop)
 }
 
-/// Something else to run.
+/// Applies a random change to a service's spec.
 pub fn update(draft: &mut Draft, rng: &mut Rng, old: &Service, now: Timestamp) -> Edited {
     let mut spec = ServiceSpec::clone(&old.spec);
     if preempts(draft.state()) && rng.chance(2_000) {
@@ -282,7 +282,7 @@ pub fn update(draft: &mut Draft, rng: &mut Rng, old: &Service, now: Timestamp) -
     change(draft, old, spec, now)
 }
 
-/// Other credentials for the registry.
+/// Changes the registry credentials.
 fn pull_anew(spec: &mut ServiceSpec, rng: &mut Rng) {
     if let Some(container) = spec.task.container_mut() {
         let registry_auth = format!("token{}", rng.next_u64());
@@ -290,12 +290,11 @@ fn pull_anew(spec: &mut ServiceSpec, rng: &mut Rng) {
     }
 }
 
-/// The spec before.
 pub fn roll_back(draft: &mut Draft, old: &Service, now: Timestamp) -> Edited {
     service::update(draft, Update::back(old), now).map(drop)
 }
 
-// What else can be changed.
+// Scaling and cluster settings.
 
 fn state(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|u| u.state)
@@ -311,7 +310,7 @@ pub fn is_rolling_back(service: &Service) -> bool {
     state(service) == Some(UpdateState::RollbackStarted)
 }
 
-/// Replicas of a service that has a number of them.
+/// Returns the replica count of a replicated service.
 pub fn replicas(service: &Service) -> Option<u64> {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => Some(replicas),
@@ -319,7 +318,6 @@ pub fn replicas(service: &Service) -> Option<u64> {
     }
 }
 
-/// Another number of replicas.
 pub fn scale_to(draft: &mut Draft, old: &Service, count: u64, now: Timestamp) -> Edited {
     let mut spec = ServiceSpec::clone(&old.spec);
     let ServiceMode::Replicated { replicas } = &mut spec.mode else {
@@ -344,7 +342,7 @@ fn update_cluster(
     settings::update(draft, &id, version, Some(spec), rotation, rng).map(drop)
 }
 
-/// Other join tokens and another heartbeat period.
+/// Rotates the join tokens and changes the heartbeat period.
 pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
     update_cluster(draft, rng, |spec, rng| {
         spec.heartbeat_period = Some(Duration::from_secs(rng.one_of(&[2, 5, 5])));
@@ -356,7 +354,7 @@ pub fn rotate(draft: &mut Draft, rng: &mut Rng) -> Edited {
     })
 }
 
-/// Certificates that are issued from now on have this life.
+/// Sets the lifetime of new certificates.
 pub fn certificate_life(draft: &mut Draft, life: Duration, rng: &mut Rng) -> Edited {
     update_cluster(draft, rng, |spec, _| {
         spec.ca.node_cert_expiry = Some(life);
@@ -364,7 +362,7 @@ pub fn certificate_life(draft: &mut Draft, life: Duration, rng: &mut Rng) -> Edi
     })
 }
 
-/// Managers are locked with a new key, or no more.
+/// Enables autolock with a new key, or disables it.
 pub fn autolock(draft: &mut Draft, locks: bool, rng: &mut Rng) -> Edited {
     update_cluster(draft, rng, |spec, _| {
         spec.auto_lock_managers = locks;
@@ -385,7 +383,6 @@ pub fn report_inventories(draft: &mut Draft) -> Edited {
 
 // Secrets and configs.
 
-/// How a service names a secret.
 pub fn reference(secret: &Secret) -> SecretReference {
     SecretReference {
         secret_id: secret.id,
@@ -394,7 +391,6 @@ pub fn reference(secret: &Secret) -> SecretReference {
     }
 }
 
-/// How a service names a config.
 pub fn config_reference(config: &Config) -> ConfigReference {
     ConfigReference {
         config_id: config.id,
@@ -431,7 +427,7 @@ fn new_config(
     )?))
 }
 
-/// A new secret, a new config and a new network; what no service can come back to is removed.
+/// Creates a secret, a config and a network, and removes the unused ones.
 pub fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edited {
     let used = Used::of(draft.state());
     let secrets: Vec<_> = draft.state().secrets().iter().map(|s| s.id).collect();
@@ -444,7 +440,7 @@ pub fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edited {
     }
     let networks: Vec<_> = draft.state().networks().iter().map(|n| n.id).collect();
     for id in networks.iter().filter(|n| !used.networks.contains(n)) {
-        // One that a task is still on stays until another time.
+        // A network that a task still uses is removed on a later call.
         let _refused = objects::remove_network(draft, &id.to_string(), "");
     }
     let network = NetworkSpec {
@@ -456,7 +452,7 @@ pub fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edited {
     new_config(draft, rng, number).map(drop)
 }
 
-/// Secrets and configs that services use, could be taken back to, or that their tasks were given.
+/// The objects that current specs, previous specs or runnable tasks refer to.
 #[derive(Default)]
 struct Used {
     secrets: BTreeSet<SecretId>,
@@ -491,7 +487,7 @@ impl Used {
     }
 }
 
-/// Services that use a secret take a new one.
+/// Replaces a random secret with a new one in all services.
 pub fn rotate_secret(draft: &mut Draft, rng: &mut Rng, number: u64, now: Timestamp) -> Edited {
     let secrets: Vec<_> = draft.state().secrets().iter().cloned().collect();
     let Some(old) = rng.pick(&secrets) else {
@@ -516,7 +512,7 @@ pub fn rotate_secret(draft: &mut Draft, rng: &mut Rng, number: u64, now: Timesta
     Ok(())
 }
 
-/// Services that use a config take a new one.
+/// Replaces a random config with a new one in all services.
 pub fn rotate_config(draft: &mut Draft, rng: &mut Rng, number: u64, now: Timestamp) -> Edited {
     let configs: Vec<_> = draft.state().configs().iter().cloned().collect();
     let Some(old) = rng.pick(&configs) else {

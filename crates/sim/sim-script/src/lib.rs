@@ -1,7 +1,5 @@
-//! What a simulated cluster is like and what is done to it: numbers and a list of steps that follow
-//! from a seed, or are written by hand, and the changes that operators ask for on the way.
-//!
-//! Nothing here simulates anything: crate `sim` does, with what it is given.
+//! The input of a run: cluster parameters and a schedule of steps, generated from a seed or written
+//! by hand, and the edits that operators make.
 
 pub mod edits;
 pub mod params;

@@ -1,4 +1,4 @@
-//! What a run is like, all from its seed: sizes, delays, rates of faults.
+//! The parameters of a run: sizes, delays and fault rates.
 
 use crate::rng::Rng;
 
@@ -11,14 +11,14 @@ pub const SEC: u64 = 1_000 * MS;
 
 macro_rules! params {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// Rates are in ten thousand, times in microseconds.
+        /// The parameters of a run. Rates are per 10,000, and times are in microseconds.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Params {
             $($(#[$doc])+ pub $name: u64,)+
         }
 
         impl Params {
-            /// Sets a number by its name; false if there is none of this name.
+            /// Sets a parameter by name. Returns false if the name is unknown.
             pub fn set(&mut self, name: &str, value: u64) -> bool {
                 match name {
                     $(stringify!($name) => self.$name = value,)+
@@ -27,7 +27,7 @@ macro_rules! params {
                 true
             }
 
-            /// Every number with its name.
+            /// Returns all parameters with their names.
             pub fn all(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)+]
             }
@@ -36,15 +36,15 @@ macro_rules! params {
 }
 
 params! {
-    /// Managers.
+    /// The initial number of managers.
     managers,
-    /// Agents at the start that are no managers.
+    /// The initial number of workers.
     agents,
     /// Whether managers are agents too.
     combined,
-    /// Services that operators keep around.
+    /// The maximum number of services.
     services_max,
-    /// Replicas of a service at most.
+    /// The maximum number of replicas per service.
     replicas_max,
     /// Records of ended tasks kept per slot.
     history,
@@ -56,33 +56,33 @@ params! {
     agent_delay_max,
     /// Longest usual write of a manager's disk.
     disk_max,
-    /// Messages lost between managers.
+    /// The loss rate between managers.
     loss,
-    /// Messages that arrive twice.
+    /// The rate of duplicated messages.
     duplicates,
-    /// Effects of a manager between which it dies.
+    /// The crash rate per raft effect.
     crash_per_effect,
     /// Pause of the pipeline between planning and proposing.
     pipeline_max,
-    /// How far the dispatcher lags behind the tables.
+    /// The dispatcher's maximum lag behind the committed state.
     news_max,
-    /// Time between two actions of operators at most.
+    /// The maximum time between operator actions.
     operator_max,
-    /// Time between two faults at most.
+    /// The maximum time between faults.
     fault_max,
-    /// Time between two reads of clients at most.
+    /// The maximum time between client reads.
     read_max,
-    /// How far the clocks of machines are apart.
+    /// The maximum clock skew.
     skew_max,
-    /// How fast or slow clocks go, in millionths.
+    /// The maximum clock drift, in parts per million.
     drift_max,
     /// Log entries between snapshots.
     snapshot_every,
     /// Log entries kept behind a snapshot.
     keep_entries,
-    /// Tasks that end by themselves while faults last.
+    /// The failure rate of tasks while faults last.
     trouble,
-    /// How often machines come and go and change their roles, among actions of operators.
+    /// The rate of joins, removals and role changes among operator actions.
     churn,
     /// Agents that never come back after the faults.
     lost_agents,
@@ -90,12 +90,12 @@ params! {
     lost_managers,
     /// How long certificates live.
     certificate_life,
-    /// Whether urgent tasks displace others, on nodes that are short of room.
+    /// Whether preemption is enabled.
     preemption,
 }
 
 impl Params {
-    /// What a seed says.
+    /// Draws random parameters.
     pub fn from_rng(rng: &mut Rng) -> Self {
         Self {
             managers: rng.one_of(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7]),
@@ -130,7 +130,7 @@ impl Params {
         .sensible()
     }
 
-    /// There is somebody to run tasks.
+    /// Ensures that at least one node runs tasks.
     fn sensible(mut self) -> Self {
         if self.agents == 0 {
             self.combined = 1;

@@ -9,37 +9,36 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// The sequence of a seed.
     pub fn new(seed: u64) -> Self {
         Self { state: mix(seed) }
     }
 
-    /// Less than `end`.
+    /// Returns a number below `end`.
     pub fn under(&mut self, end: u64) -> u64 {
         self.next_u64() % end.max(1)
     }
 
-    /// From `low` to `high`, both possible.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.under(high - low + 1)
     }
 
-    /// Any number.
+    /// Returns a 63-bit number.
     pub fn next_number(&mut self) -> u64 {
         self.next_u64() >> 1
     }
 
-    /// True so many times in ten thousand.
+    /// Returns true with the given probability.
     pub fn chance(&mut self, in_ten_thousand: u64) -> bool {
         self.under(10_000) < in_ten_thousand
     }
 
-    /// One of several, each as likely as the others.
+    /// Picks an element uniformly.
     pub fn one_of<T: Clone>(&mut self, from: &[T]) -> T {
         from[usize::try_from(self.under(from.len() as u64)).unwrap_or(0)].clone()
     }
 
-    /// One of several, if there are any.
+    /// Like [`Self::one_of`], but returns `None` for an empty slice.
     pub fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
         (!from.is_empty()).then(|| self.one_of(from))
     }

@@ -1,4 +1,4 @@
-//! Scenarios: a cluster and what is done to it, as text.
+//! Scenarios: the parameters and steps of a run, as text.
 //!
 //! ```text
 //! # Why this is here.
@@ -8,7 +8,7 @@
 //! 12.500000 crash-manager who=leader ms=3000
 //! ```
 //!
-//! What is not set follows from the seed. A scenario holds if every invariant does.
+//! Parameters that are not set follow from the seed. A scenario passes if all invariants hold.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,24 +18,24 @@ use crate::rng::{Rng, mix};
 use crate::schedule::{self, Step};
 use crate::upkeep;
 
-/// A cluster and what is done to it.
+/// The complete input of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scenario {
-    /// Where every other random number follows from.
+    /// The seed of all other random numbers.
     pub seed: u64,
-    /// What the run is like.
+    /// The cluster's parameters.
     pub params: Params,
-    /// What is done.
+    /// The faults and operator actions.
     pub steps: Vec<Step>,
 }
 
 impl Scenario {
-    /// What a seed says.
+    /// Generates the scenario of a seed.
     pub fn of_seed(seed: u64) -> Self {
         Self::of_seed_lasting(seed, None)
     }
 
-    /// What a seed says, with faults for so long.
+    /// Like [`Self::of_seed`], with an optional duration of faults.
     pub fn of_seed_lasting(seed: u64, chaos: Option<u64>) -> Self {
         let params = Self::params(seed);
         let params = Params {

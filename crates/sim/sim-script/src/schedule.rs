@@ -1,6 +1,5 @@
-//! What is done to a cluster from outside, as a list: faults and actions of operators, each at a
-//! moment. The list follows from the seed before the run begins, so that parts of it can be left
-//! out to find what a failure needs, and can be written by hand.
+//! The schedule of faults and operator actions. It is generated before the run starts, so it can be
+//! shrunk to the steps that a failure needs, or written by hand.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,26 +9,26 @@ use types::Entropy;
 use crate::params::{MS, Params, SEC};
 use crate::rng::Rng;
 
-/// The target of a step that means the leader, whoever it is by then.
+/// The `who` of a step that targets the current leader.
 pub const LEADER: u64 = u64::MAX;
 
-/// Ways to intrude.
+/// The number of variants of [`Act::Intrude`].
 pub const INTRUSIONS: u64 = 5;
 
 macro_rules! acts {
     ($($(#[doc = $text:literal])+ $name:ident = $word:literal,)+) => {
-        /// What can be done. `who` is a manager, an agent or a node by its number, wrapped around;
-        /// `ms` is how long; `how` chooses between variants, or is what is drawn from.
+        /// A fault or operator action. `who` indexes the managers or agents, modulo their number.
+        /// `ms` is a duration, and `how` selects a variant or seeds the details.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Act {
             $($(#[doc = $text])+ $name,)+
         }
 
         impl Act {
-            /// Everything that can be done.
+            /// All faults and actions.
             pub const ALL: &[Act] = &[$(Act::$name,)+];
 
-            /// Its word in scenarios.
+            /// Returns its keyword in scenarios.
             pub fn word(self) -> &'static str {
                 match self {
                     $(Act::$name => $word,)+
@@ -48,20 +47,19 @@ acts! {
     CrashWriting = "crash-writing",
     /// Every manager restarts within `ms`.
     RestartStorm = "restart-storm",
-    /// A manager gets no time for `ms`.
+    /// A manager is paused for `ms`.
     PauseManager = "pause-manager",
-    /// A manager is cut off from the others: 0 both ways, 1 it is not heard, 2 it hears nothing.
+    /// A manager is partitioned. `how` is 0 for both directions, 1 for outgoing and 2 for incoming.
     CutManager = "cut-manager",
-    /// The managers are split in two; `how` says who is where, bit by bit.
+    /// The managers are split in two. The bits of `how` assign the sides.
     Split = "split",
     /// The managers are split in two, and one of them sees both sides.
     Bridge = "bridge",
-    /// The leader hears agents and no manager.
+    /// The leader reaches agents but no other manager.
     IsolateFromQuorum = "isolate-from-quorum",
     /// Agents reach every manager but the leader.
     HideLeader = "hide-leader",
-    /// The leader gets no time for `ms` and is cut off from the others; then every agent looks for
-    /// a manager again.
+    /// The leader is partitioned, and paused for `ms`. Then all agents reconnect.
     OldLeader = "old-leader",
     /// Messages of a manager are held for `ms` and then arrive all at once.
     Clog = "clog",
@@ -69,9 +67,9 @@ acts! {
     Reorder = "reorder",
     /// Snapshots take `ms` to travel, for a minute.
     SlowSnapshots = "slow-snapshots",
-    /// What is on its way to and from a manager is lost, and the senders are told.
+    /// A manager's connections are reset.
     ResetManager = "reset-manager",
-    /// Every cut ends.
+    /// All partitions end.
     Mend = "mend",
     /// Writes of a manager's disk take seconds, for `ms`.
     SlowDisk = "slow-disk",
@@ -79,40 +77,39 @@ acts! {
     FullDisk = "full-disk",
     /// A write of a manager's log fails: its process ends, for `ms`.
     DiskError = "disk-error",
-    /// Bits of a manager's log flipped, or a write that was acknowledged ended too soon or went
-    /// elsewhere: its restart finds that and does not run on.
+    /// Acknowledged data in a manager's log is corrupted. The manager must detect it on restart.
     DamageLog = "damage-log",
     /// A manager's state directory is lost; it joins again as a new member.
     LoseState = "lose-state",
-    /// A copy of a manager's state directory is put back `ms` after it was made: the manager stops
-    /// when its leader tells it of what it had since.
+    /// A manager's state directory is copied, and restored after `ms`. The manager must stop when
+    /// the leader reports the missing entries.
     RestoreCopy = "restore-copy",
     /// The clock of a manager jumps by `ms`; back with an odd `how`.
     JumpClock = "jump-clock",
     /// The clock of a manager stands still for `ms`.
     FreezeClock = "freeze-clock",
-    /// Leadership is given away.
+    /// Leadership is transferred.
     Transfer = "transfer",
     /// An agent's process is killed, for `ms`; with `how` 1 its database is lost.
     KillAgent = "kill-agent",
     /// A machine restarts and is gone for `ms`; with `how` 1 the agent's database is lost.
     RebootNode = "reboot-node",
-    /// An agent's process gets no time for `ms`.
+    /// An agent is paused for `ms`.
     PauseAgent = "pause-agent",
     /// An agent is cut off from every manager, or with `how` above 0 from one.
     CutAgent = "cut-agent",
-    /// What an agent is sent over its connection arrives `ms` late.
+    /// Messages to an agent are delayed by `ms`.
     HoldAgent = "hold-agent",
-    /// Agents lose their connections; `how` says which, bit by bit.
+    /// The agents that the bits of `how` select lose their connections.
     DropLinks = "drop-links",
     /// The container engine of a node restarts and does not answer for `ms`.
     RestartEngine = "restart-engine",
-    /// An agent says again what it said last, and of a task that nobody knows.
+    /// An agent repeats its last report, and adds an unknown task.
     RepeatReports = "repeat-reports",
-    /// Somebody shows managers what they should not take; `how` says what.
+    /// Managers receive an unauthorized call, which `how` selects.
     Intrude = "intrude",
 
-    /// An operator makes a service.
+    /// An operator creates a service.
     Create = "create",
     /// An operator changes the number of replicas of a service.
     Scale = "scale",
@@ -142,11 +139,11 @@ acts! {
     JoinManager = "join-manager",
     /// Two machines join as managers at once.
     JoinTwo = "join-two",
-    /// A worker is to be a manager.
+    /// A worker is promoted.
     Promote = "promote",
-    /// A manager is to be a worker.
+    /// A manager is demoted.
     Demote = "demote",
-    /// A manager is to be a worker and crashes meanwhile, for `ms`.
+    /// A manager is demoted and crashes, for `ms`.
     DemoteAndCrash = "demote-and-crash",
     /// A manager leaves by itself.
     Leave = "leave",
@@ -154,30 +151,30 @@ acts! {
     Rotate = "rotate",
     /// Join tokens change, and every node is asked for a new certificate.
     RotateAll = "rotate-everything",
-    /// Tasks are to be moved to where they are better placed.
+    /// An operator requests a rebalance.
     Rebalance = "rebalance",
-    /// A secret and a config are made, for services to use; unused ones are removed.
+    /// A secret, a config and a network are created, and unused ones are removed.
     MakeFiles = "make-files",
-    /// Services take a new secret in place of an old one, which is removed.
+    /// Services switch from an old secret to a new one.
     RotateSecret = "rotate-secret",
-    /// Services take a new config in place of an old one.
+    /// Services switch from an old config to a new one.
     RotateConfig = "rotate-config",
-    /// A service as the text says: `NAME key=value …`.
+    /// A service is created or updated from the text `NAME key=value …`.
     Service = "service",
     /// The cluster is given a new root. Every manager must be an agent too.
     RotateRoot = "rotate-root",
-    /// A rotation of the root is taken back.
+    /// A root rotation is aborted.
     AbortRotation = "abort-rotation",
     /// Managers are locked with a new unlock key. One that starts waits a while for its operator.
     NewUnlockKey = "new-unlock-key",
-    /// Managers are locked no more.
+    /// Autolock is disabled.
     EndAutolock = "end-autolock",
     /// A backup is taken.
     BackUp = "back-up",
-    /// Somebody tries to restore the newest backup although the managers are there.
+    /// An operator tries to restore the latest backup while the managers still exist.
     TryRestore = "try-restore",
-    /// The machines of all managers are lost, and after `ms` the newest backup is restored. Nothing
-    /// happens without one whose root the nodes can follow.
+    /// All managers are lost, and the latest backup is restored after `ms`. Does nothing unless the
+    /// nodes can use the backup's root.
     Restore = "restore",
     /// Some volume is moved to another node.
     MoveVolume = "move-volume",
@@ -193,20 +190,20 @@ acts! {
     ShortenCertificates = "shorten-certificates",
 }
 
-/// Something that is done at a moment.
+/// A scheduled fault or action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     /// When, in simulated microseconds.
     pub at: u64,
-    /// What.
+    /// The fault or action.
     pub act: Act,
-    /// To whom.
+    /// The target.
     pub who: u64,
     /// How long, in milliseconds.
     pub ms: u64,
     /// Which variant.
     pub how: u64,
-    /// Details, for what has more of them.
+    /// The text of an [`Act::Service`].
     pub text: String,
 }
 
@@ -277,7 +274,7 @@ impl FromStr for Step {
     }
 }
 
-/// What a fault is drawn from: how often each, and how long it may last, in milliseconds.
+/// Each fault with its weight and its possible maximum durations, in milliseconds.
 const FAULTS: &[(Act, u64, &[u64])] = &[
     (Act::CrashManager, 6, &[1, 1_000, 20_000]),
     (Act::CrashAtEffect, 5, &[1, 1_000, 10_000]),
@@ -346,7 +343,7 @@ const CHURN: &[(Act, u64)] = &[
     (Act::Leave, 2),
 ];
 
-/// The list of a seed.
+/// Generates a random schedule.
 pub fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = faults(rng, params);
     steps.extend(operations(rng, params));
@@ -355,7 +352,7 @@ pub fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
 }
 
 fn faults(rng: &mut Rng, params: &Params) -> Vec<Step> {
-    // Each seed leaves out some kinds, so that the others come in numbers.
+    // Each seed omits some kinds, so that the others occur more often.
     let spared = rng.one_of(&[0, 2_000, 5_000, 8_000]);
     let kinds: Vec<_> = FAULTS
         .iter()

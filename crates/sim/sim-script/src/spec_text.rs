@@ -1,6 +1,6 @@
 //! Services in one line of a scenario: `NAME key=value …`.
 //!
-//! What is not said of a service that there is stays as it is. `remove=1` removes it.
+//! Settings that are omitted keep their values. `remove=1` removes the service.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::rng::Rng;
 /// The label that `load=N` sets: the thousandths of a core that all tasks of a service use.
 pub const LOAD_LABEL: &str = "load";
 
-/// The change that a line asks for, which may be refused as any operator's may.
+/// Drafts the change in a line. The inner result is the control API's.
 ///
 /// # Errors
-/// If the line cannot be read.
+/// Fails if the line is invalid.
 pub fn edit(
     draft: &mut Draft,
     text: &str,

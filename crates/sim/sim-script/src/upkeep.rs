@@ -1,14 +1,14 @@
-//! What is done to a cluster once in years: new roots, new unlock keys, backups and restores.
+//! Rare maintenance operations: CA and key rotations, backups, restores and volume moves.
 //!
-//! Each is over in seconds, so faults that come by chance would seldom meet one. They come in
-//! episodes that bring their own.
+//! Each takes only seconds, so random faults would seldom hit one. They are scheduled as episodes
+//! that include their own faults.
 
 use crate::params::{MS, Params, SEC};
 use crate::rng::Rng;
 use crate::schedule::{Act, LEADER, Step};
 
-/// A part of an episode: what, how often in ten thousand, how long after the part before at most,
-/// and for how long at most, both in milliseconds.
+/// A step of an episode: the action, its rate per 10,000, and its maximum delay and duration in
+/// milliseconds.
 type Part = (Act, u64, u64, u64);
 
 const ROTATION: &[Part] = &[
@@ -60,7 +60,7 @@ const TRAFFIC_KEYS: &[Part] = &[
     (Act::Mend, 10_000, 10_000, 0),
 ];
 
-/// Seeds, of ten thousand, that have episodes of one kind.
+/// How many seeds in 10,000 have episodes of each kind.
 const SHARE: u64 = 3_000;
 
 /// The longest time between two episodes of a kind.
@@ -69,7 +69,7 @@ const PAUSE_MAX: u64 = 200 * SEC;
 /// The episodes of a seed.
 pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let mut steps = Vec::new();
-    // A manager that is no agent reports nothing, and so holds a rotation back for ever.
+    // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS] {
         let (is_played, mut at) = (rng.chance(SHARE), 0);

@@ -1,5 +1,4 @@
-//! One agent: the real worker, its database, its connection to a manager, and a node on which
-//! containers behave as their image says.
+//! A simulated agent: the real task lifecycle, its database and its connection to a manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use crate::node::Thing;
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
 
-/// How long an agent waits for an answer (the shell's number).
+/// The RPC timeout, as in the real agent.
 const CALL_TIMEOUT: u64 = 5 * SEC;
 
 /// What an agent sends to a manager over a link.
@@ -34,11 +33,11 @@ pub(crate) enum ToManager {
 /// What a manager sends to an agent over a link.
 #[derive(Debug)]
 pub(crate) enum ToAgent {
-    /// A session message of the session of this name, with the node's record and the root.
+    /// A session message: the session ID, the node object and the root certificate.
     Session(String, Arc<Node>, Vec<u8>),
     Certificate(Identity),
-    /// Assignments of a stream, which has this number among those of the link, made when the
-    /// tables were at this version.
+    /// An assignments message. `generation` numbers the link's streams, and `version` is that of
+    /// the cluster state behind the message.
     Assignments {
         generation: u64,
         version: u64,
@@ -55,16 +54,16 @@ pub(crate) enum ToAgent {
 pub(crate) struct Link {
     pub(crate) id: u64,
     pub(crate) manager: usize,
-    /// Who was asked, and passes calls on.
+    /// The manager that the agent dialled, which forwards calls to the leader.
     pub(crate) via: usize,
     /// The session, once it is open.
     pub(crate) session: Option<String>,
     pub(crate) since: u64,
-    /// Number of the present assignments stream.
+    /// The number of the current assignments stream.
     pub(crate) generation: u64,
     /// Calls that wait for an answer.
     open_calls: BTreeMap<u64, Waits>,
-    /// Messages arrive in the order they were sent.
+    /// The latest arrival time in each direction, which keeps messages in order.
     pub(crate) arrives: u64,
     arrives_there: u64,
 }
@@ -76,7 +75,7 @@ pub(crate) enum Waits {
     Report(u64),
 }
 
-/// A command under way.
+/// An executor command in progress.
 pub(crate) struct Doing {
     pub(crate) attempt: Attempt,
     pub(crate) command: Command,
@@ -95,21 +94,21 @@ pub(crate) struct Agent {
     pub(crate) engine_down_until: u64,
     /// Its node object was removed by an operator.
     pub(crate) removed: bool,
-    /// It never comes back when everything heals.
+    /// It stays down after the faults end.
     pub(crate) lost: bool,
     /// When its certificate is due to be renewed.
     pub(crate) renew_at: u64,
-    /// The cluster wants it to have another certificate.
+    /// The cluster requires it to renew its certificate.
     pub(crate) certificate_differs: bool,
-    /// Secrets and configs that it was sent and not told to forget.
+    /// The secrets and configs that it holds.
     pub(crate) files: BTreeSet<ItemId>,
-    /// Since when it has had some that no task of it needs.
+    /// Those that none of its tasks needs, and since when.
     pub(crate) idle_files: BTreeMap<ItemId, u64>,
-    /// The message that the next one builds on; none until a connection brings a complete set.
+    /// The ID of the last applied message. `None` until the connection delivers a complete set.
     chain: Option<String>,
-    /// Version of the tables behind what it was told last.
+    /// The cluster state version of its latest assignments.
     pub(crate) told: u64,
-    /// What it reported last.
+    /// Its latest status report.
     reported: Vec<(TaskId, TaskStatus)>,
     db: BTreeMap<TaskId, StoredTask>,
     unsynced: Vec<Write>,
@@ -214,7 +213,7 @@ impl World {
         self.agent_later(at, renewal, AgentEvent::Certificate);
     }
 
-    /// The agent's process ends; what it started goes on.
+    /// Kills the agent's process. Its containers keep running.
     pub(crate) fn kill_agent(&mut self, at: usize) {
         self.drop_link(at, false);
         self.forget_credentials(at);
@@ -224,7 +223,7 @@ impl World {
         agent.unsynced.clear();
         let doing = std::mem::take(&mut agent.doing);
         if half {
-            // Commands under way had their effect; nobody heard of it.
+            // The commands in progress take effect, but their results are lost.
             for (task, doing) in doing {
                 self.execute(at, task, &doing.command);
             }
@@ -282,7 +281,7 @@ impl World {
         }
     }
 
-    /// What the executor finds on the node when the agent starts.
+    /// Reports the existing containers to an agent that has started.
     fn found(&mut self, at: usize) {
         if self.agents[at].engine_down_until > self.now {
             return self.agent_later(at, SEC, AgentEvent::Found);
@@ -294,7 +293,7 @@ impl World {
         self.work(at, Input::Found(found));
     }
 
-    /// One input of the worker, and its effects.
+    /// Passes an input to the task lifecycle and performs its effects.
     pub(crate) fn work(&mut self, at: usize, input: Input) {
         let now = self.time();
         let Some(worker) = self.agents[at].worker.as_mut() else {
@@ -346,7 +345,7 @@ impl World {
         let Some(chosen) = self.rng.pick(&known) else {
             return;
         };
-        // The manager that is asked passes the call on to the leader it knows of.
+        // The dialled manager forwards the call to the leader that it knows.
         let process = self.hosts[chosen].process.as_ref();
         let leader = process.and_then(|p| p.consensus.status().leader);
         let manager = leader.map_or(chosen, |id| usize::try_from(id.get() - 1).unwrap_or(0));
@@ -387,8 +386,7 @@ impl World {
         }
     }
 
-    /// How long a message takes: once everything is healed, never so long that heartbeats are
-    /// missed.
+    /// Draws a message delay. After the faults end, it is too short to miss heartbeats.
     fn agent_delay(&mut self) -> u64 {
         let delay = self.rng.between(50, self.params.agent_delay_max);
         match self.rng.chance(50) && !self.calm {
@@ -397,7 +395,7 @@ impl World {
         }
     }
 
-    /// Whether a message passes. A stream never loses one and goes on: the connection is dead then.
+    /// Whether a message is delivered. As with TCP, losing one breaks the connection.
     fn passes_link(&mut self, at: usize, manager: usize, link: u64) -> bool {
         if self.agent_cut.contains(&(at, manager)) {
             self.dead_links.insert(link);
@@ -405,7 +403,6 @@ impl World {
         !self.dead_links.contains(&link)
     }
 
-    /// A manager's message leaves for an agent.
     pub(crate) fn send_to_agent(&mut self, from: usize, at: usize, link: u64, answer: ToAgent) {
         let delay = self.agent_delay();
         if !self.passes_link(at, from, link) {
@@ -420,7 +417,7 @@ impl World {
         self.after(when - now, Event::ToAgent(at, link, Box::new(answer)));
     }
 
-    /// The session ends, and the agent tries again after a pause.
+    /// Ends the session. With `again`, the agent reconnects after a backoff.
     pub(crate) fn drop_link(&mut self, at: usize, again: bool) {
         let told = self.rng.chance(7_000);
         if self.agents[at].link.is_none() {
@@ -602,7 +599,7 @@ impl World {
         );
     }
 
-    /// An agent says again what it said last, and something of a task that nobody knows.
+    /// Repeats the agent's last report, and adds a status for an unknown task.
     pub(crate) fn repeat_reports(&mut self, at: usize) {
         let Some(session) = self.session_name(at) else {
             return;
@@ -619,7 +616,7 @@ impl World {
         self.call(at, None, ToManager::Report(session, report, statuses));
     }
 
-    /// An agent stops nothing that is to run.
+    /// O6: an agent never stops a task that should run.
     pub(crate) fn check_stop(&mut self, at: usize, task: TaskId) {
         let agent = &self.agents[at];
         let ended = agent.worker.as_ref().is_some_and(|w| {
@@ -637,7 +634,7 @@ impl World {
     }
 }
 
-/// What an engine says of itself under our agent.
+/// Returns the engine description that swarmd's agent reports.
 fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
     let label = types::node::OWN_AGENT_LABEL.into();
@@ -649,7 +646,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
     engine
 }
 
-/// A message in the words of the worker.
+/// Converts a dispatcher message for the task lifecycle.
 fn assignments(message: Assignments) -> worker::Assignments {
     let changes = message.changes.into_iter().map(|change| match change {
         AssignmentChange::Update(Item::Task(t)) => Change::UpdateTask(t),

@@ -1,4 +1,4 @@
-//! Takes the steps of certificate orders as the manager's shell does, with a simulated ACME CA.
+//! Orders ingress certificates as the manager does, from a simulated ACME CA.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::world::{TICK, World};
 /// Longer than any run, so that no certificate is renewed.
 const LIFE: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
-/// What the CA knows.
+/// The state of the ACME CA.
 #[derive(Default)]
 pub(crate) struct AcmeCa {
     orders: u64,
@@ -26,7 +26,7 @@ pub(crate) struct AcmeCa {
 }
 
 impl World {
-    /// A tick of a manager. A leader whose writes are all committed takes one step in a second.
+    /// Advances one order per second, if the manager leads and has no writes in flight.
     pub(crate) fn order_certificates(&mut self, at: usize) {
         let (clock, is_due) = (self.clock(at), (self.now / TICK).is_multiple_of(SEC / TICK));
         let Some(process) = self.process(at).filter(|_| is_due) else {

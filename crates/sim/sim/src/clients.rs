@@ -1,7 +1,7 @@
-//! Clients that read and watch, and what they may see (R10, R11).
+//! Clients that read and watch (R10, R11).
 //!
-//! Every read and every write has a version, so what a linearizable history must look like needs
-//! no search: a read sees at least the newest version that anybody was told of before it began.
+//! Every read and write has a version, so checking linearizability needs no search: a read must see
+//! at least the latest version that any client had received when it started.
 
 use consensus::{Input, ReadId};
 use leadership::FeedReader;
@@ -11,10 +11,9 @@ use store::Resume;
 use crate::bugs::Bug;
 use crate::world::{Event, World};
 
-/// Clients that watch.
 const WATCHERS: usize = 2;
 
-/// What clients know.
+/// The state of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     /// Newest version that any read has returned.
@@ -24,7 +23,7 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Watcher {
-    /// Whom it asks, and which start of it.
+    /// The manager that it watches, and that manager's start count.
     at: usize,
     start: u64,
     /// Version up to which it has seen everything.
@@ -32,7 +31,7 @@ struct Watcher {
 }
 
 impl Clients {
-    /// They begin anew with a cluster that was restored at this version.
+    /// Resets the clients after the cluster was restored at this version.
     pub(crate) fn rewind(&mut self, version: u64) {
         self.read = version;
         self.watchers.iter_mut().for_each(|w| w.seen = version);
@@ -47,7 +46,7 @@ impl World {
         }
     }
 
-    /// A client reads from somebody who believes to lead.
+    /// Reads from every manager that believes it is the leader.
     pub(crate) fn client_reads(&mut self) {
         if !self.calm {
             let pause = self.rng.between(MS, self.params.read_max);
@@ -82,7 +81,7 @@ impl World {
         id
     }
 
-    /// A read barrier of a client was answered; false if it was of somebody else.
+    /// Handles the result of a read barrier. Returns false if no client requested it.
     pub(crate) fn read_confirmed(&mut self, at: usize, id: ReadId, leads: bool) -> bool {
         let Some(process) = self.process(at) else {
             return true;
@@ -107,7 +106,7 @@ impl World {
         true
     }
 
-    /// A client that watches takes what is new, from another manager if its own is gone.
+    /// Delivers new commits to a watcher, which switches to another manager if its own is gone.
     pub(crate) fn watch(&mut self, at: usize) {
         let pause = self.rng.between(MS, 2 * SEC);
         self.after(pause, Event::Watch(at));

@@ -1,13 +1,12 @@
-//! Clocks that are off, go fast or slow, and jump.
+//! Clocks with skew, drift and jumps.
 //!
-//! A process reads the wall clock when it starts, and from then on only the time that passed since:
-//! so do managers and agents. A jump shows when the process starts again.
+//! Like real managers and agents, a process reads the wall clock once and then measures elapsed
+//! time. A jump therefore takes effect when the process restarts.
 
 use types::Timestamp;
 
 use crate::world::EPOCH_SECS;
 
-/// A millionth.
 const MILLION: i64 = 1_000_000;
 
 /// The clock of a machine and of the process on it.
@@ -15,7 +14,7 @@ const MILLION: i64 = 1_000_000;
 pub(crate) struct Clock {
     /// How far the wall clock is off, in nanoseconds.
     wall: i64,
-    /// How fast the oscillator is, in millionths.
+    /// The oscillator's drift, in parts per million.
     drift: i64,
     /// The wall clock stands still until then.
     frozen_until: u64,
@@ -51,7 +50,7 @@ impl Clock {
         self.frozen_until = until;
     }
 
-    /// What the process takes for the present.
+    /// Returns the time that the process sees.
     pub(crate) fn at(&self, now: u64) -> Timestamp {
         let passed = i64::try_from(now - self.start).unwrap_or(i64::MAX / MILLION);
         let gained = passed * self.drift / 1_000;
@@ -59,14 +58,14 @@ impl Clock {
         Timestamp(shown.saturating_add_signed(self.at_start + gained))
     }
 
-    /// How long it takes until the clock has moved by so many microseconds.
+    /// Returns the true time that this clock needs to advance by `us` microseconds.
     pub(crate) fn stretch(&self, us: u64) -> u64 {
         let gained = i64::try_from(us).unwrap_or(i64::MAX / MILLION) / MILLION * self.drift;
         let rest = i64::try_from(us % 1_000_000).unwrap_or(0) * self.drift / MILLION;
         us.saturating_add_signed(-(gained + rest))
     }
 
-    /// Time until the clock shows a moment, rounded up.
+    /// Returns the true time until this clock reaches a timestamp, rounded up.
     pub(crate) fn until(&self, moment: Timestamp, now: u64) -> u64 {
         let ns = moment.0.saturating_sub(self.at(now).0);
         let us = self.stretch(ns.div_ceil(1_000));

@@ -1,7 +1,6 @@
-//! What happens to the state of managers behind their backs: writes that a crash tore, damage to
-//! what was acknowledged, and an old copy that somebody put back.
+//! Disk faults: torn writes, corruption of acknowledged data, and the restoration of an old copy.
 //!
-//! A log that does not open is not mended: its machine joins as another member.
+//! A log that fails to open is not repaired. Its machine rejoins as a new raft member.
 
 use consensus::{Persist, Role};
 use invariants::Violation;
@@ -14,34 +13,33 @@ use crate::bugs::Bug;
 use crate::host::{Host, raft_id};
 use crate::world::{Event, World};
 
-/// Crashes, of ten thousand, after which the log is read from files: it takes milliseconds.
+/// How many crashes in 10,000 are checked against real log files, which takes milliseconds.
 const FILES_LOOKED_AT: u64 = 300;
 
-/// How long a manager may run on an old copy of its state while its leader speaks to it.
+/// How long a manager may run on an old copy while it receives its leader's messages.
 const UNNOTICED_MAX: u64 = 5 * SEC;
 
-/// What became of a copy of a manager's state.
+/// A copy of a manager's state directory.
 #[derive(Debug, Default)]
 pub(crate) enum StateCopy {
-    /// There is none.
     #[default]
     None,
-    /// It was made.
+    /// The copy was taken.
     Made(Box<Disk>),
-    /// It was put in the place of the state.
+    /// The copy was restored, and the manager runs on it.
     Runs {
-        /// The term of the leader that knows better.
+        /// The term of the leader that can detect the copy.
         term: u64,
         /// The newest entry that the leader knows to be on this disk.
         entry: u64,
-        /// Since when the leader speaks to it.
+        /// Since when it has received the leader's messages.
         since: u64,
     },
 }
 
 impl World {
-    /// Leaves what a crash leaves of a write: all of it, or nothing although some of its sectors
-    /// are there.
+    /// Crashes during a write. The log must hold all or none of it, even if some sectors were
+    /// written.
     pub(crate) fn tear(&mut self, at: usize, write: Persist, reached: bool) {
         let mut rng = self.disk_rng(at);
         let disk = &mut self.hosts[at].disk;
@@ -62,13 +60,12 @@ impl World {
         self.judge(verdict.map_err(|why| Violation::new("R5", format!("m{at}: {why}"))));
     }
 
-    /// What chance does to a manager's disk: no other draw depends on it.
+    /// Returns a separate generator for disk faults, so that they affect no other random draw.
     fn disk_rng(&self, at: usize) -> Rng {
         Rng::new(mix(self.seed ^ mix(self.now)) ^ at as u64)
     }
 
-    /// Found when the log is read: the manager does not start, and its state is set aside, which
-    /// is as if it was lost.
+    /// Corrupts a manager's log. If opening it detects that, the manager loses its state.
     pub(crate) fn damage_log(&mut self, at: usize, us: u64) {
         let content = self.hosts[at].disk.content();
         match files::after_damage(&content, &mut self.disk_rng(at)) {
@@ -81,7 +78,7 @@ impl World {
         }
     }
 
-    /// Somebody copies the state of a manager, and puts the copy back after a while.
+    /// Copies a manager's state, and restores the copy after `us`.
     pub(crate) fn copy_state(&mut self, at: usize, us: u64) {
         let host = &mut self.hosts[at];
         if matches!(host.copy, StateCopy::None) {
@@ -90,8 +87,8 @@ impl World {
         }
     }
 
-    /// The copy is put in the place of the state, if that is among what is survived: the leader has
-    /// heard of entries that the copy lacks, and everybody follows it.
+    /// Restores the copy, but only in the case that the design tolerates: all managers follow a
+    /// leader that has acknowledgements for entries which the copy lacks.
     pub(crate) fn restore_copy(&mut self, at: usize) {
         let StateCopy::Made(copy) = std::mem::take(&mut self.hosts[at].copy) else {
             return;
@@ -115,8 +112,8 @@ impl World {
         self.newest_loss = self.now;
     }
 
-    /// The term of the leader that everybody follows, and an entry that it knows to be on the disk
-    /// of this manager and that the copy lacks.
+    /// Returns the undisputed leader's term, and an entry that this manager acknowledged to it but
+    /// that the copy lacks.
     fn who_knows_better(&self, at: usize, copy: &Disk) -> Option<(u64, u64)> {
         let leader = self.leader().filter(|leader| *leader != at)?;
         let follows = |host: &Host| {
@@ -132,8 +129,8 @@ impl World {
         noticed.then(|| (member.status().term, entry))
     }
 
-    /// A leader says that a manager acknowledged an entry that it does not have. The shell stops
-    /// then, for good: it must never be wrong.
+    /// Handles a leader's claim that a manager lacks an entry that it acknowledged. A real manager
+    /// then stops permanently, so the claim must never be false.
     pub(crate) fn log_is_old(&mut self, at: usize, (leader, entry): (usize, u64)) {
         if !matches!(self.hosts[at].copy, StateCopy::Runs { .. }) {
             let text = format!("m{leader} says that m{at} acknowledged entry {entry}");
@@ -145,9 +142,9 @@ impl World {
         }
     }
 
-    /// Who votes anew may ask the copy, which has forgotten votes and entries, and a later leader
-    /// does not know: nothing is promised from here on, and whoever restored it is called back. The
-    /// copy may ask for votes itself as long as it gets none.
+    /// Replaces managers that run on old copies when an election starts. They have forgotten votes
+    /// and entries, and a new leader cannot detect that, so no guarantee holds. A pre-vote by the
+    /// copy itself is harmless.
     pub(crate) fn give_up_copies(&mut self, who: usize, role: Role, term: u64) {
         for at in 0..self.hosts.len() {
             let StateCopy::Runs { term: known, .. } = self.hosts[at].copy else {
@@ -165,8 +162,8 @@ impl World {
         }
     }
 
-    /// R5: what a leader was told is on a disk and is not there is noticed, where it can speak.
-    /// What it had sent before may have filled the gap: then nobody can know either.
+    /// R5: a leader detects a lost acknowledged entry on every manager that it reaches. Detection
+    /// is impossible if messages that were already in flight have filled the gap.
     pub(crate) fn check_copies(&mut self) {
         let (now, leader) = (self.now, self.leader());
         for at in 0..self.hosts.len() {

@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    /// A leader looks at the next node's certificate.
+    /// Checks the lifetime of the next node's certificate, if the manager leads.
     pub(crate) fn shorten_certificates(&mut self, at: usize) {
         let clock = self.clock(at);
         let Some(process) = self.process(at) else {

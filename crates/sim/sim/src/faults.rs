@@ -1,4 +1,4 @@
-//! What breaks, and how everything is mended.
+//! Injects faults, and heals them at the end of a run.
 
 use sim_script::params::{MS, SEC};
 use sim_script::schedule::{Act, LEADER, Step};
@@ -7,7 +7,7 @@ use crate::host::raft_id;
 use crate::world::{Event, World};
 
 impl World {
-    /// Does a step of the schedule.
+    /// Executes a step of the schedule.
     pub(crate) fn act(&mut self, step: &Step) {
         if !step.act.is_fault() {
             return self.operate(step);
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// The manager that a number means, among those that there are.
+    /// Resolves a step's `who` to an existing manager.
     pub(crate) fn manager(&self, who: u64) -> Option<usize> {
         let there: Vec<_> = self
             .hosts
@@ -166,7 +166,7 @@ impl World {
         self.mark("every manager restarted at once");
     }
 
-    /// One manager is cut off from the others, wholly or in one direction.
+    /// Partitions a manager from the others, in one or both directions.
     fn cut_manager(&mut self, at: usize, way: u64) {
         for other in (0..self.hosts.len()).filter(|o| *o != at) {
             if way != 1 {
@@ -197,8 +197,8 @@ impl World {
         });
     }
 
-    /// A second pause never shortens the first: what the process had to do by then would come late,
-    /// and everything else in time.
+    /// Pauses a manager. A second pause never shortens the first, or new events would overtake the
+    /// deferred ones.
     fn pause_manager(&mut self, at: usize, us: u64) {
         let host = &mut self.hosts[at];
         host.paused_until = host.paused_until.max(self.now + us);
@@ -210,13 +210,13 @@ impl World {
         self.note(("net", 0), 36, || "is whole again".into());
     }
 
-    /// An agent's process, or its whole machine, is gone for a while.
+    /// Stops an agent's process, or its whole machine, for `us`.
     fn stop_node(&mut self, act: Act, at: usize, us: u64, loses: bool) {
         if act == Act::RebootNode {
             self.engine_restarts(at, us);
             self.mark("node rebooted");
         }
-        // On a manager's machine it is one process.
+        // On a manager's machine, the agent and the manager are one process.
         match self.host_on(at) {
             Some(host) if self.hosts[host].process.is_some() => self.crash_manager(host, us),
             _ => {
@@ -240,9 +240,9 @@ impl World {
         self.mark("agent cut off");
     }
 
-    /// Ends all faults and brings everything back but what is lost for good: a minority of the
-    /// managers and some agents, if the seed says so. Pauses end when they would have: what arrived
-    /// meanwhile waits until then, and nothing may overtake it.
+    /// Ends all faults and restarts every machine, except the minority of managers and the agents
+    /// that the seed loses permanently. Pauses run their course, so that nothing overtakes deferred
+    /// events.
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
         self.agent_cut.clear();
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// A manager never comes back, or from now on hears nothing, or is not heard.
+    /// Permanently crashes a manager, or partitions it in one direction.
     fn lose_manager(&mut self, at: usize) {
         if !self.voters.contains(&raft_id(at)) {
             return;

@@ -1,7 +1,7 @@
-//! One manager: its disk, and the process that drives a raft member on it while it is up.
+//! A manager's machine: its disk, and the process that drives its raft member.
 //!
-//! Does the duties that the consensus crate lists for its caller, can die between any two of them,
-//! and applies what is committed to the tables as the shell's ledger does.
+//! The process performs the effects of `consensus`, and can crash between any two. It applies
+//! committed entries as the replicated store does.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,10 +29,10 @@ use crate::damage::StateCopy;
 use crate::leader::Leader;
 use crate::world::{Event, ManagerEvent, TICK, World};
 
-/// How often a full disk is looked at again, as the shell does.
+/// How often a full disk is checked, as in the real manager.
 const FULL_POLL: u64 = 100 * MS;
 
-/// Ticks between two looks of a leader at who its members should be.
+/// The interval of the leader's periodic controllers, in ticks.
 const ROLES_TICKS: u64 = 3;
 
 /// A manager's machine.
@@ -45,25 +45,23 @@ pub(crate) struct Host {
     pub(crate) process: Option<Process>,
     /// Counts starts, so that events of an earlier process are not delivered to a later one.
     pub(crate) start: u64,
-    /// Until then the process gets no time.
     pub(crate) paused_until: u64,
-    /// What it sends is held until then.
+    /// Its outgoing messages are delayed until then.
     pub(crate) clogged_until: u64,
     /// Its disk takes seconds for a write until then.
     pub(crate) slow_until: u64,
     /// Its disk is full until then.
     pub(crate) full_until: u64,
-    /// It dies after so many effects, for so long.
+    /// A pending crash: the number of effects before it, and the downtime.
     pub(crate) dies_in: Option<(u64, u64)>,
-    /// It dies at its next write, for so long.
+    /// A pending crash at the next write: the downtime.
     pub(crate) dies_writing: Option<u64>,
     /// It was removed, or its state was lost: it never starts again.
     pub(crate) gone: bool,
     /// It stays broken when everything else heals.
     pub(crate) lost: bool,
-    /// A copy of its state that somebody made.
     pub(crate) copy: StateCopy,
-    /// The newest feature level that its program knows.
+    /// The highest feature level that its version supports.
     pub(crate) level_max: u32,
 }
 
@@ -72,7 +70,7 @@ pub(crate) struct Host {
 pub(crate) enum Waiter {
     /// A client's write.
     Api { serial: u64, hash: u64 },
-    /// The pipeline or a change of roles, which only want to know of refusals.
+    /// The pipeline or a controller, which only reacts to rejections.
     Pipeline,
     /// A batch of the dispatcher.
     Batch(dispatcher::BatchId),
@@ -92,7 +90,7 @@ pub(crate) enum ProposalOutcome {
 pub(crate) struct Process {
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
-    /// Whose tables equal these at the same version, unless they came from its own proposals.
+    /// The oracle's lineage for this state. `None` after it applied its own proposal.
     pub(crate) line: Option<u64>,
     pub(crate) feed: History,
     pub(crate) leadership: Option<Leader>,
@@ -101,7 +99,7 @@ pub(crate) struct Process {
     pub(crate) waiters: BTreeMap<ProposalId, (Leadership, Waiter)>,
     /// Reads of clients, and the version that each must see.
     pub(crate) reads: BTreeMap<ReadId, u64>,
-    /// A membership change that was asked for, and when.
+    /// The pending membership change, and when it was proposed.
     pub(crate) changing: Option<(ProposalId, u64)>,
     pub(crate) applied: u64,
     pub(crate) making_snapshot: bool,
@@ -121,7 +119,7 @@ pub(crate) fn index(id: RaftId) -> usize {
 // === impl Process ===
 
 impl Process {
-    /// Whether it holds an entry above `index`, on its way to the disk, that changes the members.
+    /// Whether an unwritten entry above `index` changes the membership.
     fn changes_members_after(&self, index: u64) -> bool {
         let mut all = self.waiting.iter().chain(&self.writing);
         all.any(|p| changes_members(&p.entries, index))
@@ -174,7 +172,7 @@ impl Host {
         format!("10.0.0.{}:2377", self.at + 1)
     }
 
-    /// Whether its log, written or not, holds a change of the members after `index`.
+    /// Whether any entry above `index`, written or not, changes the membership.
     pub(crate) fn changes_members_after(&self, index: u64) -> bool {
         let process = self.process.as_ref();
         self.disk.changes_members_after(index)
@@ -263,7 +261,7 @@ impl World {
         }
     }
 
-    /// Power off for a while. A write that was under way may or may not have reached the disk.
+    /// Cuts the power for `down`. A write in progress may or may not reach the disk.
     pub(crate) fn crash_manager(&mut self, at: usize, down: u64) {
         let reached = self.rng.chance(5_000);
         let host = &mut self.hosts[at];
@@ -384,12 +382,12 @@ impl World {
     }
 
     fn tick(&mut self, at: usize) {
-        // An oscillator that is off makes ticks longer or shorter.
+        // Clock drift changes the length of a tick.
         let tick = self.hosts[at].clock.stretch(TICK);
         self.schedule(at, tick, ManagerEvent::Tick);
         self.raft(at, Input::Tick);
         if self.leading(at).is_none() && self.leads(at) {
-            // Room on the disk and what is applied are no part of the status here.
+            // Free space and the applied index do not trigger a status change here.
             self.check_leadership(at);
         }
         if (self.now / TICK).is_multiple_of(ROLES_TICKS) {
@@ -405,7 +403,7 @@ impl World {
         self.order_certificates(at);
         let full = self.hosts[at].full_until > self.now;
         if full && (self.now / TICK).is_multiple_of(10) && self.leads(at) {
-            // Nothing can be accepted here: somebody else should lead.
+            // A leader with a full disk cannot accept writes.
             self.transfer(at);
         }
     }
@@ -451,7 +449,7 @@ impl World {
         }
     }
 
-    /// The duties of the caller, in their order.
+    /// Performs raft's effects in the required order.
     fn perform(&mut self, at: usize, effects: Effects) {
         if self.dies(at) {
             return;
@@ -617,7 +615,7 @@ impl World {
         self.start_write(at);
     }
 
-    /// A lying disk does a write at last.
+    /// Completes a write that the disk had already reported as durable.
     fn synced(&mut self, at: usize) {
         let disk = &mut self.hosts[at].disk;
         if let Some(persist) = disk.unsynced.pop_front() {
@@ -625,7 +623,7 @@ impl World {
         }
     }
 
-    // The tables.
+    // The cluster state.
 
     fn apply(&mut self, at: usize, apply: Apply) {
         match apply {
@@ -698,7 +696,7 @@ impl World {
         }
     }
 
-    /// What the shell's ledger does with a committed transaction.
+    /// Applies a committed transaction as the replicated store does.
     fn apply_transaction(&mut self, at: usize, term: u64, (data, hash): (&Bytes, u64)) {
         let now = self.time();
         let Some(process) = self.hosts[at].process.as_mut() else {
@@ -717,7 +715,7 @@ impl World {
             let line = line.unwrap_or_else(|| oracle.line(&mut process.state));
             process.line = Some(line);
             if let Some((state, commit)) = oracle.replayed(line, expected, hash) {
-                // Equal tables and equal bytes: what comes of them was found and judged before.
+                // The same entry was already applied to an equal state, and checked.
                 process.feed.push(commit);
                 process.state = state;
                 return self.schedule_news(at);
@@ -738,7 +736,7 @@ impl World {
         self.schedule_news(at);
     }
 
-    /// A transaction is committed for the first time anywhere.
+    /// Handles a transaction that is applied for the first time on any manager.
     fn committed(&mut self, at: usize, data: &Bytes, commit: &Commit) {
         let (version, changes) = (commit.version, commit.changes.len());
         let rows = || {
@@ -766,7 +764,7 @@ impl World {
         let Some((leadership, waiter)) = process.waiters.remove(&id) else {
             return;
         };
-        // Whoever waits runs later, as a task of its own.
+        // The waiter is a separate task, so it runs slightly later.
         let delay = self.rng.under(MS);
         self.schedule(
             at,
@@ -776,7 +774,7 @@ impl World {
     }
 }
 
-/// Reads a transaction and applies it.
+/// Decodes and applies a transaction.
 fn replay(state: &mut State, data: &Bytes, bug: Option<Bug>) -> Arc<Commit> {
     let mut tx = wire::log::decode_transaction(data).expect("R8: an entry reads back");
     if bug == Some(Bug::DropActions) && tx.version.is_multiple_of(40) {
@@ -784,7 +782,7 @@ fn replay(state: &mut State, data: &Bytes, bug: Option<Bug>) -> Arc<Commit> {
     }
     let commit = state.apply(&tx);
     let commit = commit.unwrap_or_else(|e| panic!("R7: a committed entry cannot be applied: {e}"));
-    // What production tells of and goes on.
+    // A real manager only reports a digest mismatch, and continues.
     assert!(
         tx.made(state),
         "R7: tables differ from the leader's at {}",

@@ -1,8 +1,7 @@
-//! Certificates of machines: how they get them, and what they show with every call.
+//! Issues, renews and authorizes node certificates.
 //!
-//! Who gets which and what it is let do are decided by the functions of the real authority and the
-//! real gate. Validity goes by true time, as it does where clocks are right: machines whose clocks
-//! are wrong are told so before they join.
+//! The real CA and authorization functions make the decisions. Validity uses true time, because a
+//! real machine with a wrong clock is rejected before it joins.
 
 use std::time::Duration;
 
@@ -21,23 +20,23 @@ use crate::bugs::Bug;
 use crate::host::{ProposalOutcome, Waiter};
 use crate::world::{AgentEvent, World};
 
-/// Pause before a certificate that was asked for is asked for again.
+/// The retry interval for certificate requests.
 const ASKS_AGAIN: u64 = 10 * SEC;
 
-/// What agents call, by its row in the table.
+/// The methods that agents call, as named in the policy table.
 pub(crate) const SESSION: &str = "/docker.swarmkit.v1.Dispatcher/Session";
 pub(crate) const ASSIGNMENTS: &str = "/docker.swarmkit.v1.Dispatcher/Assignments";
 pub(crate) const HEARTBEAT: &str = "/docker.swarmkit.v1.Dispatcher/Heartbeat";
 pub(crate) const REPORT: &str = "/docker.swarmkit.v1.Dispatcher/UpdateTaskStatus";
 pub(crate) const RENEW: &str = "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate";
 
-/// How long certificates live.
+/// Returns the lifetime of node certificates.
 fn life(tables: &State) -> Duration {
     let life = tables.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
     life.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
-/// Whether what was signed with these tables may be stored.
+/// Checks that the signer has not changed since a certificate was signed.
 pub(crate) fn signs_as_before(draft: &Draft, tables: &State) -> Edited {
     let check = |cluster| certificate::check_signer(draft.state(), cluster);
     tables.cluster().map(AsRef::as_ref).map_or(Ok(()), check)
@@ -71,7 +70,7 @@ impl ClusterFacts for ManagerFacts<'_> {
 }
 
 impl World {
-    /// A machine that belongs to the cluster from its beginning.
+    /// Issues the certificate of one of the cluster's initial machines.
     pub(crate) fn found_identity(
         &mut self,
         tables: &State,
@@ -84,7 +83,7 @@ impl World {
         self.identities.hold(node, Some(new));
     }
 
-    /// A machine shows a join token to the leader. Its node id and role, if it is taken.
+    /// Presents a join token to the leader. Returns the new identity if the token is accepted.
     pub(crate) fn first_certificate(&mut self, at: usize, token: &str) -> Option<Identity> {
         let node = NodeId::random(&mut self.rng);
         let tables = self.hosts[at].process.as_ref()?.state.clone();
@@ -107,8 +106,7 @@ impl World {
         Some(new)
     }
 
-    /// The call of a machine as the manager that answers it sees it, passed on by another one or
-    /// not.
+    /// Builds a node's call as manager `at` sees it, forwarded by `via` if that differs.
     pub(crate) fn call_of<'a>(
         &self,
         node: NodeId,
@@ -122,7 +120,7 @@ impl World {
                 certificate,
                 not_before,
             }) => match pki::validity_problem(not_before, certificate.not_after, now) {
-                // A cluster that is to be at rest does not renew, either.
+                // Renewals stop once the faults end, so expiry is ignored then.
                 Some(problem) if !self.calm => Err(problem.to_string()),
                 _ => Ok(Some(certificate.subject)),
             },
@@ -145,7 +143,7 @@ impl World {
         })
     }
 
-    /// Whether a manager takes a call, by the rules of the gate on its own tables.
+    /// Authorizes a call against the manager's own cluster state.
     pub(crate) fn gate(&mut self, at: usize, call: &Call<'_>) -> Result<Decision, String> {
         let Some(process) = self.hosts[at].process.as_ref() else {
             return Err("this manager does not run".into());
@@ -170,7 +168,7 @@ impl World {
         Ok(decision)
     }
 
-    /// The gates in the way of an agent's call to the leader.
+    /// Authorizes an agent's call on the forwarding manager and on the leader.
     pub(crate) fn let_in(&mut self, agent: usize, at: usize, method: &str) -> Result<(), String> {
         let link = self.agents[agent].link.as_ref();
         let via = link.filter(|l| l.manager == at).map_or(at, |l| l.via);
@@ -186,7 +184,7 @@ impl World {
 
     // Renewals.
 
-    /// The leader hands out the next certificate of a node, once it is stored.
+    /// Renews a node's certificate. The leader returns it once it is committed.
     pub(crate) fn renew(&mut self, at: usize, link: u64, node: NodeId) {
         let now = self.time();
         let Some(process) = self.process(at) else {
@@ -225,7 +223,7 @@ impl World {
         }
     }
 
-    /// A certificate is stored, or not.
+    /// Delivers a renewed certificate if its proposal was committed.
     pub(crate) fn renewed(
         &mut self,
         at: usize,
@@ -238,7 +236,7 @@ impl World {
         }
     }
 
-    /// When the certificate of a machine is due to be renewed.
+    /// Returns when a machine's certificate is due for renewal.
     pub(crate) fn renewal_moment(&mut self, node: NodeId) -> u64 {
         let Some(Identity {
             certificate,
@@ -252,7 +250,7 @@ impl World {
         self.now + self.until(due)
     }
 
-    /// An agent is told what the cluster has of its node.
+    /// Handles the node object in a session message.
     pub(crate) fn hear_of_itself(&mut self, at: usize, record: &Node) {
         let role = self.identities.role(self.agents[at].node);
         let asked = record.certificate.state == IssuanceState::Rotate;
@@ -266,10 +264,10 @@ impl World {
         }
     }
 
-    /// An agent looks whether it needs another certificate, and asks for it until it has it.
+    /// Requests a new certificate if the agent needs one, and retries until it arrives.
     pub(crate) fn look_at_certificate(&mut self, at: usize) {
         let (now, agent) = (self.now, &self.agents[at]);
-        // A cluster that is to be at rest is not disturbed by what time alone brings.
+        // Periodic renewals would keep a healed cluster from becoming idle.
         let aged = !self.calm && agent.renew_at <= now;
         if !agent.certificate_differs && !aged {
             return;
@@ -285,7 +283,7 @@ impl World {
         }
     }
 
-    /// An agent has a new certificate: it connects again with it.
+    /// Installs a new certificate and reconnects with it.
     pub(crate) fn new_certificate(&mut self, at: usize, new: Identity) {
         let node = self.agents[at].node;
         let serial = |i: Identity| i.certificate.serial;

@@ -1,5 +1,5 @@
-//! Somebody who shows managers what they should not take: certificates of nodes that were removed,
-//! demoted or belong elsewhere, old join tokens, other nodes' identities and tasks.
+//! Simulated calls that managers must reject: certificates of removed, demoted or foreign nodes,
+//! old join tokens, impersonation, and reports about other nodes' tasks.
 
 use invariants::{Verdict, Violation};
 use policy::{Call, Forwarded, Peer, Route, Subject};
@@ -14,9 +14,9 @@ use crate::world::World;
 const CREATE_SERVICE: &str = "/docker.swarmkit.v1.Control/CreateService";
 
 impl World {
-    /// `how` says what somebody on the machine of an agent tries.
+    /// Makes the invalid call that `how` selects, from an agent's machine.
     pub(crate) fn intrude(&mut self, agent: usize, how: u64) {
-        // Tokens change seldom: the old ones are always tried.
+        // Tokens rarely change, so always try an old one.
         self.show_old_token();
         match how % INTRUSIONS {
             0 => self.show_old_certificates(NodeRole::Worker),
@@ -32,7 +32,7 @@ impl World {
         runs.map(|h| h.at).collect()
     }
 
-    /// Shows what a machine has to every manager that runs.
+    /// Sends a call to every running manager. Returns whether any would serve it.
     fn try_everywhere(&mut self, peer: Peer, forwarded: Option<Forwarded>, method: &str) -> bool {
         let mut taken = false;
         for at in self.running() {
@@ -48,7 +48,7 @@ impl World {
         taken
     }
 
-    /// Certificates that were renewed since, and of nodes that were removed.
+    /// Presents superseded certificates, and those of removed nodes.
     fn show_old_certificates(&mut self, role: NodeRole) {
         let old = self.identities.old.clone();
         let subjects = old.iter().map(|i| i.certificate.subject);
@@ -81,7 +81,7 @@ impl World {
                     forwarded: None,
                     hops: 0,
                 };
-                // Others know of no tables, or hear of nothing any more.
+                // Non-voters and lost managers may not have applied the removal.
                 let hears = self.voters.contains(&raft_id(at)) && !self.hosts[at].lost;
                 if hears && self.gate(at, &call).is_ok() {
                     let text = format!("m{at} lets node {} in, which was removed", subject.node_id);
@@ -92,7 +92,7 @@ impl World {
         Ok(())
     }
 
-    /// A node says that it calls for a manager.
+    /// Claims to forward a manager's call.
     fn pretend(&mut self, agent: usize) {
         let own = self.identities.of(self.agents[agent].node);
         let manager = self.hosts.iter().find_map(|h| self.identities.of(h.node));
@@ -107,7 +107,7 @@ impl World {
         self.try_everywhere(Peer::Anonymous, forwarded, CREATE_SERVICE);
     }
 
-    /// A machine with a token that was rotated away.
+    /// Tries to join with a token that has been rotated.
     fn show_old_token(&mut self) {
         let tokens = self.identities.old_tokens.clone();
         if let (Some(at), Some(token)) = (self.leader(), self.rng.pick(&tokens)) {
@@ -115,7 +115,7 @@ impl World {
         }
     }
 
-    /// A node of another cluster under the same root.
+    /// Calls as a node of another cluster with the same root CA.
     fn come_from_elsewhere(&mut self, agent: usize) {
         let cluster_id = ClusterId::random(&mut self.rng);
         let stranger = Subject {

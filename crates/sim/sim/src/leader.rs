@@ -1,5 +1,5 @@
-//! Drives the `leadership` core as the manager's shell does: when a leadership begins and ends,
-//! when the pipeline has its turn, and how long its plans take to be proposed.
+//! Drives the `leadership` crate as the manager does: starts and ends leaderships, runs the
+//! pipeline, and proposes its plans after a delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const LIMITS: Limits = Limits {
     plan_actions_max: 20,
 };
 
-/// A plan on its way to be proposed.
+/// A plan that is waiting to be proposed.
 #[derive(Debug)]
 pub(crate) struct Planned {
     stage: StageKind,
@@ -48,14 +48,14 @@ pub(crate) struct Leader {
     pipeline: Pipeline,
     wake_at: Option<Timestamp>,
     busy: bool,
-    /// When the pipeline's next look is due.
+    /// When the pipeline wakes next.
     due: Option<u64>,
 }
 
 // === impl World ===
 
 impl World {
-    /// A manager's own clock; while it leads, the time of its leadership.
+    /// Returns a manager's time, which is the leadership's clock while it leads.
     pub(crate) fn clock(&self, at: usize) -> Timestamp {
         self.hosts[at].clock.at(self.now).plus(self.ahead(at))
     }
@@ -66,7 +66,7 @@ impl World {
         leadership.map_or(Duration::ZERO, |r| r.ahead)
     }
 
-    /// Time until a manager's clock shows a moment.
+    /// Returns the true time until a manager's clock reaches a timestamp.
     pub(crate) fn until_clock(&self, at: usize, moment: Timestamp) -> u64 {
         let clock = &self.hosts[at].clock;
         clock.until(moment.minus(self.ahead(at)), self.now)
@@ -80,7 +80,7 @@ impl World {
         self.leading(at).filter(|l| l.leadership.epoch == epoch)
     }
 
-    /// Begins or ends a leadership as raft says.
+    /// Starts or ends a leadership according to the raft status.
     pub(crate) fn check_leadership(&mut self, at: usize) {
         let has_room = self.hosts[at].full_until <= self.now || self.calm;
         let Some(process) = self.process(at) else {
@@ -186,7 +186,7 @@ impl World {
         self.leading(at)?.core.draft(clock)
     }
 
-    /// Hands a transaction drafted on the head to the log.
+    /// Proposes a draft that is based on the head.
     pub(crate) fn accept(&mut self, at: usize, draft: Draft, waiter: Waiter) -> Option<ProposalId> {
         let leading = self.leading(at)?;
         let leadership = leading.leadership;
@@ -229,7 +229,7 @@ impl World {
         id
     }
 
-    /// A proposal ended, as its task sees it.
+    /// Delivers a proposal's outcome to its waiter.
     pub(crate) fn proposal_settled(
         &mut self,
         at: usize,
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    /// The view of a leadership is worthless once a proposal was refused.
+    /// Ends the leadership, because a rejected proposal invalidates its head.
     fn refused(&mut self, at: usize, leadership: Leadership) {
         let bug = self.bug;
         let Some(process) = self.process(at) else {
@@ -279,7 +279,7 @@ impl World {
         self.end_leadership(at, &End::Refused("it had no room, or did not lead".into()));
     }
 
-    /// The pause after a leadership is over.
+    /// Ends the pause after a failed leadership.
     pub(crate) fn resume(&mut self, at: usize) {
         if let Some(process) = self.process(at) {
             process.lifecycle.resume(process.consensus.last_index());
@@ -289,7 +289,7 @@ impl World {
 
     // The pipeline.
 
-    /// Has the pipeline look again, after the time its thread takes to wake.
+    /// Wakes the pipeline after `us`, plus a scheduling delay.
     pub(crate) fn wake_pipeline(&mut self, at: usize, us: u64) {
         let lag = self.rng.under(MS);
         let now = self.now;
@@ -305,7 +305,7 @@ impl World {
         self.schedule(at, us + lag, ManagerEvent::Pipeline(epoch));
     }
 
-    /// A look of the pipeline: begins a pass if anything is new or due.
+    /// Starts a pass if the head has changed or a timer has expired.
     pub(crate) fn pipeline(&mut self, at: usize, epoch: u64) {
         let (now, clock) = (self.now, self.clock(at));
         let Some(leading) = self.leading_in(at, epoch) else {
@@ -381,7 +381,7 @@ impl World {
         self.sleep(at);
     }
 
-    /// Waits for news or the moment that a stage asked for.
+    /// Waits for a change or for a stage's timer.
     fn sleep(&mut self, at: usize) {
         let Some(leading) = self.leading(at) else {
             return;
@@ -428,7 +428,7 @@ impl World {
 // === impl Leader ===
 
 impl Leader {
-    /// What the pipeline has seen, if it has nothing to do about it.
+    /// Returns the pipeline's head if the pipeline is idle.
     pub(crate) fn at_rest(&self, clock: Timestamp) -> Option<&State> {
         let waits = self.wake_at.is_none_or(|wake| wake > clock);
         (!self.has_news() && waits && !self.busy).then(|| self.pipeline.head())
@@ -438,7 +438,7 @@ impl Leader {
         self.core.head().version() > self.pipeline.head().version()
     }
 
-    /// Takes in what changed on the head.
+    /// Passes the head's new changes to the pipeline.
     fn refresh(&mut self, clock: Timestamp) {
         let news = self.core.news(self.pipeline.head().version());
         self.pipeline

@@ -7,15 +7,15 @@ use crate::host::{index, raft_id};
 use crate::snapshot::SnapshotFile;
 use crate::world::{Event, ManagerEvent, World};
 
-/// What travels between managers.
+/// A message between managers.
 #[derive(Debug, Clone)]
 pub(crate) struct Packet {
     pub(crate) from: usize,
     pub(crate) from_start: u64,
     pub(crate) to: usize,
-    /// When it left: a reset of a connection loses what left before.
+    /// When it was sent. A connection reset loses all packets sent before it.
     left: u64,
-    /// Nothing: the receiver was removed.
+    /// `None` notifies the receiver that it was removed.
     message: Option<Box<Message>>,
     file: Option<Box<SnapshotFile>>,
 }
@@ -52,7 +52,7 @@ impl World {
         self.send_packet(packet);
     }
 
-    /// Says to a manager that it was removed.
+    /// Notifies a manager that it was removed.
     pub(crate) fn tell(&mut self, from: usize, to: usize) {
         let from_start = self.hosts[from].start;
         let left = self.now;
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// The connections of a manager break: what is on its way is lost, and the others notice.
+    /// Resets a manager's connections. Packets in flight are lost, and both sides notice.
     pub(crate) fn reset_manager(&mut self, at: usize) {
         self.resets.insert(at, self.now);
         for other in (0..self.hosts.len()).filter(|o| *o != at) {
@@ -146,7 +146,7 @@ impl World {
         self.mark("connections of a manager reset");
     }
 
-    /// Snapshots take so long from now on, for a minute.
+    /// Delays every snapshot by `us` for the next minute.
     pub(crate) fn slow_down_snapshots(&mut self, us: u64) {
         self.slow_snapshots = (self.now + 60 * SEC, us);
     }

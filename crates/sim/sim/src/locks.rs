@@ -1,4 +1,4 @@
-//! Locked managers and changes of keys: when a manager does what [`sim_keys::Safe`] has it do.
+//! Autolock and data key rotation: drives each manager's `Keyring`.
 
 use invariants::{Verdict, Violation};
 use sim_script::params::SEC;
@@ -6,7 +6,7 @@ use sim_script::params::SEC;
 use crate::host::index;
 use crate::world::{Event, World};
 
-/// How long an operator takes to give a manager its key, at most.
+/// The possible limits on the time that an operator takes to unlock a manager.
 const UNLOCKS_WITHIN: [u64; 4] = [SEC, SEC, 3 * SEC, 20 * SEC];
 
 fn of(at: usize, verdict: Verdict) -> Verdict {
@@ -55,7 +55,7 @@ impl World {
         self.mark_if(interrupts, "crash during a change of keys");
     }
 
-    /// A manager writes to its log. One that joins is given the unlock key before.
+    /// Records the key of a log write. A joining manager receives the unlock key first.
     pub(crate) fn seal(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         let cluster = self.oracle.state().cluster();
@@ -65,7 +65,7 @@ impl World {
         self.judge(of(at, verdict));
     }
 
-    /// A manager's keys follow its tables, where its disk has room.
+    /// Reconciles a manager's keys with its cluster state, unless its disk is full.
     pub(crate) fn protect(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         let Some(process) = host
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// X6 of a cluster at rest.
+    /// Checks X6 after convergence.
     pub(crate) fn keys_settled(&self) -> Verdict {
         let Some(cluster) = self.oracle.state().cluster() else {
             return Ok(());

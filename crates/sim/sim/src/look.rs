@@ -1,5 +1,5 @@
-//! Looks at the whole cluster: what really runs where (O6, O11), whether it came to be as desired
-//! (L1), and whether it then rests (L3).
+//! Cluster-wide checks: which containers run where (O6, O11), whether the cluster converges (L1),
+//! and whether it is idle afterwards (L3).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,43 +19,42 @@ use crate::host::{Host, index, raft_id};
 use crate::node::Stage;
 use crate::world::World;
 
-/// How long a node must have been connected, to a leader that has led as long, before two
-/// containers of a slot on such nodes are a fault: three heartbeats, the longest back-off, the
-/// longest wait for an old task (a stop grace of 70 s is among the scripts) and its kill.
+/// How long nodes must be connected to one leader before two containers in a slot are a violation.
+/// It covers three heartbeats, the longest backoff, and stopping a task with a grace period of 70
+/// s.
 const CONNECTED: u64 = 180 * SEC;
 
-/// Time from the end of all faults until everything is as desired. The longest lawful waits are
-/// the delay of a crash loop (60 s), an old task that is waited for (110 s), and an update of ten
-/// slots, one after another, that roll back again.
+/// The time allowed for convergence after the faults end. The longest valid waits are a crash
+/// loop's delay (60 s), an old task's stop (110 s), and a serial update of ten slots with its
+/// rollback.
 pub const CONVERGED_WITHIN: u64 = 1_500 * SEC;
 
-/// When the first look is taken: whoever was paused at the end of all faults is awake by then.
+/// The delay before the first convergence check, by which all pauses have ended.
 const AWAKE: u64 = 60 * SEC;
 
-/// How long an update waits for room, and its rollback after it, with time for slots in between.
+/// The time for an unschedulable update and its rollback to time out, plus the slots in between.
 const GIVES_UP: u64 = 1_900 * SEC;
 
 /// How long an update waits for a task that has a node, such as a pinned one whose node is lost.
 const GIVES_UP_ON_PLACED: u64 = 3_600 * SEC;
 
-/// How often tables are compared before a difference counts: what levels itself may be at it.
+/// How often to compare the managers' states before failing. A rebalance may still be writing.
 const LOOKS_MAX: usize = 6;
 
-/// How long a cluster that came to rest must then be quiet.
+/// How long a converged cluster must stay idle.
 pub const QUIET: u64 = 90 * SEC;
 
-/// How long after the last move has settled the next one is made.
+/// The time between one move settling and the next starting.
 const NEXT_MOVE: Duration = Duration::from_secs(10);
 
-/// Quiet times in which completions of jobs may still come when everything is as desired.
+/// The number of idle periods in which jobs may still complete tasks.
 const JOB_STEPS_MAX: usize = 10;
 
-/// Passes of the pipeline in the quiet time; there are none in a cluster at rest but those that
-/// were asked for before.
+/// The pipeline passes allowed in the idle period, for timers that were set earlier.
 const QUIET_PASSES_MAX: u64 = 30;
 
 impl World {
-    /// O3: a leader's pipeline rests only when everything is where it fits.
+    /// O3: when the leader's pipeline is idle, every task fits its node.
     pub(crate) fn check_pipeline(&mut self) {
         let Some(at) = self.leader() else { return };
         let clock = self.clock(at);
@@ -65,7 +64,7 @@ impl World {
         }
     }
 
-    /// O6: what holds at every moment.
+    /// O6: connected nodes run at most one container per slot, or two with start-first.
     pub(crate) fn look(&mut self) -> Verdict {
         let Some(leader) = self.leader() else {
             return Ok(());
@@ -74,7 +73,7 @@ impl World {
         if self.now < since.saturating_add(CONNECTED) {
             return Ok(());
         }
-        // What an earlier policy left running beside another is given as long to stop.
+        // A container that an earlier start-first policy left running gets the same time to stop.
         let (checker, recent) = (self.oracle.checker(), Duration::from_micros(CONNECTED));
         let two_may_run = |service| checker.starts_first_within(recent, self.time(), service);
         let mut running: BTreeMap<_, Vec<String>> = BTreeMap::new();
@@ -83,7 +82,7 @@ impl World {
             let steady = link.is_some_and(|l| {
                 l.manager == leader && l.session.is_some() && self.now >= l.since + CONNECTED
             });
-            // One that slept does not know yet what its manager knows, that they lost each other.
+            // A paused agent may not know yet that its session has expired.
             let node = self.oracle.state().nodes().get(agent.node);
             let is_down = node.is_none_or(|n| n.status.state != NodeState::Ready);
             let gone = agent.removed || agent.lost || is_down;
@@ -92,8 +91,8 @@ impl World {
             }
             let wanted = must_run(self.oracle.state(), agent.node);
             for (task, thing) in &agent.things {
-                // Where replacements start first, those on their way out are not counted: each
-                // of several updates in a row may have left one.
+                // With start-first, ignore containers that are stopping. Each of several
+                // consecutive updates may have left one.
                 let counts = |slot: (ServiceId, _)| !two_may_run(slot.0) || wanted.contains(task);
                 if let (Stage::Running, Some(slot)) = (thing.stage, thing.slot)
                     && counts(slot)
@@ -115,10 +114,7 @@ impl World {
         Ok(())
     }
 
-    /// After everything healed: convergence, rest, fresh writes, and nothing lost.
-    ///
-    /// # Errors
-    /// The first of these that fails.
+    /// Checks that the healed cluster converges, becomes idle, accepts writes and has lost nothing.
     pub(crate) fn prove_alive(&mut self) -> Verdict {
         let end = self.now + CONVERGED_WITHIN;
         self.run_until(self.now + AWAKE)?;
@@ -133,7 +129,7 @@ impl World {
         let took = self.now + CONVERGED_WITHIN - end;
         self.mark_if(took > 120 * SEC, "convergence takes more than two minutes");
         if is_updating(self.oracle.state()) {
-            // It waits for room, until it gives up or for ever, as its failure action says.
+            // The update waits for capacity until it times out, or forever with `continue`.
             self.run_until(self.now + GIVES_UP)?;
             if keeps_unstarted_task(self.oracle.state()) {
                 self.run_until(self.now + GIVES_UP_ON_PLACED)?;
@@ -148,7 +144,7 @@ impl World {
         self.same_everywhere()
     }
 
-    /// Whether everything is as desired, on paper and on the nodes.
+    /// Checks that both the cluster state and the containers match the desired state.
     fn at_rest(&self) -> Verdict {
         let state = self.oracle.state();
         let Some(leader) = self.leader() else {
@@ -221,9 +217,9 @@ impl World {
         Ok(())
     }
 
-    /// L1: no request to level is left, and what levels itself has made its last move: the next
-    /// one follows when the task of the one before has run as long as an update would watch it. By
-    /// the leader's clock: that is never behind what it or another wrote, true time may be.
+    /// L1: no rebalance is pending. An automatic move can follow once the previous task has passed
+    /// its monitor period. This uses the leader's clock, because true time may be behind stored
+    /// times.
     fn is_level(&self, now: Timestamp) -> Verdict {
         let state = self.oracle.state();
         let request = state.cluster().and_then(|c| c.spec.options.rebalancing);
@@ -246,7 +242,7 @@ impl World {
         Ok(())
     }
 
-    /// L1: the managers are those that operators want, as far as they are there.
+    /// L1: the reachable managers match the desired roles.
     fn members_settled(&self) -> Verdict {
         let must = self.voters.iter().filter(|id| {
             let host = &self.hosts[index(**id)];
@@ -277,8 +273,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a manager has to stay although it is to be a worker: without it, too few of the
-    /// voters answer.
+    /// Whether a demoted manager must remain a voter, because removing it would lose the quorum.
     fn must_stay(&self, host: &Host) -> bool {
         let id = raft_id(host.at);
         let rest = self.voters.iter().filter(|voter| **voter != id);
@@ -287,8 +282,7 @@ impl World {
         self.voters.contains(&id) && answering < rest.count() / 2 + 1
     }
 
-    /// L3: nothing happens in a cluster that has what it wants. What a job runs ends by itself, and
-    /// its next completion follows: then it is looked at again.
+    /// L3: a converged cluster is idle. The check repeats if a job task completes meanwhile.
     fn rests(&mut self) -> Verdict {
         self.run_until(self.now + 70 * SEC)?;
         for _ in 0..JOB_STEPS_MAX {
@@ -309,7 +303,7 @@ impl World {
         tasks.filter(done).count()
     }
 
-    /// Since the tables were at this version, and so many passes had been made.
+    /// Checks that the cluster has been idle since the given version and pass count.
     fn was_quiet(&self, version: u64, passes: u64) -> Verdict {
         let after = self.oracle.state().version();
         if after != version {
@@ -324,7 +318,7 @@ impl World {
         Ok(())
     }
 
-    /// Fresh writes succeed.
+    /// L2: new writes succeed.
     fn writes(&mut self) -> Verdict {
         let before = self.oracle.acknowledged_count();
         for _ in 0..3 {
@@ -342,7 +336,7 @@ impl World {
         Ok(())
     }
 
-    /// R7: every manager holds the same tables, as soon as nothing is on its way to one.
+    /// R7: all managers have the same cluster state once replication has caught up.
     fn same_everywhere(&mut self) -> Verdict {
         let mut verdict = Ok(());
         for _ in 0..LOOKS_MAX {

@@ -1,4 +1,4 @@
-//! Situations that committed changes show.
+//! Records coverage marks for committed changes.
 
 use store::Change;
 use types::service::UpdateState;
@@ -8,7 +8,6 @@ use types::{NodeState, Task, TaskState};
 use crate::world::World;
 
 impl World {
-    /// Notes what a committed change shows.
     pub(crate) fn mark_change(&mut self, change: &Change) {
         match change {
             Change::HostCertificate(diff) => {

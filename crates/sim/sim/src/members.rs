@@ -1,7 +1,7 @@
-//! Which machines are managers: joining, leaving, and the role manager, as the shell does them.
+//! Raft membership: joining, leaving and the role manager.
 //!
-//! A machine whose state is lost, or that was removed and comes back, is a new member: its old
-//! place in the list of hosts stays empty for ever, as its id in the log does.
+//! A machine that loses its state, or rejoins after removal, is a new raft member. Its old index in
+//! the host list is never reused, and neither is its raft ID.
 
 use consensus::{
     Input, LogPosition, Member, MemberChange, Membership, ProposalId, RaftId, Removal, Role,
@@ -20,17 +20,16 @@ use crate::damage::StateCopy;
 use crate::host::{Host, Waiter, index, raft_id};
 use crate::world::{Event, World};
 
-/// How long the loss of a manager takes to be noticed at most. Until then no other one is taken
-/// out: two managers less at the same moment is more than a cluster of three survives.
+/// The maximum time to detect a lost manager. No other is removed meanwhile, because a cluster of
+/// three does not survive losing two.
 const NOTICED: u64 = 10 * SEC;
 
 /// How long a membership change may take before another one is tried.
 const CHANGE_MAX: u64 = 5 * SEC;
 
-/// Most managers.
 const MANAGERS_MAX: usize = 7;
 
-/// What the role manager wants done next.
+/// The role manager's next action.
 enum Duty {
     Role(NodeId, NodeRole),
     StepDown,
@@ -38,8 +37,8 @@ enum Duty {
 }
 
 impl World {
-    /// What the leader does for its members at every tick: roles follow what operators ask for,
-    /// who asks is let in, and who has caught up votes.
+    /// Runs the leader's role manager: applies desired roles, adds learners, and promotes those
+    /// that have caught up.
     pub(crate) fn roles(&mut self, at: usize) {
         if self.hosts[at]
             .process
@@ -49,7 +48,7 @@ impl World {
             return;
         }
         self.forget_old_change(at);
-        // One that is refused does not keep the others waiting.
+        // Pick at random, so that a rejected change does not starve the others.
         let duties = self.duties(at);
         let some = self.rng.under(duties.len().max(1) as u64);
         let Some(duty) = duties.into_iter().nth(usize::try_from(some).unwrap_or(0)) else {
@@ -89,7 +88,7 @@ impl World {
         }
     }
 
-    /// A membership change ended, one way or the other.
+    /// Clears a membership change that has succeeded or failed.
     pub(crate) fn change_ended(&mut self, at: usize, id: ProposalId) {
         if let Some(process) = self.process(at)
             && process.changing.is_some_and(|(known, _)| known == id)
@@ -122,7 +121,7 @@ impl World {
         duties
     }
 
-    /// The members of the log as the leader shows them to operators.
+    /// Returns the raft members as the control API reports them.
     pub(crate) fn log_members(&self, at: usize) -> Vec<control::Member> {
         let Some(process) = self.hosts[at].process.as_ref() else {
             return Vec::new();
@@ -150,7 +149,7 @@ impl World {
             .then_some(Duty::Change(MemberChange::Remove(id)))
     }
 
-    /// Machines that ask to be let in and may be.
+    /// Returns the changes for the machines that want to join and are allowed to.
     fn joiners(&self, at: usize, state: &store::State, members: &Membership) -> Vec<Duty> {
         let asks = |h: &&Host| {
             let id = raft_id(h.at);
@@ -161,7 +160,7 @@ impl World {
         };
         let may = |h: &&Host| roles::may_join(state, h.node).is_ok();
         let hosts = self.hosts.iter().filter(asks).filter(may);
-        // A node that asks again has lost its log: its old identity is never used again.
+        // A node that joins again has lost its log, so its old raft member is removed first.
         let duties =
             hosts.filter_map(
                 |host| match members.member_of_node(&host.node.to_string()) {
@@ -172,7 +171,7 @@ impl World {
         duties.collect()
     }
 
-    /// Whether a manager may be taken out, as far as recent losses are noticed by now.
+    /// Whether enough time has passed since the last loss to remove this member.
     fn may_remove(&self, id: RaftId) -> bool {
         self.now >= self.newest_loss + NOTICED || self.hosts[index(id)].gone
     }
@@ -187,7 +186,7 @@ impl World {
         }
     }
 
-    /// The members changed, as a manager sees it.
+    /// Handles a membership entry that a manager has applied.
     pub(crate) fn members_changed(&mut self, at: usize, entry: u64, members: &Membership) {
         if entry > self.members_index {
             self.members_index = entry;
@@ -211,8 +210,8 @@ impl World {
         }
     }
 
-    /// R1: now and then a manager hears from one that was forced with the first entry alone, and
-    /// keeps what it has committed since.
+    /// R1: occasionally reports a forced new cluster that has only the first entry. The manager
+    /// must keep what it has committed since.
     pub(crate) fn hear_of_forced(&mut self, at: usize) {
         let is_due = !self.calm && mix(self.seed ^ self.now).is_multiple_of(2_000);
         let end = if self.bug == Some(Bug::BelieveForced) {
@@ -241,7 +240,7 @@ impl World {
         self.mark("a stale manager was forced");
     }
 
-    /// A manager was removed and knows it: its process ends, and its state is set aside.
+    /// Stops a manager that has learned of its removal, and discards its state.
     pub(crate) fn manager_leaves(&mut self, at: usize) {
         self.end_leadership(at, &End::Deposed);
         let host = &mut self.hosts[at];
@@ -250,8 +249,7 @@ impl World {
         self.note(("m", at), 3, || "was removed and stops".into());
     }
 
-    /// Nodes that are managers by their role and run none start one. A machine whose agent does
-    /// not run cannot.
+    /// Starts a manager on each promoted node whose agent is running.
     pub(crate) fn start_promoted(&mut self) {
         let wanted: Vec<NodeId> = {
             let nodes = self.oracle.state().nodes();
@@ -264,7 +262,7 @@ impl World {
             let runs = self.hosts.iter().any(|h| h.node == node && !h.gone);
             let machine = self.agents.iter().find(|a| a.node == node);
             let may = machine.is_none_or(|a| a.worker.is_some() && !a.removed);
-            // It starts one when its certificate says so.
+            // The node needs its manager certificate first.
             let certified = self.identities.role(node) == Some(NodeRole::Manager);
             if !runs && may && certified && !self.recovery.is_lost {
                 self.mark("a promoted node starts a manager");
@@ -273,22 +271,21 @@ impl World {
         }
     }
 
-    /// A machine starts a manager without a log.
+    /// Starts a manager with an empty log.
     pub(crate) fn new_host(&mut self, node: NodeId) -> usize {
         let at = self.hosts.len();
         let clock = self.new_clock();
         self.hosts.push(Host::new(at, node, clock));
-        // What cuts off the machine cuts off its new manager.
         self.boot_manager(at);
         at
     }
 
-    /// Whether the cluster survives it if the state of this manager is lost for good, or it never
-    /// comes back: one that is left can win an election. Members vote and count by the newest
-    /// membership that they know to be committed, so until those that are left have heard of a
-    /// change, the cluster bears only what it bore before; and none while one is under way, which
-    /// may make a voter of the one that is lost. So may the next one, of a learner that its leader
-    /// does not miss yet: a lost learner counts like a lost voter.
+    /// Whether a remaining manager could win an election if this one were lost permanently.
+    ///
+    /// Members count votes by the latest membership that they know is committed, so a change adds
+    /// no fault tolerance until the survivors know of it. No loss is safe during a change, which
+    /// may promote the lost member. A lost learner counts as a lost voter, because the leader may
+    /// promote it before detecting the loss.
     pub(crate) fn may_lose(&self, at: usize) -> bool {
         let changes = |h: &Host| h.changes_members_after(self.members_index);
         if self.hosts[at].gone || self.hosts.iter().any(changes) {
@@ -310,7 +307,7 @@ impl World {
         !is_member || left.iter().any(wins)
     }
 
-    /// The state of a manager is lost. It joins again as a new member after a while.
+    /// Destroys a manager's state. It rejoins as a new member after `down`.
     pub(crate) fn lose_state(&mut self, at: usize, down: u64) {
         if !self.may_lose(at) {
             return;
@@ -321,7 +318,7 @@ impl World {
         self.join_again(at, down);
     }
 
-    /// A machine's manager starts again without a log.
+    /// Restarts a machine's manager with an empty log.
     pub(crate) fn join_again(&mut self, at: usize, down: u64) {
         self.crash_manager(at, down);
         if self.bug == Some(Bug::ReuseRaftId) {
@@ -332,12 +329,12 @@ impl World {
         let (node, clock) = (self.hosts[at].node, self.hosts[at].clock.clone());
         let new = self.hosts.len();
         self.hosts.push(Host::new(new, node, clock));
-        // The keys stay, for the log that is set aside.
+        // The keys are kept for the archived log.
         self.hosts[new].safe = std::mem::take(&mut self.hosts[at].safe);
         self.after(down, Event::BootManager(new));
     }
 
-    /// Every second: nodes learn of their roles, and operators of managers that are stranded.
+    /// Starts promoted managers, stops demoted ones and rejoins stranded ones. Runs every second.
     pub(crate) fn look_after_managers(&mut self) {
         self.start_promoted();
         self.stop_demoted();
@@ -346,7 +343,7 @@ impl World {
         }
     }
 
-    /// A node that hears that it is a worker stops its manager.
+    /// Stops the manager on each connected node that has become a worker.
     fn stop_demoted(&mut self) {
         for at in 0..self.hosts.len() {
             let host = &self.hosts[at];
@@ -369,8 +366,8 @@ impl World {
         }
     }
 
-    /// A manager that was cut off while all others it knows were replaced finds nobody who could
-    /// tell it that it was removed. Its operator joins it again by hand.
+    /// Rejoins, as an operator would, a manager that was partitioned while all its peers were
+    /// replaced. No manager that it knows can notify it of its removal.
     fn help_stranded(&mut self) {
         for at in 0..self.hosts.len() {
             let host = &self.hosts[at];
@@ -388,7 +385,7 @@ impl World {
         }
     }
 
-    /// How many managers there may still be.
+    /// Returns how many more managers may be added.
     pub(crate) fn room_for_managers(&self) -> usize {
         let nodes = self.oracle.state().nodes();
         let wanted = nodes

@@ -1,5 +1,4 @@
-//! The container engine of a node, following a script: how a container behaves follows from its
-//! image and from chance.
+//! A simulated container engine. A container's behaviour depends on its image and on chance.
 
 use sim_script::params::{MS, SEC};
 use types::task::ContainerStatus;
@@ -10,7 +9,7 @@ use crate::agent::Doing;
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
 
-/// How far a container got.
+/// The state of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     Prepared,
@@ -52,7 +51,7 @@ fn name(command: &Command) -> &'static str {
 }
 
 impl World {
-    /// A command begins; an older one of the task is abandoned.
+    /// Starts a command, and abandons the task's previous one.
     pub(crate) fn launch(&mut self, at: usize, task: TaskId, new: Doing) {
         let had_effect = self.rng.chance(5_000);
         let (command, attempt) = (name(&new.command), new.attempt);
@@ -100,7 +99,7 @@ impl World {
         Some(self.rng.between(low, high))
     }
 
-    /// A command has taken its time.
+    /// Completes a command.
     pub(crate) fn done(&mut self, at: usize, task: TaskId, attempt: Attempt) {
         let agent = &mut self.agents[at];
         let is_current = agent.doing.get(&task).is_some_and(|d| d.attempt == attempt);
@@ -129,7 +128,7 @@ impl World {
         }
     }
 
-    /// What a command does to the node. `None`: it waits for the end of the container.
+    /// Applies a command to the engine. Returns `None` if it waits for the container to exit.
     pub(crate) fn execute(
         &mut self,
         at: usize,
@@ -254,7 +253,7 @@ impl World {
         self.after(lag, Event::Exit(at, id, runs, code));
     }
 
-    /// A container ends by itself.
+    /// Handles a container's exit.
     pub(crate) fn exit(&mut self, at: usize, id: TaskId, run: u64, code: i32) {
         let things = &mut self.agents[at].things;
         let Some(thing) = things.get_mut(&id).filter(|t| t.runs == run) else {
@@ -267,7 +266,7 @@ impl World {
         }
     }
 
-    /// Answers whoever waits for the end of a container.
+    /// Completes the pending `Wait` for a container.
     fn wait_ends(&mut self, at: usize, id: TaskId) {
         let doing = self.agents[at].doing.get(&id);
         let Some(doing) = doing.filter(|d| matches!(d.command, Command::Wait)) else {
@@ -278,7 +277,7 @@ impl World {
         self.agent_later(at, lag, AgentEvent::Done(id, attempt));
     }
 
-    /// Every container of a node ends, and the engine does not answer for a while.
+    /// Kills all containers of a node, and makes its engine unavailable for `down`.
     pub(crate) fn engine_restarts(&mut self, at: usize, down: u64) {
         let agent = &mut self.agents[at];
         agent.engine_down_until = self.now + down;

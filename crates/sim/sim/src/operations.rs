@@ -1,7 +1,7 @@
 //! Moves, backups and restores of volumes: what operators ask for, and what nodes report.
 //!
-//! A node acts on the committed tables of the manager that it has a session with. Its reports
-//! arrive late, twice or never. Each phase that an operation enters may bring a fault.
+//! A node acts on the committed state of the manager that it has a session with. Its reports arrive
+//! late, twice or never. Each phase of an operation may trigger a fault.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    /// Records expire minutes or days later, which would pass for a cluster that does not rest.
+    /// Removes finished operations. They would otherwise expire later, and fail the idle check.
     fn remove_records(&mut self) {
         let Some(at) = self.leader().filter(|_| self.calm) else {
             return;
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// What a node reports now, if anything.
+    /// Returns the phase that a node reports now, if any.
     fn next_phase(&mut self, at: usize, operation: &Operation) -> Option<Phase> {
         let (node, boot) = (self.agents[at].node, self.agents[at].boot);
         let first = self.operations.boots.entry((operation.id, node));
@@ -192,7 +192,7 @@ impl World {
         ids.filter(mounts).collect()
     }
 
-    /// A report arrives at a manager, which takes it if it leads.
+    /// Delivers a report to a manager, which applies it if it leads.
     pub(crate) fn operation_report(&mut self, at: usize, node: NodeId, news: (OperationId, Phase)) {
         let (id, phase) = news;
         if self.hosts[at].paused_until > self.now || !self.head(at).operations().contains(id) {

@@ -1,5 +1,4 @@
-//! What operators do: the functions of the control API, called on the leader's speculative head as
-//! the shell calls them.
+//! Operator actions. They call the control API on the leader's head, as the manager does.
 
 use std::sync::Arc;
 
@@ -20,26 +19,26 @@ use crate::host::Waiter;
 use crate::identity::signs_as_before;
 use crate::world::World;
 
-/// What operators remember.
+/// The state of the simulated operator.
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
     serial: u64,
     names: u64,
     /// Replicas of services before they were scaled to zero.
     before: Vec<(types::ServiceId, u64)>,
-    /// What is to be taken back later: the cluster has not come to rest before.
+    /// The number of temporary changes still to revert. The cluster has not converged until then.
     to_take_back: usize,
 }
 
 impl Operator {
-    /// Whether nothing is left to be taken back.
+    /// Whether all temporary changes are reverted.
     pub(crate) fn is_done(&self) -> bool {
         self.to_take_back == 0
     }
 }
 
 impl World {
-    /// Creates what every cluster has, where it is missing.
+    /// Creates the cluster object and the initial nodes, unless they exist.
     pub(crate) fn plant(&mut self, at: usize) {
         let (clock, mut rng) = (self.clock(at), self.rng.clone());
         let (params, cluster) = (self.params.clone(), self.identities.cluster);
@@ -85,7 +84,7 @@ impl World {
         serial
     }
 
-    /// An operator does something, if there is a leader to tell.
+    /// Performs an operator action, if there is a leader.
     pub(crate) fn operate(&mut self, step: &Step) {
         let takes_back = matches!(step.act, Act::ScaleToZero | Act::DrainAll) && step.ms == 0;
         if takes_back {
@@ -101,7 +100,7 @@ impl World {
         let Some(at) = self.leader() else {
             return self.mark("operator finds no leader");
         };
-        // Services of a scenario are made at different moments, and their ids are drawn.
+        // A `service` step has no `how`, so its time seeds the IDs.
         let mut rng = match step.act {
             Act::Service => Rng::new(step.at),
             _ => Rng::new(step.how),
@@ -137,7 +136,7 @@ impl World {
         }
     }
 
-    /// The newest tables of a leader, committed or not.
+    /// Returns a leader's head, or an empty state if the manager does not lead.
     pub(crate) fn head(&mut self, at: usize) -> State {
         let head = self.leading(at).map(|l| l.core.head().clone());
         head.unwrap_or_default()
@@ -187,7 +186,7 @@ impl World {
         }
     }
 
-    /// Everything is scaled to zero, and back after a while.
+    /// Scales all services to zero, and back later.
     fn scale_there_and_back(&mut self, at: usize, step: &Step) {
         let (clock, head) = (self.clock(at), self.head(at));
         let back = step.ms == 0;
@@ -214,7 +213,7 @@ impl World {
         }
     }
 
-    /// Every node is drained, and active again after a while.
+    /// Drains all nodes, and reactivates them later.
     fn drain_there_and_back(&mut self, at: usize, step: &Step) {
         let back = step.ms == 0;
         self.mark_if(!back, "every node drained");
@@ -249,7 +248,7 @@ impl World {
         }
     }
 
-    /// Changes what operators say of a node.
+    /// Updates a node's spec.
     fn edit_node(&mut self, at: usize, node: &Node, edit: impl FnOnce(&mut NodeSpec)) {
         let members = self.log_members(at);
         let (id, version, mut spec) = (node.id.to_string(), node.meta.version, node.spec.clone());
@@ -259,7 +258,7 @@ impl World {
         });
     }
 
-    // Machines that come and go.
+    // Nodes that join, leave and change roles.
 
     fn churn(&mut self, at: usize, step: &Step, rng: &mut Rng) {
         match step.act {
@@ -328,7 +327,7 @@ impl World {
         })
     }
 
-    /// Join tokens change; somebody remembers those before.
+    /// Rotates the join tokens, and keeps the old ones for the intruder.
     fn rotate_tokens(&mut self, at: usize, rng: &mut Rng) {
         for role in [NodeRole::Worker, NodeRole::Manager] {
             let before = self.join_token(at, role);
@@ -412,7 +411,7 @@ impl World {
         }
     }
 
-    /// Tasks are to be moved to where they are better placed.
+    /// Requests a rebalance.
     fn rebalance(&mut self, at: usize) {
         let (clock, head) = (self.clock(at), self.head(at));
         let Ok(asked) = Asked::read(&head, &RebalanceRequest::default()) else {
@@ -428,7 +427,7 @@ impl World {
         }
     }
 
-    /// New join tokens, and every node is asked for a new certificate.
+    /// Rotates the join tokens and all node certificates.
     fn rotate_everything(&mut self, at: usize, rng: &mut Rng) {
         self.rotate_tokens(at, rng);
         for node in self.head(at).nodes().iter() {
@@ -438,8 +437,7 @@ impl World {
         self.mark("tokens and all certificates rotated");
     }
 
-    /// The machine of a removed node leaves with it, in one go for simplicity: it is not asked
-    /// about any more.
+    /// Shuts down a removed node's machine immediately, for simplicity. Later checks ignore it.
     pub(crate) fn machine_leaves(&mut self, node: NodeId) {
         if let Some(at) = self.agents.iter().position(|a| a.node == node) {
             self.agents[at].removed = true;

@@ -1,11 +1,11 @@
-//! What is to happen, by the moment and, at one moment, in the order in which it was asked for.
+//! The event queue, ordered by time and then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// A queue of things. They stay where they were put: only their moments are sorted.
+/// A priority queue that sorts only small keys, and leaves the items in place.
 pub(crate) struct Queue<T> {
-    /// Moment, number and place.
+    /// The time, sequence number and index of each item.
     order: BinaryHeap<Reverse<(u64, u64, usize)>>,
     things: Vec<Option<T>>,
     free: Vec<usize>,
@@ -24,7 +24,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// How many were ever put in.
+    /// Returns the number of items ever pushed.
     pub(crate) fn count(&self) -> u64 {
         self.count
     }
@@ -39,7 +39,7 @@ impl<T> Queue<T> {
         self.order.push(Reverse((at, self.count, place)));
     }
 
-    /// The next one with its moment, unless that is after `end`.
+    /// Removes the next item, unless its time is after `end`.
     pub(crate) fn pop_until(&mut self, end: u64) -> Option<(u64, T)> {
         let Reverse((at, _, place)) = *self.order.peek()?;
         if at > end {

@@ -1,5 +1,5 @@
-//! Backups and restores: all managers are lost, a new machine begins a new log with older tables,
-//! and the nodes that are left go on with it.
+//! Backs up and restores the cluster state. All managers are lost, a new machine starts a new log
+//! from an older backup, and the surviving nodes reconnect to it.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use crate::bugs::Bug;
 use crate::host::{Host, index, raft_id};
 use crate::world::{AgentEvent, Event, World};
 
-/// How long after a restore its operator looks at the nodes.
+/// How long after a restore the operator admits and removes nodes.
 const TIDIES_AFTER: u64 = 20 * SEC;
 
-/// What operators have and have to do.
+/// The latest backup, and the progress of a restore.
 #[derive(Default)]
 pub(crate) struct Recovery {
     /// The read that a backup waits for.
@@ -27,7 +27,7 @@ pub(crate) struct Recovery {
     /// No manager is left.
     pub(crate) is_lost: bool,
     restored_at: u64,
-    /// Nodes that the backup did not know, until they are admitted.
+    /// Nodes that are missing from the backup, until they are admitted.
     strangers: BTreeSet<NodeId>,
     /// Nodes of the backup whose machines are gone, until they are removed.
     former: BTreeSet<NodeId>,
@@ -40,7 +40,7 @@ impl Recovery {
 }
 
 impl World {
-    /// A majority has confirmed that the manager which was asked for a backup leads.
+    /// Takes a backup, once a quorum has confirmed that the manager leads.
     pub(crate) fn back_up(&mut self, at: usize) {
         let (head, members) = (self.head(at), self.log_members(at));
         let Some(process) = self.hosts[at].process.as_ref() else {
@@ -90,7 +90,7 @@ impl World {
         self.mark_if(refused, "a restore is refused");
     }
 
-    /// The machines of all managers are lost for good, if there is a backup to go on with.
+    /// Permanently destroys all managers' machines, if there is a usable backup.
     pub(crate) fn lose_all_managers(&mut self, restored_after: u64) {
         let (tables, recovery) = (self.oracle.state(), &self.recovery);
         let Some(backup) = recovery.newest.as_ref().filter(|_| !recovery.is_lost) else {
@@ -119,7 +119,7 @@ impl World {
         self.after(restored_after, Event::Restore);
     }
 
-    /// A new machine becomes the only manager of the newest backup's tables.
+    /// Restores the latest backup on a new machine, which becomes the only manager.
     pub(crate) fn restore(&mut self) {
         let Some(backup) = self.recovery.newest.clone() else {
             return;
@@ -168,7 +168,7 @@ impl World {
         (0..self.agents.len()).for_each(|agent| self.find_restored(agent));
     }
 
-    /// An agent is told where the new manager is.
+    /// Points an agent at the restored manager.
     fn find_restored(&mut self, at: usize) {
         self.drop_link(at, false);
         self.agents[at].told = 0;
@@ -178,8 +178,7 @@ impl World {
         }
     }
 
-    /// Every second: the operator admits the nodes that the backup did not know, and removes those
-    /// that are gone.
+    /// Admits the nodes that the backup lacks, and removes those that are gone. Runs every second.
     pub(crate) fn tidy_up_after_restore(&mut self) {
         let (tables, recovery) = (self.oracle.state(), &mut self.recovery);
         if recovery.is_done() || recovery.is_lost {

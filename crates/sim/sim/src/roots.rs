@@ -1,5 +1,4 @@
-//! Rotations of the root: when operators, leaders and agents do what [`sim_keys::Trust`] has them
-//! do.
+//! Root CA rotation: drives `Trust` for operators, leaders and agents.
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use crate::host::Waiter;
 use crate::world::World;
 
 impl World {
-    /// An operator begins a rotation, or takes one back.
+    /// Starts a rotation, or aborts it if `back` is set.
     pub(crate) fn rotate_root(&mut self, at: usize, back: bool) {
         // A rotation does not wait for nodes that a restore has yet to admit.
         let Some(mut trust) = self.identities.trust.take_if(|_| self.recovery.is_done()) else {
@@ -27,7 +26,7 @@ impl World {
         self.identities.trust = Some(trust);
     }
 
-    /// A leader looks whether a rotation can take a step.
+    /// Advances a rotation, if the manager leads.
     pub(crate) fn drive_rotation(&mut self, at: usize) {
         let (clock, now) = (self.clock(at), self.time());
         let (Some(trust), Some(process)) =
@@ -51,7 +50,7 @@ impl World {
         }
     }
 
-    /// An agent is told which root to trust. Its next session reports a new one.
+    /// Handles the root certificate in a session message. The agent reconnects to report a new one.
     pub(crate) fn hear_of_root(&mut self, at: usize, root: &[u8]) {
         let trust = self.identities.trust.as_mut().filter(|_| !root.is_empty());
         if trust.is_some_and(|trust| trust.hear(self.agents[at].node, root)) {
@@ -61,7 +60,7 @@ impl World {
         }
     }
 
-    /// An agent has a new certificate or root.
+    /// Stores an agent's new certificate or root.
     pub(crate) fn keep_credentials(&mut self, at: usize) {
         let is_stored = self.store_credentials(at);
         let real = self.identities.trust.is_some();
@@ -73,7 +72,7 @@ impl World {
         self.check_roots();
     }
 
-    /// Whether there was something to store, and room for it.
+    /// Returns whether anything was stored, which requires free disk space.
     fn store_credentials(&mut self, at: usize) -> bool {
         let is_full = |host: usize| self.hosts[host].full_until > self.now;
         let has_room = !self.host_on(at).is_some_and(is_full);
@@ -81,7 +80,7 @@ impl World {
         trust.is_some_and(|trust| trust.store(self.agents[at].node))
     }
 
-    /// An agent's process ends, and with it what it could not store.
+    /// Discards the credentials that a killed agent had not stored.
     pub(crate) fn forget_credentials(&mut self, at: usize) {
         if let Some(trust) = &mut self.identities.trust {
             trust.forget(self.agents[at].node);
@@ -96,7 +95,7 @@ impl World {
         }
     }
 
-    /// Every second: agents try again to store what they have.
+    /// Retries storing each agent's credentials. Runs every second.
     pub(crate) fn look_after_roots(&mut self) {
         if self.identities.trust.is_none() {
             return;
@@ -119,7 +118,7 @@ impl World {
         self.judge(verdict);
     }
 
-    /// X5 of a cluster at rest.
+    /// Checks X5 after convergence.
     pub(crate) fn roots_settled(&self) -> Verdict {
         let is_there = |node| self.agents.iter().any(|a| a.node == node && !a.lost);
         let trust = self.identities.trust.as_ref();

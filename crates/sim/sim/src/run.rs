@@ -1,4 +1,4 @@
-//! One run of one seed, from founding to proof of life.
+//! Runs one seed, from cluster creation to the liveness checks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,16 +8,16 @@ use sim_script::scenario::Scenario;
 use crate::bugs::Bug;
 use crate::world::{Marks, Show, TICK, World};
 
-/// What a good run leaves behind.
+/// The result of a successful run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOutcome {
     /// A hash of everything that happened.
     pub trace: u64,
-    /// Situations that were reached.
+    /// The coverage marks that were reached.
     pub marks: Marks,
     /// Simulated time, in seconds.
     pub simulated_secs: u64,
-    /// Events.
+    /// The number of events.
     pub events: u64,
 }
 
@@ -26,16 +26,16 @@ pub struct RunOutcome {
 pub struct Failure {
     /// Seed.
     pub seed: u64,
-    /// How long faults were asked to last, in ticks: with another length the seed is another run.
+    /// The requested duration of faults, in ticks. A different duration gives a different run.
     pub ticks: Option<u64>,
     /// When, in simulated microseconds.
     pub at: u64,
-    /// What was broken.
+    /// The violation or panic message.
     pub what: String,
 }
 
 impl Failure {
-    /// Name of the invariant that was broken; the beginning of the text of a panic.
+    /// Returns the violated invariant's name, or the start of the panic message.
     pub fn rule(&self) -> &str {
         let text = self.what.strip_prefix("panic: ").unwrap_or(&self.what);
         text.split(':').next().unwrap_or(text)
@@ -62,7 +62,7 @@ impl std::fmt::Display for Failure {
 pub struct Options {
     /// A bug to plant.
     pub bug: Option<Bug>,
-    /// How long faults last, in raft ticks of 100 ms; what the seed says if nothing is said.
+    /// The duration of faults, in raft ticks of 100 ms. By default, the seed decides.
     pub ticks: Option<u64>,
 }
 
@@ -78,7 +78,7 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<RunOutcome, Failure> {
     run_with(seed, &options, None)
 }
 
-/// Runs a seed as asked for. `show` is given every event.
+/// Runs a seed with options, and passes every event to `show`.
 ///
 /// # Errors
 /// The first invariant that did not hold.

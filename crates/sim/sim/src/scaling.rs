@@ -27,7 +27,7 @@ fn cpu(state: &State, task: &Task, now: Timestamp) -> Option<u64> {
 }
 
 impl World {
-    /// A tick of a manager, which lets its autoscaler look once in each period.
+    /// Runs the leader's autoscaler once per period.
     pub(crate) fn autoscale(&mut self, at: usize) {
         let clock = self.clock(at);
         let is_due = (self.now / TICK).is_multiple_of(PERIOD.as_micros() as u64 / TICK);

@@ -1,5 +1,4 @@
-//! The leader's side of all agents, in the way of the manager's shell: carries the inputs and
-//! effects of the real dispatcher, which sees committed tables only.
+//! Drives the real dispatcher as the manager does. The dispatcher sees only committed state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +32,7 @@ enum Call {
     Report(u64),
 }
 
-/// The dispatcher of a leadership with what it talks to.
+/// A leadership's dispatcher, with its connections and pending calls.
 pub(crate) struct Serving {
     core: Dispatcher,
     view: State,
@@ -45,7 +44,7 @@ pub(crate) struct Serving {
     calls: BTreeMap<CallId, (u64, Call)>,
     /// Batches with how many proposals are open, and whether one failed.
     batches: BTreeMap<BatchId, (usize, bool)>,
-    /// Assignments streams that wait for a majority: link, session and number.
+    /// Assignments streams that wait for a read barrier: link, session and generation.
     opening: BTreeMap<consensus::ReadId, (u64, (String, u64))>,
     next: u64,
 }
@@ -89,7 +88,7 @@ impl World {
         (leading.leadership.epoch == epoch).then_some(&mut leading.serving)
     }
 
-    /// The tables moved: the dispatcher's task reads the feed when it gets its turn.
+    /// Schedules the dispatcher's next read of the feed, after a random lag.
     pub(crate) fn schedule_news(&mut self, at: usize) {
         let lag = self.rng.under(self.params.news_max);
         let Some(leading) = self.leading(at) else {
@@ -138,7 +137,7 @@ impl World {
         }
     }
 
-    /// One input of the dispatcher, and its effects.
+    /// Passes an input to the dispatcher and performs its effects.
     pub(crate) fn feed(&mut self, at: usize, input: Input) {
         let clock = self.clock(at);
         let mut rng = self.rng.clone();
@@ -387,7 +386,7 @@ impl World {
                 };
                 let tables = self.leading(at).map(|l| l.serving.view.clone());
                 let tables = tables.unwrap_or_default();
-                // After a restore a task may be another node's than before.
+                // After a restore, a task may belong to a different node.
                 let settled = updates
                     .chunks(1)
                     .filter(|u| !self.oracle.is_overtaken(u[0].0));
@@ -411,7 +410,7 @@ impl World {
         links.get(&link).map(|l| l.agent)
     }
 
-    /// The gates; whom they refuse, and why.
+    /// Authorizes a call. The error names the agent and the reason.
     fn check_caller(
         &mut self,
         at: usize,
@@ -478,7 +477,7 @@ impl World {
         self.raft(at, consensus::Input::ReadIndex { id });
     }
 
-    /// A majority confirmed, or not.
+    /// Handles the result of a read barrier.
     pub(crate) fn confirmed(&mut self, at: usize, id: consensus::ReadId, leads: bool) {
         if self.read_confirmed(at, id, leads) {
             return;
@@ -550,7 +549,7 @@ impl World {
         Some((self.agents[agent].node, id))
     }
 
-    /// A leadership is over: its streams end.
+    /// Closes all streams when a leadership ends.
     pub(crate) fn links_end(&mut self, serving: Serving) {
         for (id, link) in serving.links {
             let lag = self.rng.between(MS, 50 * MS);

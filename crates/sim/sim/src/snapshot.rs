@@ -1,4 +1,4 @@
-//! Snapshots of a manager's tables: when they are made, and what a restart makes of them.
+//! Creates and loads snapshots of a manager's cluster state.
 
 use consensus::{Input, SnapshotMeta};
 use sim_script::params::MS;
@@ -8,14 +8,14 @@ use crate::bugs::Bug;
 use crate::host::raft_id;
 use crate::world::{ManagerEvent, World};
 
-/// A snapshot and what it is called.
+/// A snapshot with its metadata.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotFile {
     pub(crate) meta: SnapshotMeta,
     pub(crate) state: State,
 }
 
-/// The tables as they come back from a snapshot.
+/// Returns the state after a round trip through a snapshot.
 pub(crate) fn reloaded(state: &State, bug: Option<Bug>) -> State {
     let mut image = Image::new();
     for item in state.image() {

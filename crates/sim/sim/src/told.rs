@@ -1,4 +1,4 @@
-//! What agents are told: that it is committed, theirs, and no more than they need (X1, X4).
+//! Checks that agents receive only committed assignments that they own and need (X1, X4).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) fn needed_files(state: &State, node: NodeId) -> BTreeSet<ItemId> {
     needed
 }
 
-/// The secret or config that an item is.
+/// Returns the ID of a secret or config.
 fn file_of(item: &Item) -> Option<ItemId> {
     match item {
         Item::Task(_) => None,
@@ -35,7 +35,7 @@ fn file_of(item: &Item) -> Option<ItemId> {
     }
 }
 
-/// Plants a bug: no node is ever called down.
+/// Plants a bug: no node is ever marked as down.
 pub(crate) fn never_down(plan: &mut Plan) {
     let calls_down = |a: &Action| match a {
         Action::Update(Object::Node(n)) => n.status.state == NodeState::Down,
@@ -44,12 +44,12 @@ pub(crate) fn never_down(plan: &mut Plan) {
     plan.steps.retain(|s| !s.actions.iter().any(calls_down));
 }
 
-/// How long a node that is connected may keep a secret or config that no task of it needs: its
-/// tasks have ended, which the manager must hear and the node be told.
+/// How long a connected node may keep an unneeded secret or config. This covers the status report
+/// and the resulting assignment.
 const KEEPS_FILE: u64 = 60 * SEC;
 
 impl World {
-    /// X1: what is no longer needed is taken away from nodes that are connected.
+    /// X1: connected nodes drop the secrets and configs that they no longer need.
     pub(crate) fn check_files(&mut self) {
         for at in 0..self.agents.len() {
             let (now, agent) = (self.now, &mut self.agents[at]);
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// What an agent is told is committed, and its own.
+    /// Checks an outgoing assignments message.
     pub(crate) fn check_told(&mut self, agent: usize, view: &State, message: &Assignments) {
         let node = self.agents[agent].node;
         let truth = self.oracle.state().version();
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    /// Whether assignments come over the connection and the stream that an agent has now.
+    /// Whether assignments arrived on the agent's current connection and stream.
     pub(crate) fn is_current(&mut self, at: usize, (link, generation): (u64, u64)) -> bool {
         let agent = &self.agents[at];
         if agent.worker.is_none() {
@@ -121,7 +121,7 @@ impl World {
         current || self.bug == Some(Bug::OldGeneration)
     }
 
-    /// R4: an agent never goes back to what was true before.
+    /// R4: an agent never applies older assignments after newer ones.
     pub(crate) fn check_generation(&mut self, at: usize, version: u64) {
         let last = std::mem::replace(&mut self.agents[at].told, version);
         if version < last {

@@ -1,7 +1,7 @@
 //! The WireGuard keys of nodes, and their rotation.
 //!
-//! A node acts on the committed tables of the manager that it has a session with, as the daemon
-//! acts on its news. It sends one report at a time, which may be late or lost.
+//! A node acts on the committed state of the manager that it has a session with. It sends one
+//! report at a time, which may be late or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,13 @@ use wire::swarm::v1::SetEncryptionRequest;
 
 use crate::world::{Event, World};
 
-/// What the nodes hold.
+/// The keys of all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct TrafficKeys {
-    /// Whether the scenario encrypts traffic, so that nodes must say that they can.
+    /// Whether the scenario encrypts traffic, so that nodes must advertise support.
     pub(crate) is_played: bool,
     held: BTreeMap<NodeId, Held>,
-    /// The cluster's generation when it was last looked at.
+    /// The cluster's key generation at the last check.
     generation: u64,
     /// Keys that were published when a rotation was asked for.
     due: BTreeSet<PublicKey>,
@@ -35,7 +35,7 @@ struct Held {
     is_reporting: bool,
 }
 
-/// A report on its way.
+/// A report in flight.
 #[derive(Debug)]
 pub(crate) struct KeyReport {
     agent: usize,
@@ -56,7 +56,7 @@ impl World {
         });
     }
 
-    /// Every node that is connected follows what is published about its key.
+    /// Reconciles each connected node's key with the published one.
     pub(crate) fn work_on_traffic_keys(&mut self) {
         if !self.traffic_keys.is_played {
             return;
@@ -128,7 +128,7 @@ impl World {
         self.traffic_keys.held.insert(self.agents[agent].node, held);
     }
 
-    /// A report arrives at a manager, which takes it if it leads.
+    /// Delivers a report to a manager, which applies it if it leads.
     pub(crate) fn key_report(&mut self, report: KeyReport) {
         let agent = &self.agents[report.agent];
         let (node, link) = (agent.node, agent.link.as_ref());
@@ -155,7 +155,7 @@ impl World {
     fn check_traffic_keys(&mut self) {
         let (state, known) = (self.oracle.state().clone(), &mut self.traffic_keys);
         let generation = state.cluster().map_or(0, |c| c.traffic_key_generation);
-        // A restore takes back the request, and may have brought back an earlier one.
+        // A restore undoes the request, and may bring back an earlier one.
         if std::mem::replace(&mut known.generation, generation) > generation {
             known.due.clear();
         }
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// X8: in the end, each node uses the key that its peers accept, and none that was to go.
+    /// X8: after convergence, each node uses its published key, and no key is due for rotation.
     pub(crate) fn traffic_keys_settled(&self) -> Verdict {
         let state = self.oracle.state();
         let agents = self.agents.iter().filter(|a| !a.removed && !a.lost);

@@ -1,4 +1,4 @@
-//! Managers of two releases: programs are replaced at restarts, and the feature level follows.
+//! Rolling upgrades: managers change version when they restart, and the feature level follows.
 //!
 //! Every cluster begins at the oldest level. In some it rises at once, in some amid faults, in
 //! some never.
@@ -17,8 +17,8 @@ use crate::world::World;
 /// Short enough to pass between two faults.
 pub(crate) const GRACE: Duration = Duration::from_secs(2);
 
-/// The newest level that the program knows which a machine would start now. One in three gets the
-/// newer program within ten minutes, the others have it.
+/// Returns the highest level that a machine's installed version supports. One machine in three is
+/// upgraded within ten minutes; the others start with the new version.
 pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
     let draw = mix(seed ^ mix(at as u64));
     match draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) {
@@ -28,7 +28,7 @@ pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
 }
 
 impl World {
-    /// A leader looks whether the level may rise.
+    /// Raises the level if the manager leads and all members support it.
     pub(crate) fn raise_level(&mut self, at: usize) {
         let host = &self.hosts[at];
         let is_open =
@@ -36,7 +36,7 @@ impl World {
         let Some(process) = host.process.as_ref().filter(is_open) else {
             return;
         };
-        // A joiner here has its id before it is applied, so it cannot be turned away afterwards.
+        // A simulated joiner has its ID before its entry is applied, and cannot be rejected later.
         if self.calm || host.changes_members_after(process.applied) {
             return;
         }
@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    /// A joiner that is refused for its age comes again with the newer program.
+    /// Upgrades a joining manager that is rejected as too old.
     pub(crate) fn admit(&mut self, at: usize, joiner: usize) {
         let known = self.hosts[joiner].level_max;
         let refused = self
@@ -78,7 +78,7 @@ impl World {
         }
     }
 
-    /// U1: every member of the log knows the level of the cluster.
+    /// U1: every raft member supports the cluster's level.
     pub(crate) fn check_programs(&mut self) {
         let level = self.oracle.state().feature_level();
         let mut members = self

@@ -1,4 +1,4 @@
-//! The simulated cluster: one queue of events in simulated time, and everything they happen to.
+//! The simulated cluster and its event loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,20 +29,20 @@ use crate::restores::Recovery;
 use crate::snapshot::SnapshotFile;
 use crate::traffic_keys::{KeyReport, TrafficKeys};
 
-/// When simulated time begins: a moment of 2023.
+/// The start of simulated time, in November 2023.
 pub(crate) const EPOCH_SECS: u64 = 1_700_000_000;
 
 /// Time of a raft tick.
 pub(crate) const TICK: u64 = consensus::TICK_MS * MS;
 
-/// What happens at a moment.
+/// An event in the queue.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// For the process of a manager, unless it was restarted since.
     Manager(usize, u64, ManagerEvent),
     /// A manager starts.
     BootManager(usize),
-    /// Somebody puts the copy of a manager's state back.
+    /// An old copy of a manager's state is restored.
     RestoreCopy(usize),
     /// An operator gives a locked manager its key.
     Unlock(usize),
@@ -60,17 +60,17 @@ pub(crate) enum Event {
     BootAgent(usize),
     /// A container ends by itself.
     Exit(usize, types::TaskId, u64, i32),
-    /// Something is done from outside.
+    /// A fault or an operator action from the schedule.
     Act(Box<Step>),
     /// A node's report of an operation arrives at a manager.
     OperationReport(usize, NodeId, types::OperationId, types::operation::Phase),
-    /// The same for its WireGuard key.
+    /// A node's report of its WireGuard key arrives at a manager.
     KeyReport(Box<KeyReport>),
     /// A client reads.
     Read,
-    /// A client that watches looks for what is new.
+    /// A watcher polls for commits.
     Watch(usize),
-    /// The whole cluster is looked at.
+    /// The periodic work and checks run.
     Look,
 }
 
@@ -84,11 +84,11 @@ pub(crate) enum ManagerEvent {
     Unreachable(consensus::RaftId),
     /// A read barrier was answered: whether this manager leads.
     Confirmed(consensus::ReadId, bool),
-    /// What raft wants done is done.
+    /// Raft's pending effects are performed.
     Drain,
-    /// A leadership may follow one that ended with a refusal.
+    /// The pause after a failed leadership ends.
     Resume,
-    /// The shell looks at what raft says of leadership.
+    /// The manager reacts to a new raft status.
     Leadership,
     /// The pipeline wakes up.
     Pipeline(u64),
@@ -100,7 +100,7 @@ pub(crate) enum ManagerEvent {
     Alarm(u64),
     /// A proposal ended.
     Settled(Leadership, Waiter, ProposalOutcome),
-    /// A stream took its last message.
+    /// A stream is ready for the next message.
     Taken(u64, dispatcher::StreamId),
 }
 
@@ -114,19 +114,18 @@ pub(crate) enum AgentEvent {
     /// A call of a link was not answered in time.
     Timeout(u64, u64),
     Done(types::TaskId, worker::Attempt),
-    /// A look at the certificate.
+    /// The agent checks whether to renew its certificate.
     Certificate,
 }
 
-/// One row of what happened, for people.
+/// A callback that prints an event, given its time, source and description.
 pub type Show = Box<dyn FnMut(u64, &str, &str)>;
 
-/// How often a situation occurred, so that a batch of runs can prove that it reached it.
+/// Coverage marks: how often each notable situation occurred.
 pub type Marks = BTreeMap<&'static str, u64>;
 
-/// Everything.
+/// The whole state of a simulation.
 pub(crate) struct World {
-    /// What the run is like.
     pub params: Params,
     /// Simulated time since the beginning, in microseconds.
     pub now: u64,
@@ -147,11 +146,11 @@ pub(crate) struct World {
     pub(crate) identities: Identities,
     pub(crate) recovery: Recovery,
     pub(crate) acme: AcmeCa,
-    /// Pairs of managers between which nothing passes in this direction.
+    /// Partitions between managers, as (sender, receiver).
     pub(crate) cut: BTreeSet<(usize, usize)>,
-    /// Pairs of agent and manager between which nothing passes.
+    /// Partitions between agents and managers, as (agent, manager).
     pub(crate) agent_cut: BTreeSet<(usize, usize)>,
-    /// Connections that lost a message: nothing passes them any more, in either direction.
+    /// Connections that lost a message, and are broken in both directions.
     pub(crate) dead_links: BTreeSet<u64>,
     /// When the connections of a manager were last reset.
     pub(crate) resets: BTreeMap<usize, u64>,
@@ -159,7 +158,7 @@ pub(crate) struct World {
     pub(crate) reorder_until: u64,
     /// Until when snapshots travel slowly, and how long they take.
     pub(crate) slow_snapshots: (u64, u64),
-    /// The voters and the learners, and the entry that made them so.
+    /// The committed membership, and the index of its entry.
     pub(crate) voters: BTreeSet<consensus::RaftId>,
     pub(crate) learners: BTreeSet<consensus::RaftId>,
     pub(crate) members_index: u64,
@@ -173,7 +172,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The cluster of a scenario, before anything happened.
+    /// Creates the initial cluster of a scenario.
     pub(crate) fn new(scenario: &Scenario, bug: Option<Bug>) -> Self {
         let (seed, params) = (scenario.seed, scenario.params.clone());
         let mut world = Self {
@@ -216,7 +215,7 @@ impl World {
     }
 
     fn populate(&mut self, scenario: &Scenario) {
-        // Only these look into certificates.
+        // Only these steps need real certificates.
         let signs = |step: &Step| matches!(step.act, Act::RotateRoot | Act::ShortenCertificates);
         let is_signed = scenario.steps.iter().any(signs);
         let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
@@ -248,14 +247,14 @@ impl World {
         Duration::from_micros(self.params.certificate_life)
     }
 
-    /// The machine of a manager that signs its own certificate, from these tables.
+    /// Sets up the machine of a manager that signs its own certificate.
     pub(crate) fn found_manager(&mut self, tables: &State, node: NodeId) {
         let manager = (node, NodeRole::Manager);
         if self.params.combined > 0 {
             self.found_identity(tables, manager, self.certificate_life());
             self.new_agent(node);
         } else {
-            // Without an agent here nobody renews what the machine has.
+            // Without an agent, the certificate is never renewed.
             self.found_identity(tables, manager, defaults::NODE_CERT_EXPIRY);
         }
     }
@@ -279,10 +278,7 @@ impl World {
         Clock::new(around(skew) * 1_000, around(drift))
     }
 
-    /// Runs until a moment of simulated time.
-    ///
-    /// # Errors
-    /// The first invariant that did not hold.
+    /// Runs until `end`, or until an invariant is violated.
     pub(crate) fn run_until(&mut self, end: u64) -> Verdict {
         while let Some((at, event)) = self.queue.pop_until(end) {
             self.now = at;
@@ -295,14 +291,14 @@ impl World {
         Ok(())
     }
 
-    /// True time as a moment.
+    /// Returns the true time.
     pub(crate) fn time(&self) -> Timestamp {
         Timestamp(EPOCH_SECS * 1_000_000_000 + self.now * 1_000)
     }
 
-    /// The simulated time of a moment of true time, not before now.
+    /// Returns the microseconds until a true time, or 0 if it has passed.
     pub(crate) fn until(&self, at: Timestamp) -> u64 {
-        // Rounded up, so that what was to happen at a moment finds that it has come.
+        // Round up, so that a timer never fires early.
         let us =
             at.0.saturating_sub(EPOCH_SECS * 1_000_000_000)
                 .div_ceil(1_000);
@@ -313,7 +309,7 @@ impl World {
         self.queue.push(self.now.saturating_add(us), event);
     }
 
-    /// Does something from outside after a while.
+    /// Schedules a fault or an operator action after `us`.
     pub(crate) fn act_later(&mut self, us: u64, act: Act, how: u64) {
         let at = self.now.saturating_add(us);
         let step = Step {
@@ -333,14 +329,13 @@ impl World {
     }
 
     pub(crate) fn mark(&mut self, name: &'static str) {
-        // By address: names are long, alike, and marked millions of times.
+        // Keyed by address, because the names are long, similar, and marked millions of times.
         self.counts
             .entry(name.as_ptr() as usize)
             .or_insert((name, 0))
             .1 += 1;
     }
 
-    /// Situations that were reached.
     pub(crate) fn marks(&self) -> Marks {
         let mut marks = Marks::new();
         for (name, count) in self.counts.values() {
@@ -355,7 +350,6 @@ impl World {
         }
     }
 
-    /// Notes that something was reached, if it was.
     pub(crate) fn mark_if(&mut self, reached: bool, name: &'static str) {
         if reached {
             self.mark(name);
@@ -366,7 +360,7 @@ impl World {
         self.judge(Err(Violation::new(rule, text)));
     }
 
-    /// Notes that something happened: in the trace and, if somebody looks on, as a row.
+    /// Adds an event to the trace hash, and prints it if requested.
     pub(crate) fn note(&mut self, who: (&str, usize), what: u64, row: impl FnOnce() -> String) {
         self.trace = fold(fold(self.trace, self.now), what);
         if let Some(show) = &mut self.show {
@@ -409,7 +403,7 @@ impl World {
         }
     }
 
-    /// The manager that leads and is ready, if one is: the one of the highest term.
+    /// Returns the active leader with the highest term.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leaderships = self.hosts.iter().enumerate().filter_map(|(at, host)| {
             let leadership = host.process.as_ref()?.leadership.as_ref()?;
