@@ -14,10 +14,10 @@ use wire::api;
 
 use crate::world::{NETWORK, World};
 
-/// How often what is small is done in a case.
+/// How often a case repeats a small operation.
 const TIMES: u64 = 20;
 
-/// Sizes at which the cases work, also when taken ten times: ports and addresses suffice.
+/// The valid sizes. Ports and addresses must suffice for ten times as much.
 pub(crate) const SIZES: RangeInclusive<u64> = 50..=2_500;
 
 /// Runs all cases, and prints a line for each: the number of its units, and its name.

@@ -1,5 +1,5 @@
-//! `growth [SIZE]`: counts the instructions of a leader's everyday work in a cluster of one size
-//! and in one of ten times that, and fails where the same work became dearer.
+//! `growth [SIZE]`: counts the instructions of a leader's routine work at one cluster size and at
+//! ten times that size, and fails if the cost of an operation grows with the cluster.
 //!
 //! It runs itself under valgrind's callgrind. No time is measured, so a busy machine changes
 //! nothing. `swarm-bench scale` measures the same with real processes.
@@ -11,11 +11,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail, ensure};
 
-/// Tasks of the large service, and services, of the smaller cluster.
+/// The smaller size: the replicas of the large service, and the number of services.
 const SIZE_DEFAULT: u64 = 500;
 
-/// How much dearer the same work may be in the larger cluster. Its trees have one more level,
-/// which costs up to a third; a look at every row costs several times as much.
+/// The allowed cost ratio. An extra tree level adds up to a third, and a full scan several times
+/// more.
 const GROWTH_MAX: f64 = 1.5;
 
 /// The argument with which it runs itself.
@@ -48,7 +48,7 @@ fn compare(size: u64) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!holds)))
 }
 
-/// The cases, with the instructions of one unit of each.
+/// Returns each case's name and its instructions per unit.
 fn count(size: u64) -> anyhow::Result<Vec<(String, u64)>> {
     let dir = tempfile::tempdir()?;
     let out = dir.path().join("counts");

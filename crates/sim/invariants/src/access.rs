@@ -1,4 +1,4 @@
-//! Who is given which identity, and what an identity is let do (X2, X3, X4, X7).
+//! Invariants of certificate issuance and authorization (X2, X3, X4, X7).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,18 +8,18 @@ use types::{Node, NodeId, NodeRole, TaskId, TaskStatus, Timestamp};
 
 use crate::{Verdict, Violation, must};
 
-/// A certificate that was handed out. Its serial number is its name.
+/// An issued certificate, identified by its serial number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Certificate {
     /// Serial number.
     pub serial: u64,
-    /// Whom it names.
+    /// The node, role and cluster that it names.
     pub subject: Subject,
-    /// When it ends.
+    /// When it expires.
     pub not_after: Timestamp,
 }
 
-/// What a certificate was given for.
+/// The credential that a certificate was issued for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Proof<'a> {
     /// A join token.
@@ -28,20 +28,20 @@ pub enum Proof<'a> {
     Certificate(u64),
 }
 
-/// Every certificate that was ever handed out.
+/// All certificates that were ever issued.
 #[derive(Debug, Clone, Default)]
 pub struct Certificates(BTreeMap<u64, Certificate>);
 
 impl Certificates {
-    /// A certificate that a machine had before the cluster had tables.
+    /// Records a certificate that was issued before the cluster state existed.
     pub fn founded(&mut self, certificate: Certificate) {
         self.0.insert(certificate.serial, certificate);
     }
 
-    /// X2: a certificate is handed out by a manager with these tables.
+    /// X2: checks a certificate that a manager with this state issues.
     ///
     /// # Errors
-    /// If there is no proof for it, or it names another role than there is proof for.
+    /// Fails if the credential is invalid, or does not entitle the node to this role.
     pub fn issued(
         &mut self,
         tables: &State,
@@ -107,7 +107,7 @@ fn is_removed(tables: &State, node: NodeId) -> bool {
         .is_some_and(|c| c.blacklisted_certificates.contains_key(&node.to_string()))
 }
 
-/// X2: a node changes its role only as it was promoted or demoted before.
+/// X2: a node's role changes only to its desired role.
 pub(crate) fn role_follows(diff: &Diff<Node>) -> Verdict {
     if let (Some(old), Some(new)) = (&diff.old, &diff.new) {
         must!(
@@ -122,12 +122,12 @@ pub(crate) fn role_follows(diff: &Diff<Node>) -> Verdict {
     Ok(())
 }
 
-/// X3, X7: a manager with these tables takes a call. One that only passes it on leaves roles to
-/// the one that answers.
+/// X3, X7: checks a call that a manager has authorized. A manager that only forwards a call leaves
+/// the role check to the one that serves it.
 ///
 /// # Errors
-/// If the caller was removed, has more rights than its certificate and the tables give it, or is
-/// believed to be somebody else on the word of one who is no manager.
+/// Fails if the caller was removed, has more rights than its certificate and the cluster state
+/// allow, or was forwarded by a node that is not a manager.
 pub fn admitted(tables: &State, call: &Call<'_>, decision: &Decision) -> Verdict {
     let (caller, here) = (&decision.caller, decision.route == Route::Here);
     let speaker = call.peer.subject().copied();
@@ -180,7 +180,7 @@ fn is_manager(subject: &Subject) -> bool {
     subject.role == NodeRole::Manager
 }
 
-/// The most that a node with a certificate may be: the lesser of what that and the tables say.
+/// Returns a node's highest allowed role: the lower of its certificate's and its node object's.
 fn most_of(
     tables: &State,
     subject: &Subject,
@@ -213,13 +213,13 @@ fn most_of(
     })
 }
 
-/// What nodes said of tasks that are not theirs.
+/// The status reports that nodes sent about other nodes' tasks.
 #[derive(Debug, Clone, Default)]
 pub struct Hearsay(BTreeSet<(TaskId, String)>);
 
 impl Hearsay {
-    /// A node reports of tasks. Messages tell reports apart. A leader that was deposed may not know
-    /// yet that a task is the node's; that it is another's, it knows for good.
+    /// Records a node's foreign reports, identified by their messages. Unassigned tasks do not
+    /// count, because a deposed leader may not have seen the assignment.
     pub fn said(&mut self, tables: &State, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
         let foreign = |id: &TaskId| {
             let task = tables.tasks().get(*id);
@@ -230,10 +230,10 @@ impl Hearsay {
             .extend(all.map(|(id, status)| (*id, status.message.to_string())));
     }
 
-    /// X4: what a manager writes of tasks does not come from other nodes than theirs.
+    /// X4: a task's stored status never comes from another node.
     ///
     /// # Errors
-    /// The first task of which another node's word is written down.
+    /// Returns the first foreign report in the plan.
     pub fn written(&self, plan: &Plan) -> Verdict {
         for action in plan.steps.iter().flat_map(|s| &s.actions) {
             if let Action::Report { task, status } = action {

@@ -9,56 +9,54 @@ use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use crate::{Verdict, access, must, networks, services, slots, stops, tasks, volumes};
 
-/// Most tasks that may be made in one slot within a minute (O8): a service whose tasks end at once
-/// gets one a second, the rest is for what operators and lost nodes add.
+/// O8: the maximum number of tasks created per slot and minute. A crash loop creates one per
+/// second, and the rest allows for operators and lost nodes.
 const CREATIONS_PER_MINUTE_MAX: usize = 75;
 
-/// Tasks that each further spec of the service may add: it is tried at once, and has to fail thrice
-/// before that counts as a loop.
+/// The extra tasks allowed per new spec, which must fail three times before it counts as a loop.
 const CREATIONS_PER_SPEC: usize = 3;
 
-/// The same where too little history is kept to see a loop by: then ten a second at most.
+/// The limit when the history is too short to detect a loop: ten per second.
 const BLIND_CREATIONS_PER_MINUTE_MAX: usize = 650;
 
-/// Records that show a loop.
+/// The history limit must exceed this to reveal a loop.
 const LOOP_RECORDS_MIN: i64 = 3;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// When a task was made, and from which version of its service's spec.
+/// A task's creation time and spec version.
 type Creation = (Timestamp, Option<u64>);
 
-/// What has to be remembered of the past to judge the present. Feed it every commit in order.
+/// Checks the invariants that depend on history. Pass it every commit in order.
 #[derive(Debug, Clone, Default)]
 pub struct Checker {
-    /// Every task that ever was: version and number of its creation.
+    /// Every task ever created, with the state version and a sequence number.
     pub(crate) born: BTreeMap<TaskId, (u64, u64)>,
     /// Tasks that took over from one of another version.
     pub(crate) steps: BTreeSet<TaskId>,
-    /// Tasks that were told to stop before they ended.
+    /// Tasks that were asked to stop before they ended.
     pub(crate) told_to_stop: BTreeSet<TaskId>,
-    /// Services that asked for replacements to start first, and since when they do no more.
+    /// Services that have used start-first, and when they stopped using it.
     starts_first: BTreeMap<ServiceId, Option<Timestamp>>,
-    /// Version at which the update under way of a service began.
+    /// The start time and state version of each service's latest update.
     pub(crate) updates: BTreeMap<ServiceId, (Timestamp, u64)>,
     /// Creations in the last minute, by slot.
     creations: BTreeMap<(ServiceId, SlotKey), VecDeque<Creation>>,
 }
 
 impl Checker {
-    /// A checker of a cluster without objects.
+    /// Creates a checker for an empty cluster.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether a service asks for replacements to start first, or did within that time: two tasks
-    /// of a slot may then run at once. What an earlier policy started is not stopped in a moment.
+    /// Whether a service used start-first within the last `time`, so that a slot may run two tasks.
     pub fn starts_first_within(&self, time: Duration, now: Timestamp, service: ServiceId) -> bool {
         let ceased = self.starts_first.get(&service);
         ceased.is_some_and(|at| at.is_none_or(|at| now.since(at) <= time))
     }
 
-    /// Checks one transaction. `now` is true time, whatever the clocks of managers say.
+    /// Checks one transaction. `now` is the true time, not a manager's clock.
     ///
     /// # Errors
     /// The first invariant that does not hold.

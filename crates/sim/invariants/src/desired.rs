@@ -1,4 +1,4 @@
-//! Whether a cluster that was left alone is as its users want it (L1, O10, O11).
+//! Checks that an undisturbed cluster has reached its desired state (L1, O10, O11).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,14 @@ use crate::slots::{is_standby, may_start_first, runs_another};
 use crate::stops::may_displace;
 use crate::{Verdict, must};
 
-/// Records of a slot that may be kept beyond the limit and the attempts that a policy counts: the
-/// newest one, the one before it, and the three that an update is judged by.
+/// The records that a slot may keep beyond the history limit and its restart attempts: the newest
+/// two, and the three that an update monitors.
 const RECORDS_NEEDED_MAX: usize = 5;
 
-/// L1: every service is as desired: what should run runs, nothing else does, nothing waits
-/// without a cause that users can see.
+/// L1: exactly the desired tasks run, and every waiting task has a reason that users can see.
 ///
 /// # Errors
-/// The first service that is not.
+/// Returns the first task or service that has not converged.
 pub fn as_desired(state: &State) -> Verdict {
     for task in state.tasks().iter() {
         let live = task.service_id.is_none_or(|s| state.services().contains(s));
@@ -49,10 +48,9 @@ pub fn as_desired(state: &State) -> Verdict {
     state.services().iter().try_for_each(|s| service(state, s))
 }
 
-/// What runs is where its own constraints allow it or those that its service has by now (an update
-/// that paused has not replaced it), on a node that is not drained. Where replacements start first,
-/// a drained node's task goes on as long as there is no room for its replacement, and for good if
-/// its like ended as often as it may; a paused node keeps what it has.
+/// Checks that a running task's node is not drained, and satisfies the task's or the service's
+/// constraints. Paused nodes are exempt. With start-first, a task may stay on a drained node while
+/// its replacement waits for capacity, or has used up its attempts.
 fn fits_where_it_is(state: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     let Some(node) = node.filter(|n| n.status.state == NodeState::Ready) else {
@@ -85,8 +83,8 @@ fn fits_where_it_is(state: &State, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// O3 of a pipeline that has nothing to do: no task is left on a node that no longer fits it. What
-/// an update has yet to replace may be: its node changed while another spec did not mind.
+/// O3: once the pipeline is idle, no task remains on a node that no longer fits it. Tasks that an
+/// update has yet to replace are exempt, because an intermediate spec may have allowed the node.
 ///
 /// # Errors
 /// The first task that should have been evicted.
@@ -94,7 +92,7 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
     for service in state.services().iter() {
         let asked = constraints(&service.spec.task);
         let tasks = state.tasks().of_service(service.id);
-        // What a task itself asks for held when it came: its node has changed since.
+        // The task's own constraints held at assignment, so its node must have changed.
         let moved = |t: &Task, n: &Node| {
             let own = constraints(t.spec());
             !scheduler::constraint::check_all(&asked, n)
@@ -185,7 +183,7 @@ fn service(state: &State, service: &Arc<Service>) -> Verdict {
         }
     }
     if waiting > 0 {
-        // An update goes on when there is room for its tasks, or gives up (`updates_gave_up`).
+        // The update waits for capacity, or times out (see `updates_timed_out`).
         return Ok(());
     }
     settled(state, service)
@@ -202,9 +200,8 @@ fn updates(service: &Service) -> bool {
     status.is_some_and(|s| open.contains(&s))
 }
 
-/// L1: no update is under way that should have given up by now, because its tasks have waited for
-/// room longer than any update may. One that continues whatever fails waits for ever, as it was
-/// asked to.
+/// L1: no update is still running after its progress deadline. Updates with failure action
+/// `continue` have no deadline.
 ///
 /// # Errors
 /// The first update that should be over.
@@ -224,7 +221,7 @@ pub fn updates_gave_up(state: &State) -> Verdict {
     stuck.map_or(Ok(()), |s| settled(state, s))
 }
 
-/// No update goes on for ever.
+/// Checks that the service's update has ended.
 fn settled(state: &State, service: &Service) -> Verdict {
     let tasks: Vec<_> = state.tasks().of_service(service.id).collect();
     must!(
@@ -239,7 +236,7 @@ fn settled(state: &State, service: &Service) -> Verdict {
     Ok(())
 }
 
-/// Whether a service with one task per node must have one there.
+/// Whether a global service must have a task on the node.
 fn belongs(node: &Node, service: &Service) -> bool {
     node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active
@@ -251,7 +248,7 @@ pub(crate) fn constraints(spec: &types::TaskSpec) -> Vec<String> {
     placement.cloned().collect()
 }
 
-/// Processor time, in billionths of a processor, and bytes of memory that tasks reserve together.
+/// Returns the total reservations of tasks, in nano CPUs and bytes of memory.
 pub(crate) fn reserved<'a>(tasks: impl Iterator<Item = &'a Task>) -> (i64, i64) {
     let each = tasks.filter_map(|t| t.spec().reservations());
     each.fold((0, 0), |(cpus, memory), r| {
@@ -259,17 +256,17 @@ pub(crate) fn reserved<'a>(tasks: impl Iterator<Item = &'a Task>) -> (i64, i64) 
     })
 }
 
-/// How a slot stands.
+/// The state of a converged slot.
 enum SlotCondition {
-    /// By a task that runs, or that ended for good.
+    /// Its task is running, or has ended and will not restart.
     Taken,
-    /// By a task for which there is no room, and which says so.
+    /// Its task is unschedulable, and reports why.
     Waiting,
-    /// By nothing.
+    /// It has no task.
     Free,
 }
 
-/// How a slot stands; an error if it is in between.
+/// Classifies a slot. Fails if it has not converged.
 fn satisfied(
     state: &State,
     service: &Service,
@@ -313,7 +310,7 @@ fn satisfied(
     };
     let may_be_two = may_start_first(service) || wanted.iter().any(|t| is_standby(t, tasks));
     if wanted.len() == 2 && may_be_two && wanted.iter().any(|t| waits(t)) {
-        // The old task goes on until there is room for the new one beside it.
+        // The old task keeps running until there is capacity for the new one.
         return Ok(SlotCondition::Waiting);
     }
     must!(
@@ -346,9 +343,8 @@ fn satisfied(
     Ok(SlotCondition::Waiting)
 }
 
-/// Whether the policy lets a task that ended rest: it asks for no other, or its attempts are used
-/// up. Ends that were so long ago that they left the window of attempts may have lost their records
-/// since, so where there is a window one end that could be the last is enough.
+/// Whether the restart policy leaves an ended task unreplaced. With a restart window, the records
+/// of earlier attempts may have been deleted, so one exit is accepted.
 fn ended_for_good(task: &Task, slot: &[&Arc<Task>]) -> bool {
     let policy = task.spec().restart.clone().unwrap_or_default();
     let by_itself = |t: &Task| {
@@ -386,7 +382,7 @@ fn a_port_is_taken(state: &State, service: &Service) -> bool {
     mesh.any(|port| state.services().iter().any(|s| holds(s, port)))
 }
 
-/// Whether any node could take the task now, or once less urgent tasks have made room there.
+/// Whether any node could take the task, if necessary by preemption.
 fn a_node_fits(state: &State, task: &Task) -> bool {
     let constraints = constraints(task.spec());
     state.nodes().iter().any(|node| {
@@ -437,8 +433,8 @@ pub(crate) fn clash(one: &[(Protocol, u32)], two: &[(Protocol, u32)]) -> bool {
     one.iter().any(|port| two.contains(port))
 }
 
-/// O10: the records of a slot are bounded. What may still run on a node that is down is not
-/// counted: its record stays until the node tells or is given up.
+/// O10: each slot has a bounded number of records. Tasks on a node that is down do not count,
+/// because their records stay until the node reports or they are orphaned.
 ///
 /// # Errors
 /// The first slot with too many.
@@ -477,8 +473,7 @@ pub fn history_is_bounded(state: &State) -> Verdict {
     Ok(())
 }
 
-/// O11: the tasks of which something runs on a node, if the node does as it was told and has told
-/// everything.
+/// O11: returns the tasks whose containers should be running on a converged node.
 pub fn must_run(state: &State, node: NodeId) -> BTreeSet<TaskId> {
     let there = state.tasks().on_node(node);
     let running = there.filter(|t| t.status.state == TaskState::Running);

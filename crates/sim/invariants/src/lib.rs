@@ -1,12 +1,10 @@
-//! What must hold in every cluster at every moment, defined once.
+//! The invariants of a cluster.
 //!
-//! The checks are pure functions of committed tables and of the changes between them, so that the
-//! simulator, integration tests and production asserts use the same ones. Their names (O1, R7,
-//! L1, …) are those of `design/reliability.md`.
+//! The checks are pure functions of the committed cluster state and its changes, so the simulators
+//! and the integration tests share them. `design/reliability.md` explains their names (O1, R7, L1).
 //!
-//! Nothing here repairs anything, reads a clock or knows how a state came to be. The checks do not
-//! call the code that they judge: what a slot is and how a constraint reads is shared with it,
-//! every decision is derived again.
+//! The checks derive every decision independently of the code under test. They share only the
+//! definition of a slot and the evaluation of constraints with it.
 
 mod access;
 mod checker;
@@ -30,7 +28,7 @@ pub use desired::{
 pub use replication::{Position, Replication};
 pub use tables::{first_difference, state_hash};
 
-/// Something that must never be.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{rule}: {text}")]
 pub struct Violation {
@@ -48,7 +46,7 @@ impl Violation {
     }
 }
 
-/// Nothing, or what was found.
+/// The result of a check.
 pub type Verdict = Result<(), Violation>;
 
 /// Fails with a violation unless a condition holds.

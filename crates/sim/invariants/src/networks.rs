@@ -1,4 +1,4 @@
-//! What holds for addresses (W1) and for networks (W3).
+//! Invariants of addresses (W1) and networks (W3).
 
 use store::{Change, State};
 use types::network::NetworkAttachment;
@@ -6,7 +6,7 @@ use types::{Network, NetworkId, SlotKey, Subnet, Task, TaskState};
 
 use crate::{Verdict, must};
 
-/// Checks one change; `after` are the tables after its transaction.
+/// Checks one change, given the state after its transaction.
 pub(crate) fn check(after: &State, change: &Change) -> Verdict {
     match change {
         Change::Task(diff) => {
@@ -43,8 +43,8 @@ fn are_its_own<'a>(
     Ok(())
 }
 
-/// W1: an address belongs to one task that may run, one service or one node. Others of that
-/// task's slot may still have it if they were told to stop, or if it is their standby.
+/// W1: an address belongs to one unfinished task, service or node. A task may share it with a
+/// stopping predecessor or a standby in its slot.
 fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
     let has = |attached: &NetworkAttachment| {
         attached.network.id == network && attached.addresses.iter().any(|a| a == address)
@@ -84,7 +84,7 @@ fn has_passed_on(old: &Task, next: &Task) -> bool {
     is_one_held && slot(old).is_some() && slot(old) == slot(next)
 }
 
-/// W3: networks have numbers of their own on the wire, and no address in common.
+/// W3: networks have distinct VNIs and disjoint subnets.
 fn is_apart(after: &State, network: &Network) -> Verdict {
     let subnet = |n: &Network| n.subnet().and_then(|s| s.subnet.parse::<Subnet>().ok());
     let own = subnet(network);

@@ -1,4 +1,4 @@
-//! What holds for the members of the log and what they say to each other (R2, R3, R4, R5, R9).
+//! Invariants of raft members and their messages (R2, R3, R4, R5, R9).
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use consensus::{HardState, Membership, Message, MessageKind, RaftId};
 
 use crate::{Verdict, must};
 
-/// Where a running member stands.
+/// The term and log indexes of a running member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
     /// Its term.
     pub term: u64,
-    /// Index of the last entry in its tables.
+    /// Index of the last entry that it has applied.
     pub applied: u64,
     /// Index of the last entry that it knows to be committed.
     pub commit: u64,
@@ -19,7 +19,7 @@ pub struct Position {
     pub last: u64,
 }
 
-/// What has to be remembered of all members to judge each.
+/// Checks the raft invariants across all members.
 #[derive(Debug, Default)]
 pub struct Replication {
     leaders: BTreeMap<u64, RaftId>,
@@ -36,16 +36,16 @@ struct Fact {
     term: u64,
     /// Hash of its content.
     hash: u64,
-    /// The term of the first member that applied it: it was committed in this term or before. It
-    /// may be long after the term it was proposed in, by a later leader that has the entry.
+    /// The term of the first member that applied it, by which it was committed. That can be much
+    /// later than the term in which it was proposed.
     known_in: u64,
 }
 
 impl Replication {
-    /// R3: a member, which is in this term now, applied an entry, of which `hash` is the content.
+    /// R3: records that a member in term `known_in` applied an entry with this content hash.
     ///
     /// # Errors
-    /// If another member applied another one at the same index.
+    /// Fails if another member applied a different entry at the same index.
     pub fn applied(
         &mut self,
         (id, known_in): (RaftId, u64),
@@ -67,13 +67,12 @@ impl Replication {
         Ok(())
     }
 
-    /// R2, R3, R9: a member leads a term, with this last entry. It has what was committed in
-    /// earlier terms. One that was paused may find the votes for an old term only when a later
-    /// leader has committed what it lacks: it cannot commit anything, and gives way to the first
-    /// who tells it of the later term.
+    /// R2, R3, R9: records that a member leads a term. It must have all entries that were committed
+    /// in earlier terms. It may lack later ones: a paused member can win an old term late, but then
+    /// cannot commit anything.
     ///
     /// # Errors
-    /// If another one does, it was removed, or it lacks what is committed.
+    /// Fails if the term has another leader, or if this one was removed or lacks committed entries.
     pub fn leads(
         &mut self,
         id: RaftId,
@@ -99,10 +98,10 @@ impl Replication {
         Ok(())
     }
 
-    /// R2, R5: a message leaves a member that has this on its disk.
+    /// R2, R5: checks an outgoing message against the sender's durable hard state and last index.
     ///
     /// # Errors
-    /// If it promises what is not durable, or is a second vote.
+    /// Fails if it acknowledges state that is not durable, or is a second vote in a term.
     pub fn sends(&mut self, message: &Message, disk: (HardState, u64)) -> Verdict {
         let (from, term, kind) = (message.from, message.term, message.kind);
         let (state, last) = disk;
@@ -110,7 +109,7 @@ impl Replication {
             kind,
             MessageKind::RequestPreVote | MessageKind::RequestPreVoteResponse
         ) {
-            // They speak of a term that nobody has entered yet.
+            // Pre-votes name a term that no member has entered yet.
             return Ok(());
         }
         must!(
@@ -138,8 +137,8 @@ impl Replication {
                 "member {from} voted twice in term {term}"
             );
         }
-        // An answer to an earlier leader may outlive its entries: one write can hold them and what
-        // replaced them. The later term on disk keeps that leader from ever counting on it wrongly.
+        // A response to an earlier leader may refer to entries that the same write replaced. The
+        // later term on disk keeps that leader from committing on its basis.
         let counts = kind == MessageKind::AppendResponse && !message.reject && state.term == term;
         must!(
             !counts || last >= message.index,
@@ -150,10 +149,10 @@ impl Replication {
         Ok(())
     }
 
-    /// R4: a running member stands here now.
+    /// R4: records the position of a running member.
     ///
     /// # Errors
-    /// If it is out of order or went back.
+    /// Fails if its indexes are inconsistent or have decreased.
     pub fn stands(&mut self, id: RaftId, now: Position) -> Verdict {
         must!(
             now.applied <= now.commit && now.commit <= now.last,
@@ -172,7 +171,7 @@ impl Replication {
         Ok(())
     }
 
-    /// A member starts again: what it had not written is forgotten.
+    /// Records a restart, after which a member's position may be lower.
     pub fn starts(&mut self, id: RaftId) {
         self.positions.remove(&id);
     }

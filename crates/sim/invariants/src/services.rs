@@ -1,5 +1,4 @@
-//! What holds for every change of one service: where a rollback goes (O7), the numbers of its
-//! updates (O13), and its ports (W2, W4).
+//! Invariants of services: rollback targets (O7), update start times (O13) and ports (W2, W4).
 
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use types::{Service, ServiceSpec};
 
 use crate::{Verdict, must};
 
-/// Checks one change of a service; `after` are the tables after its transaction.
+/// Checks one change of a service, given the state after its transaction.
 pub(crate) fn check(after: &State, diff: &Diff<Service>) -> Verdict {
     let Some(new) = &diff.new else {
         return Ok(());
@@ -28,8 +27,8 @@ fn rolls_back(service: &Service) -> bool {
     state == Some(UpdateState::RollbackStarted)
 }
 
-/// O7: a rollback restores the previous spec, and nothing else. Who says anything but what tasks
-/// are made from, or has it tried again, does not begin another.
+/// O7: a rollback restores exactly the previous spec. Resuming it, or changing settings that do not
+/// affect tasks, does not start a new rollback.
 fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
     let asks_the_same = || {
         let adjusted = ServiceSpec {
@@ -66,8 +65,8 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
     Ok(())
 }
 
-/// O13: an update begins after the service was last written, and not after the transaction that
-/// says so. Its moment then tells its tasks from those of the update before.
+/// O13: an update's start time is after the service's previous write, and not after the current
+/// transaction. It therefore separates the update's tasks from earlier ones.
 fn numbers_rise(after: &State, old: &Service, new: &Service) -> Verdict {
     let number = |s: &Service| s.update_status.as_ref().map(|u| u.started_at);
     let Some(begun) = number(new).filter(|at| at.is_set() && Some(*at) != number(old)) else {
@@ -108,8 +107,7 @@ fn ports_are_its_own(after: &State, service: &Arc<Service>) -> Verdict {
     Ok(())
 }
 
-/// W4: a port that the cluster chose stays, whoever leads and whatever else changes, unless
-/// another service asked for that very number.
+/// W4: an automatically assigned port never changes, unless another service requests it.
 fn keeps_its_ports(after: &State, old: &Service, new: &Service) -> Verdict {
     let chosen = |s: &Service| -> Vec<PortConfig> {
         let declared = s

@@ -1,4 +1,4 @@
-//! What holds for the tasks of one slot together (O5, O7, O9).
+//! Invariants of the tasks in one slot (O5, O7, O8, O9).
 
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub(crate) fn check(
     let goal = goal(service);
     let born = diff.old.is_none();
     let held = diff.old.as_ref().is_some_and(|t| t.desired_state < goal);
-    // The policy that counts depends on where the update stands, which a later step of the same
-    // transaction may have moved.
+    // The policy in effect depends on the update state, which a later step of this transaction may
+    // have changed.
     let known = before.services().get(service.id);
     let beside = born
         && known
@@ -47,8 +47,7 @@ pub(crate) fn check(
                 let old = before.tasks().get(t.id);
                 old.is_some_and(|old| old.is_runnable()) && !t.is_runnable()
             };
-            // What takes over from a task that was still to run is no attempt, whatever was tried
-            // beside that one.
+            // Replacing a runnable task is not a restart attempt, whatever failed alongside it.
             if !slot.iter().any(gives_way) {
                 may_be_replaced(checker, task, &slot)?;
             }
@@ -103,13 +102,12 @@ pub(crate) fn records(state: &State, service: ServiceId, key: SlotKey) -> Vec<&A
     all.filter(|t| SlotKey::of(t) == key).collect()
 }
 
-/// O5: one task that is meant to run, or two where replacements start first or one is a standby.
-/// Judged at births: no other change makes a task runnable. So two that an earlier policy left
-/// behind are lawful until the next plan, and nothing is born beside them.
+/// O5: a slot has one runnable task, or two with start-first or a standby. This is checked at
+/// creation, the only change that makes a task runnable. So two that an earlier policy left are
+/// allowed until the next plan, but no third.
 fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: bool) -> Verdict {
-    // What is left of an earlier run of a job is told to go by the next plan, since whoever begins
-    // a run only writes the service. Until it ended, the new run is held (`slot_is_free`); that
-    // none is forgotten is checked in the end (L1).
+    // Starting a job run writes only the service, so the next plan stops the earlier run's tasks.
+    // `slot_is_free` checks that the new run waits for them, and L1 that they stop.
     let same_run = |t: &&&Arc<Task>| t.job_iteration == task.job_iteration;
     let runnable: Vec<_> = slot.iter().filter(same_run).collect();
     let runnable: Vec<_> = runnable.iter().filter(|t| t.is_runnable()).collect();
@@ -126,9 +124,8 @@ fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: boo
     Ok(())
 }
 
-/// O5: a task is let run only when nothing else of its slot can still run, or has been waited for.
-/// A node that is down or removed is not waited for, nor is an old task for ever: that is promised.
-/// Not asked of what is born to run beside another; one that was held waits whatever the order.
+/// O5: a task may start only when the slot's other tasks have ended, lost their node or timed out.
+/// A task that is created to start first is exempt, but one that was held at `Ready` is not.
 fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit) -> Verdict {
     for other in slot.iter().filter(|t| t.id != task.id && t.is_active()) {
         let node = other.node_id.and_then(|n| after.nodes().get(n));
@@ -150,7 +147,7 @@ fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit
     Ok(())
 }
 
-/// O9: a completed slot of a job is not run again, and no more run at once than were asked for.
+/// O9: a completed slot of a job does not run again in the same run.
 fn not_done_yet(service: &Service, task: &Task, slot: &[&Arc<Task>]) -> Verdict {
     if !service.spec.mode.is_job() {
         return Ok(());
@@ -167,9 +164,8 @@ fn not_done_yet(service: &Service, task: &Task, slot: &[&Arc<Task>]) -> Verdict 
     Ok(())
 }
 
-/// Whether an update gives a slot its new task in place of one of another version that is meant to
-/// run. What earlier updates tried beside that one is not held against it: who goes back to a
-/// version asks for it anew.
+/// Whether an update retries a version that only earlier updates tried in this slot. Returning to a
+/// version resets its attempts.
 fn tries_anew(checker: &Checker, before: &State, service: &Service, task: &Task) -> bool {
     let slot = records(before, service.id, SlotKey::of(task));
     let outdated = |t: &&&Arc<Task>| t.is_runnable() && t.spec_version != task.spec_version;
@@ -182,11 +178,9 @@ fn tries_anew(checker: &Checker, before: &State, service: &Service, task: &Task)
     slot.iter().any(|t| outdated(&t)) && newest.max().is_some_and(|born| born.0 < began)
 }
 
-/// O8: a task that ended by itself is replaced as its policy allows. What counts is the last task
-/// of the slot, if it is of the same spec and nobody had told it to stop: a new spec and a new run
-/// begin anew, so does a slot that was scaled away, and what an operator or a lost node ends is
-/// replaced whatever the policy. Where attempts are counted in a window, older ones are lawfully
-/// forgotten: the limit of births a minute is what holds there.
+/// O8: a task that exited is replaced only as its restart policy allows. This applies if the slot's
+/// last task has the same spec and run, and was not stopped or scaled away. With a restart window,
+/// old attempts may be deleted, so only the limit on creations per minute applies.
 fn may_be_replaced(checker: &Checker, task: &Task, slot: &[&Arc<Task>]) -> Verdict {
     let mut earlier: Vec<_> = slot.iter().filter(|t| t.id != task.id).collect();
     earlier.sort_by_key(|t| checker.born.get(&t.id));
@@ -230,9 +224,8 @@ fn may_be_replaced(checker: &Checker, task: &Task, slot: &[&Arc<Task>]) -> Verdi
     Ok(())
 }
 
-/// O7: an update has no more slots in flight than it may; O9 for jobs. Judged when a step of the
-/// update is born, since nothing else takes a slot further. Jobs are not rolled: another run is all
-/// there is to their update. The pause after a slot (`delay`) is left to the orchestrator's tests.
+/// O7: an update respects its parallelism. O9: a job respects its concurrency. Both are checked
+/// when a task is created. The orchestrator's tests cover the update `delay`.
 fn in_its_turn(checker: &Checker, after: &State, service: &Service, task: &Task) -> Verdict {
     if let ServiceMode::ReplicatedJob { max_concurrent, .. } = service.spec.mode {
         let run = service.job_status.map_or(0, |j| j.iteration);
@@ -273,11 +266,9 @@ fn in_its_turn(checker: &Checker, after: &State, service: &Service, task: &Task)
     Ok(())
 }
 
-/// Whether a task that is born takes over from one of another version that was meant to run: a
-/// step of an update. What fills a slot that was given up before is none: parallelism bounds what
-/// an update takes away, and nothing is taken there. Nor is what takes over from one that runs the
-/// same and is moved, from a drained node say: an update may have put another beside that one, and
-/// a rollback made it the current one again.
+/// Whether a new task is an update step: it replaces a task of a different version that was meant
+/// to run. Filling an empty slot is not, because it costs no availability. Nor is moving a task
+/// with the same spec, which a rollback may have made current again.
 pub(crate) fn is_step(checker: &Checker, before: &State, task: &Task) -> bool {
     let Some(service) = task.service_id else {
         return false;
@@ -289,9 +280,8 @@ pub(crate) fn is_step(checker: &Checker, before: &State, task: &Task) -> bool {
     takes_over && !slot.iter().any(|t| t.is_runnable() && !other(t))
 }
 
-/// Whether two specs run something different, wherever they put it, however often and with whatever
-/// credentials they pull it. Where only the placement differs, tasks that fit stay, and the
-/// enforcer evicts the others at once, whatever the update is at.
+/// Whether two specs differ in what they run, ignoring placement, replicas and pull credentials. If
+/// only the placement differs, the enforcer may evict tasks independently of the update.
 pub(crate) fn runs_another(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |s: &ServiceSpec| {
         let mut task = TaskSpec {
@@ -306,9 +296,8 @@ pub(crate) fn runs_another(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     a.endpoint != b.endpoint || bare(a) != bare(b)
 }
 
-/// Whether the update under way made this task from one of another version. Those of an earlier
-/// update are of another version, or of one that this update goes back to, and then not outdated.
-/// Who scales meanwhile makes another version that runs the same.
+/// Whether this task is a step of the current update. Specs are compared by content, because
+/// scaling during an update creates a new version.
 fn steps_forward(checker: &Checker, service: &Service, task: &Task) -> bool {
     let began = checker.updates.get(&service.id).map_or(0, |u| u.1);
     let is_new = checker.born.get(&task.id).is_some_and(|b| b.0 >= began);

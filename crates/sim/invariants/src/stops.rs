@@ -1,4 +1,4 @@
-//! Why a task that runs is told to stop (O12).
+//! A running task is stopped only for a valid reason (O12).
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use crate::desired::{constraints, reserved};
 use crate::slots::records;
 use crate::{Verdict, must};
 
-/// O12: a task that runs is told to stop only for a reason that is there when it is told. A step
-/// may be older than a later one of the same transaction, so the tables before count as well. Who
-/// is to take over is looked for among those that are left.
+/// Checks that a reason exists when a running task is asked to stop. A later step of the
+/// transaction may have removed it, so the earlier state counts too. A successor must exist
+/// afterwards.
 pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Verdict {
     let (Some(old), Some(task)) = (&diff.old, &diff.new) else {
         return Ok(());
@@ -41,7 +41,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     Ok(())
 }
 
-/// Whether the task ends for the sake of one that waits, is more urgent, and may displace it.
+/// Whether a pending task validly preempts this one.
 fn makes_room(state: &State, task: &Task) -> bool {
     let Some(Eviction::PreemptedBy(urgent)) = state.eviction(task) else {
         return false;
@@ -52,8 +52,7 @@ fn makes_room(state: &State, task: &Task) -> bool {
         .is_some_and(|u| u.status.state == TaskState::Pending && may_displace(state, u, task))
 }
 
-/// Whether the cluster lets a task take the place of another: that one is of strictly lower
-/// priority, and somebody would put it elsewhere.
+/// Whether `urgent` may preempt `other`, which must have a lower priority and be reschedulable.
 pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
     let present = other.service_id.and_then(|s| state.services().get(s));
     let present = present.map_or(0, |s| s.spec.options.priority);
@@ -75,16 +74,15 @@ fn node_lets_go(state: &State, task: &Task) -> bool {
     })
 }
 
-/// Whether the constraints of its service forbid the task its node, or more is promised to tasks
-/// there than the node has.
+/// Whether the node violates the service's constraints or is overcommitted.
 fn no_longer_fits(state: &State, node: &Node, task: &Task) -> bool {
     let service = task.service_id.and_then(|s| state.services().get(s));
     let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
     !scheduler::constraint::check_all(&asked, node) || is_overbooked(state, node)
 }
 
-/// Whether the tasks of a node hold more than it has. Devices that are only counted are taken for
-/// too many.
+/// Whether a node's tasks reserve more than it has. Discrete resources that do not match exactly
+/// count as overcommitted.
 fn is_overbooked(state: &State, node: &Node) -> bool {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return false;
@@ -112,8 +110,7 @@ fn has_successor(state: &State, task: &Task) -> bool {
     others.any(|t| t.job_iteration == task.job_iteration && fills(t))
 }
 
-/// Whether the service has no use for the task where it is: it asks for another, for fewer, or for
-/// none there.
+/// Whether the service no longer needs the task: it is outdated, surplus or past its deadline.
 fn service_lets_go(state: &State, service: &Service, task: &Task) -> bool {
     let run = service.job_status.map(|j| j.iteration);
     let outdated = task.spec_version != Some(service.spec_version)
@@ -150,7 +147,7 @@ fn is_overdue(state: &State, task: &Task) -> bool {
         })
 }
 
-/// Slots of a service that are taken, or were when their last task ended.
+/// Counts the slots of a service that are not being removed.
 fn slots(state: &State, service: &Service) -> u64 {
     let tasks = state.tasks().of_service(service.id);
     let kept = tasks.filter(|t| t.desired_state < TaskState::Remove);

@@ -1,4 +1,4 @@
-//! Whether two managers hold the same tables (R7, R8).
+//! Compares the cluster states of two managers (R7, R8).
 
 use std::fmt::{self, Write};
 
@@ -16,8 +16,8 @@ impl Write for Hasher {
     }
 }
 
-/// A hash of all tables in their canonical order. Equal states have equal hashes in every process
-/// of the same program. Secret bytes do not take part: they are never printed.
+/// Hashes the cluster state in canonical order. The hash is stable across processes of one build.
+/// It omits secret data, which `Debug` does not print.
 pub fn state_hash(state: &State) -> u64 {
     let mut hasher = Hasher(0xcbf2_9ce4_8422_2325);
     let written = state
@@ -27,7 +27,7 @@ pub fn state_hash(state: &State) -> u64 {
     hasher.0
 }
 
-/// What differs first between two states, in words; `None` if nothing does.
+/// Describes the first difference between two states, if any.
 pub fn first_difference(a: &State, b: &State) -> Option<String> {
     if a.version() != b.version() {
         return Some(format!("version {} and {}", a.version(), b.version()));

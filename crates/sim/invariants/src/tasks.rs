@@ -1,4 +1,4 @@
-//! What holds for every change of one task (O1, O2, O3) and for the node it goes to (O4).
+//! Invariants of a single task (O1, O2, O3) and of the node that it is assigned to (O4).
 
 use store::{Diff, State};
 use types::{Actor, Availability, GenericResource, Node, NodeState, Task, TaskState};
@@ -15,7 +15,7 @@ const ACTORS: [Actor; 5] = [
     Actor::Orchestrator,
 ];
 
-/// Checks one change of a task; `before` and `after` are the tables around its transaction.
+/// Checks one change of a task, given the states before and after its transaction.
 pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict {
     match (&diff.old, &diff.new) {
         (None, Some(new)) => {
@@ -109,7 +109,7 @@ fn has_a_node(task: &Task) -> Verdict {
     Ok(())
 }
 
-/// O3 and O4 at the moment of assignment.
+/// Checks O3 and O4 when a task is assigned.
 fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| before.nodes().get(n));
     must!(
@@ -160,7 +160,7 @@ fn ports_are_free(after: &State, node: &Node, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// What tasks on a node reserve is there.
+/// O4: the reservations on a node do not exceed its resources.
 fn capacity(after: &State, node: &Node) -> Verdict {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return Ok(());

@@ -1,5 +1,4 @@
-//! One service, its tasks and what happens to them, for the tests of this crate. Never used by
-//! production code.
+//! Helpers for this crate's tests.
 
 use store::{Action, Commit, Draft, State, Step};
 use types::task::TaskStatus;
@@ -13,7 +12,7 @@ pub(crate) fn task(n: u128) -> TaskId {
     TaskId::from_u128(n).unwrap()
 }
 
-/// A task shall reach this.
+/// Sets a task's desired state.
 pub(crate) fn want(n: u128, state: TaskState) -> Action {
     Action::Desire {
         task: task(n),
@@ -21,7 +20,7 @@ pub(crate) fn want(n: u128, state: TaskState) -> Action {
     }
 }
 
-/// A task is said to have reached this.
+/// Reports a task's observed state.
 pub(crate) fn report(n: u128, state: TaskState) -> Action {
     Action::Report {
         task: task(n),
@@ -32,7 +31,7 @@ pub(crate) fn report(n: u128, state: TaskState) -> Action {
     }
 }
 
-/// One transaction, and the tables that it makes.
+/// Applies one transaction, and returns the commit and the new state.
 pub(crate) fn applied(state: &State, at: Timestamp, actions: Vec<Action>) -> (Commit, State) {
     let mut draft = Draft::new(state, at);
     for action in actions {

@@ -71,7 +71,7 @@ fn has_arrived((before, after): (&State, &State), claim: &Claim) -> bool {
     })
 }
 
-/// Whether the volumes of a task surely allow a node.
+/// Whether the task's volumes certainly allow it on this node.
 pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
     let mut pinned = needed(state, task).into_iter().filter(|one| one.is_pinned);
     !is_held(state, task)
@@ -81,7 +81,7 @@ pub(crate) fn allow(state: &State, task: &Task, node: &Node) -> bool {
         })
 }
 
-/// Whether a task may stay wanted on a node that is down: nothing could replace it.
+/// Whether a task may be kept on a node that is down, because no other node could run it.
 pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
@@ -147,8 +147,7 @@ fn is_at_its_claims(state: &State, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// A task that was told to stop may write until its node reports the end, even if that node is
-/// down.
+/// V2: a stopping task may write until its node reports that it ended, even if that node is down.
 fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict {
     // Start-first runs two on purpose, and warns about it.
     let service = task.service_id.and_then(|id| after.services().get(id));

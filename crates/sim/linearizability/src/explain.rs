@@ -1,8 +1,7 @@
-//! A violation in words: the shortest beginning of the history that cannot be explained, without
-//! the reads that do not matter.
+//! Explains a violation by the shortest non-linearizable prefix, without irrelevant reads.
 //!
-//! Only reads may be left out: a history without one of its reads is still one that must have an
-//! order, whereas without a write it would be another history.
+//! Only reads may be removed: a linearizable history stays so without a read, but not necessarily
+//! without a write.
 
 use std::fmt;
 
@@ -10,23 +9,23 @@ use crate::history::{Calls, Operation, Outcome};
 use crate::model::Model;
 use crate::search::{Longest, Search, Verdict};
 
-/// Operations of an explanation that are written out; more of them tell nothing more.
+/// The maximum number of operations to print in each list.
 const SHOWN_MAX: usize = 12;
 
-/// What cannot be explained.
+/// A description of a non-linearizable history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The key it is about.
+    /// The affected key.
     pub key: String,
-    /// The operations that have no order, by call, in words.
+    /// The operations that cannot be linearized, in call order.
     pub operations: Vec<String>,
-    /// The longest order that explains a beginning of them, in words.
+    /// The longest valid order of a prefix.
     pub explained: Vec<String>,
-    /// The state after that order, in words.
+    /// The state after that order.
     pub state: String,
-    /// The operation whose answer no order explains, in words.
+    /// The operation whose response no order explains.
     pub stuck: String,
-    /// Operations that were open when that one was answered and are not in the order, in words.
+    /// The operations that were pending at that response and are not in the order.
     pub open: Vec<String>,
 }
 
@@ -59,7 +58,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Explains why the calls of a key, which are known to have no order, have none.
+/// Explains why the calls for a key, which are known not to be linearizable, are not.
 pub(crate) fn violation<M: Model>(
     model: &M,
     key: &M::Key,
@@ -92,13 +91,13 @@ impl<M: Model> Judge<'_, M> {
         (found.verdict, longest)
     }
 
-    /// Whether these are known to have no order. Giving up does not count.
+    /// Whether the operations are provably not linearizable.
     fn is_impossible(&self, operations: &Operations<M>) -> bool {
         matches!(self.search(operations).0, Verdict::Impossible)
     }
 
-    /// The least number of answers, by time, that has no order. A history that can be explained
-    /// can be explained at every moment of it, so the number is found by halving.
+    /// Finds the shortest non-linearizable prefix by binary search. Every prefix of a linearizable
+    /// history is linearizable.
     fn shortest_beginning(&self, all: &Operations<M>) -> Operations<M> {
         let mut times: Vec<u64> = all.iter().filter_map(Operation::returned).collect();
         times.sort_unstable();
@@ -111,7 +110,7 @@ impl<M: Model> Judge<'_, M> {
         }
     }
 
-    /// What was known at a moment: what was called by then, answers that came by then.
+    /// Returns the history as it was known at the given time.
     fn until(&self, all: &Operations<M>, moment: u64) -> Operations<M> {
         let known = |operation: &Operation<M::Input, M::Output>| {
             if operation.invoked > moment {
@@ -121,7 +120,7 @@ impl<M: Model> Judge<'_, M> {
             if answered {
                 return Some(operation.clone());
             }
-            // A read without an answer says nothing.
+            // A read without a response constrains nothing.
             (!self.model.only_reads(&operation.input)).then(|| Operation {
                 outcome: Outcome::Unknown,
                 ..operation.clone()
@@ -130,7 +129,7 @@ impl<M: Model> Judge<'_, M> {
         all.iter().filter_map(known).collect()
     }
 
-    /// Leaves out reads, many at a time and then fewer, as long as there is no order.
+    /// Removes ever smaller groups of reads, as long as the violation remains.
     fn without_reads(&self, mut operations: Operations<M>) -> Operations<M> {
         let is_read = |o: &Operation<M::Input, M::Output>| self.model.only_reads(&o.input);
         let mut chunk = operations.iter().filter(|o| is_read(o)).count();
@@ -154,7 +153,7 @@ impl<M: Model> Judge<'_, M> {
     }
 }
 
-/// The operations without the reads that have these numbers among the reads.
+/// Removes a range of reads, counted among the reads only.
 fn leave_out<I: Clone, O: Clone>(
     operations: &[Operation<I, O>],
     is_read: impl Fn(&Operation<I, O>) -> bool,

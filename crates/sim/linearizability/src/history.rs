@@ -1,38 +1,38 @@
-//! What clients saw, and when.
+//! The operations that clients observed.
 
 use std::fmt;
 
 /// One call of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<I, O> {
-    /// Who called; only for explanations.
+    /// The client's ID, used only in explanations.
     pub client: u64,
-    /// When, in any unit that is the same everywhere.
+    /// The call time, in any consistent unit.
     pub invoked: u64,
-    /// What was asked.
+    /// The request.
     pub input: I,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome<O>,
 }
 
 /// What a client knows of its call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome<O> {
-    /// It was answered.
+    /// The call returned.
     Returned {
-        /// When, in the unit of the call.
+        /// The return time.
         at: u64,
-        /// With what.
+        /// The response.
         output: O,
     },
-    /// It was not: it may have happened, may yet happen, or never will.
+    /// No response arrived. The call may take effect at any later time, or never.
     Unknown,
 }
 
-/// A list that is no history.
+/// An invalid history, in which an operation returned before it was called.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
-    /// The operation, by its place in the list.
+    /// The operation's index.
     pub at: usize,
 }
 
@@ -43,7 +43,7 @@ impl fmt::Display for Malformed {
 }
 
 impl<I, O> Operation<I, O> {
-    /// Its answer, if there was one.
+    /// Returns the response, if there was one.
     pub fn output(&self) -> Option<&O> {
         match &self.outcome {
             Outcome::Returned { output, .. } => Some(output),
@@ -51,7 +51,7 @@ impl<I, O> Operation<I, O> {
         }
     }
 
-    /// When it was answered.
+    /// Returns the time of the response.
     pub fn returned(&self) -> Option<u64> {
         match &self.outcome {
             Outcome::Returned { at, .. } => Some(*at),
@@ -72,7 +72,7 @@ pub(crate) fn check_form<I, O>(history: &[Operation<I, O>]) -> Result<(), Malfor
 pub(crate) struct Calls<'a, I, O> {
     /// In the order in which they were given.
     given: Vec<&'a Operation<I, O>>,
-    /// Places in `given`, by call.
+    /// Indexes into `given`, in call order.
     by_call: Vec<usize>,
 }
 
@@ -93,7 +93,7 @@ impl<'a, I, O> Calls<'a, I, O> {
         self.given[self.by_call[number]]
     }
 
-    /// Where that operation was in the list that was given.
+    /// Returns that operation's index in the original list.
     pub(crate) fn place(&self, number: usize) -> usize {
         self.by_call[number]
     }

@@ -1,31 +1,27 @@
-//! Judges histories of concurrent clients: could an object that does one thing at a time, each
-//! between its call and its answer, have given these answers?
+//! A linearizability checker for histories of concurrent clients.
 //!
-//! [`check`] takes a [`Model`] (what the object is) and a list of [`Operation`]s (what clients saw)
-//! and returns a [`Witness`] (an order that explains everything) or a [`Failure`]: a
-//! [`Violation`] in words, or the word that it gave up. The search is that of Wing and Gong as
-//! Lowe improved it: operations are put in order one after the other, a configuration (which ones
-//! have been placed, and the state after them) is never looked at twice, and keys that have nothing
-//! to do with each other are judged apart, which is sound because linearizability is local.
+//! [`check`] takes a sequential [`Model`] and a list of [`Operation`]s. It returns a [`Witness`],
+//! which is a valid order, or a [`Failure`]. The search is Wing and Gong's with Lowe's memoization:
+//! it orders operations one at a time, and never revisits a configuration (the set of ordered
+//! operations and the resulting state). Keys are checked separately, because linearizability is a
+//! local property.
 //!
-//! An operation whose outcome is unknown may have happened at any time after its call, or not at
-//! all. Two moments that are equal count as overlapping: clocks are too coarse to say more.
+//! An operation with an unknown outcome may take effect at any time after its call, or never. Equal
+//! timestamps count as overlapping, because clocks are too coarse to order them.
 //!
 //! # Cost and limits
 //!
-//! The problem is NP-complete. With `c` operations open at a time and `n` operations of one key,
-//! there are at most `n · 2^c` sets to look at, times the states that each can lead to; a history
-//! that can be explained usually takes about `n` steps. Operations of unknown outcome stay open to
-//! the end; each is tried wherever the search gets stuck and would change what follows, so many
-//! unknown writes that depend on nothing make a refusal slow (10,000 operations of 5 clients on one
-//! register with 10 lost writes: 0.1 s to accept, 7 s to refuse and explain, a minute or more with
-//! 100 of them, without optimisation). Writes that name the version they replace cost next to
-//! nothing.
+//! The problem is NP-complete. With `n` operations on a key, `c` of them concurrent, there are at
+//! most `n · 2^c` sets, times the states that each can lead to. A linearizable history usually
+//! takes about `n` steps.
 //!
-//! A search that takes more than the allowed number of configurations ends undecided, which is
-//! never a pass. Memory grows with the configurations, about 100 bytes each and the state.
+//! Operations with unknown outcomes stay pending to the end, so many unconditional ones make a
+//! rejection slow. For 10,000 operations of 5 clients on one register with 10 lost writes, an
+//! unoptimized build takes 0.1 s to accept, and 7 s to reject and explain. With 100 lost writes it
+//! takes a minute or more. Writes that name the version they replace cost almost nothing.
 //!
-//! Nothing here reads a clock, knows how a history was recorded, or guesses: a verdict is a proof.
+//! A search that exceeds its configuration limit is undecided, which is never a pass. Each
+//! configuration takes about 100 bytes plus the state.
 
 mod explain;
 mod history;
@@ -43,33 +39,31 @@ pub use model::Model;
 use history::Calls;
 use search::{Search, Verdict};
 
-/// Configurations that a search may look at before it gives up, for callers without a better
-/// number: some seconds and some hundred megabytes.
+/// A default search limit, which takes a few seconds and a few hundred megabytes.
 pub const CONFIGURATIONS_MAX: usize = 2_000_000;
 
-/// Orders that explain a history: for each key the operations that took effect, by their place in
-/// the list that was checked.
+/// A linearization: for each key, the indexes of the operations that took effect, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Witness<K> {
     /// Orders by key.
     pub orders: BTreeMap<K, Vec<usize>>,
-    /// Configurations that were looked at.
+    /// The number of configurations visited.
     pub configurations: usize,
 }
 
 /// Why a history was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// No order explains it.
+    /// The history is not linearizable.
     Violation(Box<Violation>),
-    /// The search was given up.
+    /// The search reached its limit.
     Undecided {
-        /// The key it was about.
+        /// The affected key.
         key: String,
-        /// Configurations that were looked at.
+        /// The number of configurations visited.
         configurations: usize,
     },
-    /// It is no history.
+    /// The history is invalid.
     Malformed(Malformed),
 }
 
@@ -92,10 +86,10 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Judges a history. `configurations_max` bounds the search for each key.
+/// Checks a history. `configurations_max` bounds the search for each key.
 ///
 /// # Errors
-/// [`Failure`], with the shortest beginning of the history that cannot be explained.
+/// Returns a [`Failure`]. A violation names the shortest non-linearizable prefix.
 pub fn check<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],

@@ -1,31 +1,30 @@
-//! What an object is: its states and what each operation does to them.
+//! The sequential specification that a history is checked against.
 
 use std::fmt::Display;
 
 use crate::Operation;
 
-/// An object that does one thing at a time. It must be deterministic: a state, an operation and its
-/// answer leave one next state. Where clients cannot know the whole state (an id that nobody has
-/// been told yet), a state stands for all that are still possible, and answers narrow it down.
+/// A sequential object. It must be deterministic: a state, an operation and its response yield one
+/// next state. If clients cannot know the whole state, such as an ID that was never returned, a
+/// state represents all remaining possibilities.
 pub trait Model {
-    /// What the parts that have nothing to do with each other are called.
+    /// Identifies an independent part of the object.
     type Key: Ord + Clone + Display;
-    /// What is asked.
+    /// A request.
     type Input: Clone;
-    /// What is answered.
+    /// A response.
     type Output: Clone;
-    /// What the object remembers of one key.
+    /// The state of one key.
     type State: Clone + Ord;
 
-    /// The part of the object that an operation is about.
+    /// Returns the key that a request affects.
     fn key(&self, input: &Self::Input) -> Self::Key;
 
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// The state after an operation, `None` if it cannot have given this answer in this state.
-    /// Without an answer the operation's outcome is unknown: the state after it if it took effect,
-    /// `None` if it could have had no effect.
+    /// Returns the state after an operation, or `None` if the response is impossible in this state.
+    /// Without a response, returns the state if it took effect, or `None` if it could not have.
     fn step(
         &self,
         state: &Self::State,
@@ -36,9 +35,9 @@ pub trait Model {
     /// Whether an operation never changes anything. It may be left out of an explanation.
     fn only_reads(&self, input: &Self::Input) -> bool;
 
-    /// An operation and its answer in words.
+    /// Formats an operation and its response.
     fn describe(&self, operation: &Operation<Self::Input, Self::Output>) -> String;
 
-    /// A state in words.
+    /// Formats a state.
     fn describe_state(&self, state: &Self::State) -> String;
 }

@@ -1,10 +1,8 @@
-//! Which operations have been placed in an order: a set of small numbers, kept short.
+//! A compact bit set of the operations that have been ordered.
 //!
-//! Operations are placed nearly in the order of their calls, so the set is a run from the first one
-//! and a few beyond it. Those of unknown outcome that never took effect are holes; they lengthen
-//! the rest.
+//! Operations are ordered almost in call order, so the set is a full prefix plus a few bits. An
+//! unknown operation that never takes effect leaves a hole, which lengthens the stored part.
 
-/// Bits of a word.
 const BITS: usize = 64;
 
 /// A set of numbers.

@@ -1,13 +1,11 @@
-//! The search for an order.
+//! The depth-first search for a linearization.
 //!
-//! Depth first over configurations. From a configuration any operation may come next that was
-//! called before the first answer among those that are not placed yet: whatever was called later
-//! must come after the one answered there.
+//! The next operation can be any that was called before the earliest response among the remaining
+//! ones.
 //!
-//! Operations of unknown outcome may come anywhere or nowhere, which would make nearly every search
-//! hopeless. Where one can be left out or put off by one place without a difference to what
-//! follows, it is: every order has a form in which each of them stands right before an operation
-//! that needs it, and only those forms are looked at.
+//! Operations with unknown outcomes can come anywhere or nowhere, which would make most searches
+//! infeasible. But every valid order has an equivalent in which each of them directly precedes an
+//! operation that depends on it, so only those orders are searched.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +21,9 @@ pub(crate) struct Found {
 
 /// How a search ended.
 pub(crate) enum Verdict {
-    /// This order explains everything; places as given, not numbers by call.
+    /// A valid order, as indexes into the original list.
     Explained(Vec<usize>),
-    /// No order does.
+    /// No valid order exists.
     Impossible,
     /// Too many configurations.
     GaveUp,
@@ -35,11 +33,11 @@ pub(crate) enum Verdict {
 pub(crate) struct Search<'a, M: Model> {
     model: &'a M,
     calls: &'a Calls<'a, M::Input, M::Output>,
-    /// Operations with an answer, by call: their numbers.
+    /// The operations with a response, in call order.
     answered: Vec<usize>,
-    /// Operations without one, by call.
+    /// The operations without one, in call order.
     unknown: Vec<usize>,
-    /// The times of the answers in order, and places in `answered`.
+    /// The sorted response times, with indexes into `answered`.
     answers: Vec<(u64, usize)>,
     configurations_max: usize,
     configurations: usize,
@@ -47,15 +45,15 @@ pub(crate) struct Search<'a, M: Model> {
     longest: Longest<M::State>,
 }
 
-/// The best that was reached.
+/// The longest valid prefix found so far.
 #[derive(Debug, Clone)]
 pub(crate) struct Longest<S> {
-    /// Numbers by call.
+    /// The operations, numbered in call order.
     pub(crate) order: Vec<usize>,
     pub(crate) state: S,
-    /// Answers in a row, by time, that were explained.
+    /// The number of consecutive responses that it explains.
     pub(crate) answers: usize,
-    /// The first answer that was not.
+    /// The first response that it does not explain.
     pub(crate) stuck: Option<usize>,
 }
 
@@ -66,15 +64,15 @@ struct Configuration {
     unknown: Placed,
 }
 
-/// A configuration on the way down.
+/// A configuration on the search stack.
 struct Frame<S> {
     placed: Configuration,
     state: S,
-    /// Answers that are placed, in a row by time.
+    /// The number of consecutive responses that are ordered.
     answers: usize,
     /// The next operation to try: of those with an answer, then of those without.
     next: Next,
-    /// If an operation of unknown outcome came last: which, and the state before it.
+    /// If the last operation has an unknown outcome: its index and the state before it.
     doubtful: Option<(usize, S)>,
 }
 
@@ -114,7 +112,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Searches, and tells the best order as well if there is none that explains all.
+    /// Runs the search, and also returns the longest valid prefix.
     pub(crate) fn run_to_longest(mut self) -> (Found, Longest<M::State>) {
         let found = self.search();
         (found, self.longest)
@@ -162,7 +160,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// The next configuration below this one that has not been looked at.
+    /// Returns the next unvisited child configuration.
     fn advance(&mut self, frame: &mut Frame<M::State>) -> Option<(usize, Frame<M::State>)> {
         let limit = self.answers[frame.answers].0;
         loop {
@@ -231,7 +229,7 @@ impl<'a, M: Model> Search<'a, M> {
             return None;
         }
         self.configurations += 1;
-        // Not noted as seen: it is looked at once from each configuration above it.
+        // Not memoized: it is visited once from each parent.
         Some(Frame {
             answers: frame.answers,
             next: Next::Answered(frame.placed.answered.first_missing()),
@@ -252,9 +250,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.model.step(state, &operation.input, operation.output())
     }
 
-    /// Whether the operation leads to `after` as well without the unknown one before it, or with
-    /// that one behind it. Two unknown ones that can change places stand in the order of their
-    /// calls (`in_turn`).
+    /// Whether the preceding unknown operation is unnecessary here: omitting or postponing it also
+    /// leads to `after`. Two unknown operations that commute are kept in call order (`in_turn`).
     fn needs_not(
         &self,
         frame: &Frame<M::State>,

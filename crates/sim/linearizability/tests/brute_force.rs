@@ -1,13 +1,12 @@
-//! The checker against one that knows nothing clever: it tries every order of every choice of what
-//! happened.
+//! Compares the checker with a brute-force search over all subsets and orders.
 
 use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, Seen, Touch};
 use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Model, Operation, Outcome, check};
 use proptest::prelude::*;
 
-/// Whether some choice of the unknown operations has some order that the model allows and that
-/// keeps whatever was answered before it was called before it. Written without a look at the crate.
+/// Whether some subset of the unknown operations has an order that satisfies the model and
+/// real-time precedence. Shares no search code with the crate.
 fn explicable<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> bool {
     let unknown: Vec<usize> = (0..history.len())
         .filter(|at| history[*at].output().is_none())
@@ -196,8 +195,7 @@ proptest! {
         agrees(&Objects { touch }, &history).map_err(TestCaseError::fail)?;
     }
 
-    /// Answers taken from a real order, so that most histories are good, and then perhaps one
-    /// answer is made another.
+    /// Takes responses from a real execution, then optionally corrupts one.
     #[test]
     fn histories_of_a_real_register_are_good_and_bent_ones_are_judged_as_by_trying_everything(
         asked in proptest::collection::vec((of_register(), moments(), any::<bool>()), 1..7),
@@ -217,10 +215,10 @@ proptest! {
     }
 }
 
-/// What is asked of a register, and an answer.
+/// A request and its response.
 type Asked = (RegisterInput, Option<RegisterOutput>);
 
-/// Plays operations on a register, each at a moment within its time, and keeps what it answers.
+/// Executes each operation on a register within its time interval, and records the response.
 fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput, RegisterOutput>> {
     let mut at_moment: Vec<_> = asked
         .into_iter()

@@ -1,4 +1,4 @@
-//! Histories that can be explained and histories that are known to be broken.
+//! Histories that are known to be linearizable or not.
 
 use std::collections::BTreeSet;
 
@@ -249,7 +249,7 @@ fn a_search_that_is_too_large_ends_undecided() {
     assert!(matches!(failure, Failure::Undecided { .. }), "{failure}");
 }
 
-/// A register that does one thing at a time; its clients overlap, and some calls are lost.
+/// Generates a linearizable register history with overlapping clients and some lost calls.
 fn long_history(operations: u64, clients: u64) -> Vec<R> {
     let (mut value, mut seed) = (None, 88_172_645_463_325_252_u64);
     let one = |n: u64| {

@@ -1,6 +1,5 @@
-//! The checker against another one, on the 102 published histories of a real store that were
-//! recorded with partitions: Porcupine (`anishathalye/porcupine`, `test_data/jepsen`) says which of
-//! them are linearizable. The files are not ours, so they are looked for at `ETCD_HISTORIES`.
+//! Compares the checker with Porcupine (`anishathalye/porcupine`, `test_data/jepsen`) on its 102
+//! histories of etcd under partitions. The files are not included; set `ETCD_HISTORIES` to them.
 
 #![expect(clippy::unwrap_used, reason = "tests may fail")]
 
@@ -10,7 +9,7 @@ use std::path::PathBuf;
 use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Operation, Outcome, check};
 
-/// Those that the other checker accepts. There is no history 95.
+/// The histories that Porcupine accepts. There is no history 95.
 const LINEARIZABLE: [u32; 23] = [
     2, 5, 7, 18, 25, 31, 38, 45, 48, 49, 51, 53, 56, 67, 75, 76, 80, 87, 92, 98, 100, 101, 102,
 ];

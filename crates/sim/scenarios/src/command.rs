@@ -1,4 +1,4 @@
-//! What each command does. The text that it prints is the outcome that a script records.
+//! The script commands. Each returns the output that a script records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::declare::Declared;
 use crate::words::{number, pair, span, split};
 use crate::{World, show};
 
-/// Moves of a rebalance that names no number.
+/// The default move limit of `rebalance`.
 const MOVES_DEFAULT: u32 = 1_000;
 
 type Outcome = Result<String, String>;
@@ -27,7 +27,7 @@ type Outcome = Result<String, String>;
 /// Runs one command line.
 ///
 /// # Errors
-/// Why it is refused.
+/// Returns the reason if the command is invalid or rejected.
 pub fn run(world: &mut World, line: &str) -> Outcome {
     let words = split(line)?;
     let (verb, rest) = words.split_first().ok_or("no command")?;
@@ -77,7 +77,7 @@ fn wait(world: &mut World, time: Duration) -> Outcome {
     Ok(String::new())
 }
 
-/// Nothing is left to do, for this leader and for a new one.
+/// Reports whether both this leader and a new one would be idle.
 fn at_rest(world: &mut World) -> Outcome {
     world.settle()?;
     Ok(if world.proposes_something() {
@@ -241,7 +241,7 @@ fn changed(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, S
     Ok(declared.spec)
 }
 
-/// Makes a change as the control API does.
+/// Applies a change through the control API.
 pub(crate) fn edit<T>(
     world: &mut World,
     change: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<T, ControlError>,
@@ -264,7 +264,7 @@ fn update(world: &mut World, update: Update) -> Result<(), String> {
     edit(world, |draft, _| service::update(draft, update, now))
 }
 
-/// What a change would do; a name that is not known is a new service.
+/// Prints a dry run of a change. An unknown name is a new service.
 fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
     let mut draft = Draft::new(&world.state, world.now);
     let drafted = if let Ok(known) = world.service(name) {

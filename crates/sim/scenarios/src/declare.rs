@@ -1,4 +1,4 @@
-//! Services from words such as `replicas=3 image=v2 order=start-first`.
+//! Builds service specs from settings such as `replicas=3 image=v2 order=start-first`.
 
 use std::time::Duration;
 
@@ -34,10 +34,10 @@ impl Declared {
         declared
     }
 
-    /// Applies words to it.
+    /// Applies `key=value` settings.
     ///
     /// # Errors
-    /// If one is unknown or its value makes no sense.
+    /// Fails on an unknown key or an invalid value.
     pub fn apply(&mut self, words: &[String]) -> Result {
         for word in words {
             let (key, value) = pair(word);

@@ -1,11 +1,10 @@
-//! Scripts over a simulated cluster, each command with its recorded outcome beside it.
+//! Scripted tests of the leader's pipeline, with the recorded output below each command.
 //!
-//! The stages of the leader's pipeline run unchanged over real tables; nodes, images and time are
-//! pretended: time moves only when a script says so, and every run of a script is the same.
+//! The real stages run on a `TestCluster`, whose nodes, images and time are simulated, so every run
+//! of a script is identical. The `sim` crate covers the network, raft and the dispatcher.
 //!
-//! A `.swarm` file is a list of commands (`> service create web replicas=3`), each followed by
-//! what it printed; see `README.md` beside this crate's scripts for the commands. The network,
-//! the replicated log and the dispatcher are not here: the simulator of whole clusters has those.
+//! A `.swarm` file is a list of commands (`> service create web replicas=3`), each followed by its
+//! output. `tests/scenarios/README.md` lists the commands.
 
 mod agents;
 mod command;

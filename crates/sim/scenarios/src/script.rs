@@ -1,15 +1,13 @@
-//! `.swarm` files: commands behind `> `, below each the lines that it printed.
+//! Runs `.swarm` files. Commands start with `> `, and their output is indented below them.
 
 use crate::World;
 use crate::command;
 
-/// What marks a command.
 const PROMPT: &str = "> ";
 
-/// What marks printed lines.
 const INDENT: &str = "  ";
 
-/// A command that printed something else than was recorded.
+/// A command whose output differs from the recording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mismatch {
     /// Line of the command in the file, from 1.
@@ -22,7 +20,7 @@ pub struct Mismatch {
     pub printed: String,
 }
 
-/// Runs a script and says where it went another way than recorded.
+/// Runs a script, and returns the commands whose output differs from the recording.
 pub fn run(text: &str) -> Vec<Mismatch> {
     let mut found = Vec::new();
     play(text, |mismatch| found.push(mismatch));

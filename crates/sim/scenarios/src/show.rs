@@ -1,4 +1,4 @@
-//! What commands print. Reads the world and changes nothing.
+//! The commands that print the cluster's state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn hostname(world: &World, id: NodeId) -> String {
     node.map_or("a lost node", |n| n.hostname()).to_owned()
 }
 
-/// `web.3`, or `web@node-1` in services with a task per node.
+/// Returns `web.3`, or `web@node-1` for a global service.
 fn name(world: &World, task: &Task) -> String {
     let service = &task.service_annotations().name;
     match SlotKey::of(task) {
@@ -36,7 +36,7 @@ fn age(task: &Task) -> (types::Timestamp, types::TaskId) {
     (task.meta.created_at, task.id)
 }
 
-/// The newest wanted task of a slot, by the slot's name.
+/// Finds the newest runnable task of a slot by the slot's name.
 pub(crate) fn task<'w>(world: &'w World, wanted: &str) -> Result<&'w Arc<Task>, String> {
     let tasks = world.state.tasks().iter();
     let named = tasks.filter(|t| t.is_runnable() && name(world, t) == wanted);
@@ -64,7 +64,7 @@ fn sorted<'w>(world: &'w World, only: Option<&str>) -> Result<Vec<&'w Arc<Task>>
     Ok(tasks)
 }
 
-/// Tasks that are wanted, or not gone yet.
+/// Lists the tasks that are meant to run or are still stopping.
 pub(crate) fn tasks(world: &World, only: Option<&str>) -> Outcome {
     let mut text = String::new();
     for task in sorted(world, only)? {
@@ -130,7 +130,7 @@ pub(crate) fn spread(world: &World, service: &str) -> Outcome {
     Ok(counts.join(", "))
 }
 
-/// Where an update stands.
+/// Prints a service's update status.
 pub(crate) fn update(world: &World, service: &str) -> Outcome {
     let status = world.service(service)?.update_status.as_ref();
     Ok(match status {
@@ -139,20 +139,20 @@ pub(crate) fn update(world: &World, service: &str) -> Outcome {
     })
 }
 
-/// A text without ids, which say nothing in a script.
+/// Replaces the random IDs in a text with `ID`.
 fn hidden(text: &str) -> String {
     let is_id = |w: &str| w.len() == 25 && w.chars().all(|c| c.is_ascii_alphanumeric());
     let words = text.split(' ').map(|w| if is_id(w) { "ID" } else { w });
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Fewest tasks that ran since this was asked last.
+/// Prints the minimum number of running tasks since the previous call.
 pub(crate) fn least_running(world: &mut World, service: &str) -> Outcome {
     let id = world.service(service)?.id;
     Ok(world.lowest(id).to_string())
 }
 
-/// Which nodes fall out by which rule, and how the others rank.
+/// Prints which filter rejects which nodes, and how the others rank.
 pub(crate) fn explain(world: &World, wanted: &str) -> Outcome {
     let task = task(world, wanted)?;
     let seen = look::task(&world.state, task.id, world.now).ok_or("nothing to explain")?;
@@ -181,7 +181,7 @@ pub(crate) fn next_run(world: &World, service: &str) -> Outcome {
     Ok(next.map_or_else(|| "never".to_owned(), |at| at.to_string()))
 }
 
-/// What storing a spec would lead to.
+/// Prints the scheduler's dry run of a spec.
 pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
     let seen = simulate(&world.state, spec, world.now);
     let replaced = seen

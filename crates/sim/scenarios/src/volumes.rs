@@ -103,7 +103,7 @@ fn list(world: &World) -> String {
     text
 }
 
-/// The volumes that the node of a task is told not to create.
+/// Prints the volumes that a task's node must not create.
 pub(crate) fn must_exist(world: &World, task: &str) -> Outcome {
     let task = show::task(world, task)?;
     Ok(volumes::must_exist(&world.state, task).join(" "))

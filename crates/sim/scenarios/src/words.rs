@@ -1,8 +1,8 @@
-//! Reads command lines: words, quoted or not, and values behind `=`.
+//! Parses command lines into words and `key=value` pairs.
 
 use std::time::Duration;
 
-/// Splits a line at blanks; single or double quotes keep them.
+/// Splits a line at whitespace outside single or double quotes.
 ///
 /// # Errors
 /// If a quote is not closed.
@@ -35,19 +35,13 @@ pub(crate) fn pair(word: &str) -> (&str, &str) {
     word.split_once('=').unwrap_or((word, ""))
 }
 
-/// A whole number.
-///
-/// # Errors
-/// If it is none.
+/// Parses an integer.
 pub(crate) fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
     text.parse()
         .map_err(|_| format!("{text:?} is not a number"))
 }
 
-/// A span such as `500ms`, `10s`, `5m`, `2h`.
-///
-/// # Errors
-/// If it is none.
+/// Parses a duration such as `500ms`, `10s`, `5m` or `2h`.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     let refuse = || format!("{text:?} is not a span such as 500ms, 10s, 5m or 2h");
     let end = text

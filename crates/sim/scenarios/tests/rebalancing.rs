@@ -1,5 +1,5 @@
-//! Moves made by the real stages: services never have fewer tasks than their update policy
-//! allows, moves end, and what they led to is left alone, whoever leads.
+//! Rebalancing with the real stages respects the update policy, terminates, and is stable across
+//! leader changes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 
@@ -10,7 +10,7 @@ use scenarios::World;
 use scheduler::rebalance::{Scope, plan};
 use types::TaskState;
 
-/// A service: replicas, parallelism, start-first, levels itself.
+/// A service: replicas, parallelism, start-first and automatic rebalancing.
 type Shape = (u64, u64, bool, bool);
 
 fn words(shape: &Shape) -> String {

@@ -1,4 +1,4 @@
-//! Every script goes as it was recorded. `UPDATE_EXPECT=1` records it anew.
+//! Checks every script against its recorded output. `UPDATE_EXPECT=1` updates the recordings.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 

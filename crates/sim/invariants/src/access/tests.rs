@@ -1,4 +1,4 @@
-//! Each rule of access can fail.
+//! Shows that each access invariant can fail.
 
 use policy::{Caller, Standing, row};
 use store::{Draft, Object, Step};
@@ -17,7 +17,7 @@ fn cluster_id(n: u128) -> ClusterId {
     ClusterId::from_u128(n).unwrap()
 }
 
-/// Node 1 manages, node 2 works, node 3 was removed.
+/// Node 1 is a manager, node 2 is a worker, and node 3 was removed.
 fn tables() -> State {
     let mut cluster = Cluster::new(cluster_id(7), ClusterSpec::default());
     cluster.root_ca.join_tokens.worker = "work".into();
@@ -187,7 +187,7 @@ fn an_identity_on_the_word_of_one_who_is_no_manager_is_seen() {
     };
     assert_eq!(passed(manager, worker, CallerKind::Worker), "");
     assert_eq!(passed(worker, manager, CallerKind::Manager), "X7");
-    // A certificate that says manager, of a node that is none any more.
+    // A demoted node that still has its manager certificate.
     let demoted = subject(2, NodeRole::Manager);
     assert_eq!(passed(demoted, manager, CallerKind::Manager), "X7");
     // Rights that the caller would not have had.

@@ -1,4 +1,4 @@
-//! What counts as a turn of an update, and what does not.
+//! Tests of what counts as an update step or a restart attempt.
 
 use store::{Action, NewTask, Object};
 use types::service::UpdateStatus;
@@ -117,7 +117,7 @@ fn restarting(policy: RestartPolicy) -> World {
 }
 
 impl World {
-    /// A task of slot 1 is born, ends by itself on the node and is given up.
+    /// Creates a task in slot 1 that exits on the node and is then shut down.
     fn tries(&mut self, n: u128, end: TaskState) {
         self.must(vec![self.born(n, 1)]);
         self.must(vec![Action::Allocate { task: task(n) }]);

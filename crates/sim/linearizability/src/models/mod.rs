@@ -1,4 +1,4 @@
-//! Objects that are judged: a register, versioned objects with names, and a set of names.
+//! Models of a register, of named and versioned objects, and of a set of names.
 
 mod names;
 mod objects;

@@ -1,27 +1,27 @@
-//! A set of names that are taken and given back, and listed all at once.
+//! A set of names that can be taken, released and listed.
 //!
-//! A list sees all names in one moment, so the set cannot be judged name by name: it has one key.
+//! A list reads all names atomically, so the whole set is one key.
 
 use std::collections::BTreeSet;
 
 use crate::{Model, Operation};
 
-/// A set that is empty in the beginning.
+/// An initially empty set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Names;
 
-/// What is asked of the set.
+/// A request to the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NamesInput {
-    /// To take a name in that is not there.
+    /// Adds a name that is absent.
     Take(String),
-    /// To let a name go that is there.
+    /// Removes a name that is present.
     Release(String),
-    /// All names.
+    /// Lists all names.
     List,
 }
 
-/// What the set answers.
+/// A response from the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NamesOutput {
     /// It was done.

@@ -1,15 +1,14 @@
-//! Named objects with ids and versions: created while their name is free, updated by whoever knows
-//! the present version, removed by id, read by name.
+//! Named objects with IDs and versions, and optimistic concurrency for updates.
 //!
-//! Ids and versions are made by the cluster, so a client whose call ended without an answer does
-//! not know them. A state says what is known of them ([`Fact`]); the next answer that names them
-//! settles it. Versions of a name only grow, also over a removal.
+//! The cluster assigns IDs and versions, so they are unknown after a call without a response. The
+//! state records what is known ([`Knowledge`]) until a later response names them. The versions of a
+//! name only increase, even across a removal.
 
 use std::collections::BTreeSet;
 
 use crate::{Model, Operation};
 
-/// Objects of which none exists in the beginning.
+/// An initially empty collection of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Objects {
     /// Who raises versions.
@@ -21,24 +20,24 @@ pub struct Objects {
 pub enum Touch {
     /// Only the operations of the history.
     OnlyClients,
-    /// The cluster too, at any time, without changing the value. A refusal because of a stale
-    /// version then always has an explanation.
+    /// The cluster too, at any time and without changing the value. A rejection for a stale version
+    /// is then always valid.
     ClusterToo,
 }
 
-/// What is asked.
+/// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectsInput {
-    /// To make an object.
+    /// Creates an object.
     Create {
         /// Its name.
         name: String,
         /// Its value.
         value: String,
     },
-    /// To change an object.
+    /// Updates an object.
     Update {
-        /// Its name; the key, it is not sent.
+        /// Its name, which is the key and is not sent.
         name: String,
         /// Its id.
         id: String,
@@ -47,21 +46,21 @@ pub enum ObjectsInput {
         /// The new value.
         value: String,
     },
-    /// To remove an object.
+    /// Removes an object.
     Remove {
-        /// Its name; the key, it is not sent.
+        /// Its name, which is the key and is not sent.
         name: String,
         /// Its id.
         id: String,
     },
-    /// What has this name.
+    /// Reads an object by name.
     Read {
         /// The name.
         name: String,
     },
 }
 
-/// What is answered.
+/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectsOutput {
     /// It was created or updated.
@@ -75,11 +74,11 @@ pub enum ObjectsOutput {
     Removed,
     /// The name is taken.
     Taken,
-    /// The object has another version.
+    /// The object has a different version.
     Stale,
     /// There is no object with this id.
     Missing,
-    /// What has the name.
+    /// The object with the name, if any.
     Found(Option<Seen>),
 }
 
@@ -94,16 +93,16 @@ pub struct Seen {
     pub value: String,
 }
 
-/// What is known of something.
+/// Partial knowledge of a value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fact<T: Ord> {
-    /// It is this.
+    /// The value is known.
     Known(T),
-    /// It is none of these.
+    /// These values are ruled out.
     Not(BTreeSet<T>),
 }
 
-/// What has a name.
+/// An object in the model's state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
     /// Its id.
@@ -114,7 +113,7 @@ pub struct Object {
     pub value: String,
 }
 
-/// What is known of a name.
+/// The state of one name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ObjectsState {
     /// The object that has it.
@@ -137,7 +136,7 @@ impl<T: Ord + Clone> Fact<T> {
         }
     }
 
-    /// The fact with the knowledge that it is not this, `None` if it is known to be.
+    /// Rules out a value. Returns `None` if it is known to be the actual one.
     fn but_not(&self, value: &T) -> Option<Self> {
         match self {
             Self::Known(known) => (known != value).then(|| self.clone()),
@@ -153,7 +152,7 @@ impl<T: Ord + Clone> Fact<T> {
 // === impl ObjectsState ===
 
 impl ObjectsState {
-    /// With an object whose id and version are known.
+    /// Returns a state whose object has a known ID and version.
     fn stored(id: &str, version: u64, value: &str, touch: Touch) -> Self {
         let version_fact = match touch {
             Touch::OnlyClients => Fact::Known(version),
@@ -248,7 +247,7 @@ impl Objects {
         }
     }
 
-    /// After the refusal of an update because its object does not have the version it expected.
+    /// Returns the state after an update was rejected for a stale version.
     fn stale(
         self,
         state: &ObjectsState,
@@ -270,7 +269,7 @@ impl Objects {
         })
     }
 
-    /// After the answer that nothing has this id: the name is free, or something else has it.
+    /// Returns the state after an ID was not found: the name is free, or has a different ID.
     fn missing(state: &ObjectsState, id: &String) -> Option<ObjectsState> {
         let Some(object) = &state.object else {
             return Some(state.clone());

@@ -1,43 +1,43 @@
-//! A register per key: written, read, and changed if it has a certain value.
+//! One register per key, with read, write and compare-and-set.
 
 use crate::{Model, Operation};
 
-/// Registers that hold nothing in the beginning.
+/// Registers that are initially empty.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Register;
 
-/// What is asked of a register.
+/// A request to a register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterInput {
-    /// Its value.
+    /// Reads the value.
     Read {
         /// The register.
         key: String,
     },
-    /// To take a value.
+    /// Writes a value.
     Write {
         /// The register.
         key: String,
         /// The value.
         value: u64,
     },
-    /// To take a value if it has another one.
+    /// Writes a value if the current one is as expected.
     CompareAndSet {
         /// The register.
         key: String,
         /// The value it must have.
         expected: u64,
-        /// The value it takes then.
+        /// The new value.
         value: u64,
     },
 }
 
-/// What a register answers.
+/// A response from a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterOutput {
     /// This is the value, `None` before the first write.
     Value(Option<u64>),
-    /// It has the value now.
+    /// The value was written.
     Done,
     /// It did not have the expected value.
     Mismatch,
