@@ -1,18 +1,22 @@
 //! A simulated agent: the real task lifecycle, its database and its connection to a manager.
 
+pub(crate) mod assignments;
+pub(crate) mod engine;
+pub(crate) mod volume_work;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
-use sim_keys::Identity;
-use sim_script::params::{MS, SEC};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
 use worker::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 
+use crate::agent::engine::Thing;
 use crate::bugs::Bug;
-use crate::node::Thing;
+use crate::script::params::{MS, SEC};
+use crate::security::Identity;
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
 

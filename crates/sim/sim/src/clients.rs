@@ -5,10 +5,10 @@
 
 use consensus::{Input, ReadId};
 use leadership::FeedReader;
-use sim_script::params::{MS, SEC};
 use store::Resume;
 
 use crate::bugs::Bug;
+use crate::script::params::{MS, SEC};
 use crate::world::{Event, World};
 
 const WATCHERS: usize = 2;
@@ -53,7 +53,7 @@ impl World {
             self.after(pause, Event::Read);
         }
         let now = self.now;
-        let leads = |h: &crate::host::Host| {
+        let leads = |h: &crate::manager::host::Host| {
             h.paused_until <= now && h.process.as_ref().is_some_and(|p| p.leadership.is_some())
         };
         let leaders: Vec<_> = (0..self.hosts.len())

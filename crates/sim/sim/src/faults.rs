@@ -1,9 +1,8 @@
 //! Injects faults, and heals them at the end of a run.
 
-use sim_script::params::{MS, SEC};
-use sim_script::schedule::{Act, LEADER, Step};
-
-use crate::host::raft_id;
+use crate::manager::host::raft_id;
+use crate::script::params::{MS, SEC};
+use crate::script::schedule::{Act, LEADER, Step};
 use crate::world::{Event, World};
 
 impl World {

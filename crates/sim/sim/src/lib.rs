@@ -1,51 +1,36 @@
-//! A whole cluster in simulated time, from one seed.
+//! A deterministic simulator of a whole cluster.
 //!
-//! The core crates run unchanged: real raft members with their logs, the pipeline's stages, the
-//! dispatcher and the agents' workers. The world around them is scripted: network, disks, clocks,
-//! containers, operators and faults. Every transaction is checked against the invariants when it is
-//! first committed, every manager against the one true history, and every node against what it was
-//! told. Then everything heals, and the cluster must come to be as desired, rest, take fresh writes
-//! and still hold all it acknowledged.
+//! The core crates run unchanged: raft, the pipeline's stages, the dispatcher and the agents' task
+//! lifecycle. The network, disks, clocks, containers, operators and faults are simulated. Every
+//! transaction is checked against the invariants, every manager against the oracle, and every node
+//! against its assignments. After the faults end, the cluster must converge, become idle, accept
+//! new writes and still hold every acknowledged write.
 //!
-//! Nothing here reads a clock or draws a number that does not follow from the seed.
+//! `script` generates the input of a run, and `world` is the event loop. A run reads no real clock,
+//! and all its random numbers follow from the seed.
 
 mod agent;
-mod certificates;
+mod bugs;
 mod clients;
 mod clock;
-mod damage;
-mod expiry;
+mod convergence;
+mod coverage;
+mod disk;
 mod faults;
-mod host;
-mod identity;
-mod intruder;
-mod leader;
-mod link;
-mod locks;
-mod look;
-mod marks;
-mod members;
-mod node;
-mod operations;
+mod manager;
 mod operator;
+mod oracle;
 mod queue;
-mod restores;
-mod roots;
 mod run;
-mod scaling;
-mod serving;
-mod snapshot;
-mod told;
-mod traffic_keys;
-mod upgrades;
+mod script;
+mod security;
+mod show;
 mod world;
 
-use sim_bugs as bugs;
-use sim_oracle::show;
-
 pub use bugs::{BUGS, Bug};
-pub use look::{CONVERGED_WITHIN, QUIET};
+pub use convergence::{CONVERGED_WITHIN, QUIET};
 pub use run::{Failure, Options, RunOutcome, run, run_scenario, run_with};
-pub use sim_script::params::SEC;
-pub use sim_script::{Act, Params, Scenario, Step};
+pub use script::params::{Params, SEC};
+pub use script::scenario::Scenario;
+pub use script::schedule::{Act, Step};
 pub use world::{Marks, Show};

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use control::crud;
 use control::rebalance::Asked;
-use sim_script::edits::{self, Edited};
-use sim_script::params::MS;
-use sim_script::rng::Rng;
-use sim_script::schedule::{Act, Step};
-use sim_script::spec_text;
 use store::{Action, Draft, Object, State, Step as StoreStep};
 use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
 use wire::swarm::v1::RebalanceRequest;
 
 use crate::bugs::Bug;
-use crate::host::Waiter;
-use crate::identity::signs_as_before;
+use crate::manager::host::Waiter;
+use crate::script::edits::{self, Edited};
+use crate::script::params::MS;
+use crate::script::rng::Rng;
+use crate::script::schedule::{Act, Step};
+use crate::script::spec_text;
+use crate::security::node_certificates::signs_as_before;
 use crate::world::World;
 
 /// The state of the simulated operator.

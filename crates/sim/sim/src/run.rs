@@ -2,10 +2,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use sim_script::params::SEC;
-use sim_script::scenario::Scenario;
-
 use crate::bugs::Bug;
+use crate::script::params::SEC;
+use crate::script::scenario::Scenario;
 use crate::world::{Marks, Show, TICK, World};
 
 /// The result of a successful run.

@@ -4,30 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use invariants::{Verdict, Violation};
-use sim_keys::{Identities, Trust};
-use sim_oracle::Oracle;
-use sim_script::params::{MS, Params, SEC};
-use sim_script::rng::{Rng, fold, mix};
-use sim_script::scenario::Scenario;
-use sim_script::schedule::{Act, Step};
 use store::State;
 use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
+use crate::agent::volume_work::Operations;
 use crate::agent::{Agent, ToAgent, ToManager};
 use crate::bugs::Bug;
 use crate::bugs::planted::Leadership;
-use crate::certificates::AcmeCa;
 use crate::clients::Clients;
 use crate::clock::Clock;
-use crate::host::{Host, ProposalOutcome, Waiter};
-use crate::leader::Planned;
-use crate::link::Packet;
-use crate::operations::Operations;
+use crate::manager::host::{Host, ProposalOutcome, Waiter};
+use crate::manager::ingress_certificates::AcmeCa;
+use crate::manager::leader::Planned;
+use crate::manager::network::Packet;
+use crate::manager::snapshot::SnapshotFile;
+use crate::manager::state_backup::Recovery;
 use crate::operator::Operator;
+use crate::oracle::Oracle;
 use crate::queue::Queue;
-use crate::restores::Recovery;
-use crate::snapshot::SnapshotFile;
-use crate::traffic_keys::{KeyReport, TrafficKeys};
+use crate::script::params::{MS, Params, SEC};
+use crate::script::rng::{Rng, fold, mix};
+use crate::script::scenario::Scenario;
+use crate::script::schedule::{Act, Step};
+use crate::security::traffic_keys::{KeyReport, TrafficKeys};
+use crate::security::{Identities, Trust};
 
 /// The start of simulated time, in November 2023.
 pub(crate) const EPOCH_SECS: u64 = 1_700_000_000;

@@ -1,0 +1,13 @@
+//! Simulated managers: their raft members, their network, and the components of a leader.
+
+mod autoscaler;
+pub(crate) mod dispatch;
+mod expiry;
+pub(crate) mod host;
+pub(crate) mod ingress_certificates;
+pub(crate) mod leader;
+mod membership;
+pub(crate) mod network;
+pub(crate) mod snapshot;
+pub(crate) mod state_backup;
+mod upgrades;

@@ -1,0 +1,97 @@
+//! Rolling upgrades: managers change version when they restart, and the feature level follows.
+//!
+//! Every cluster begins at the oldest level. In some it rises at once, in some amid faults, in
+//! some never.
+
+use std::time::Duration;
+
+use store::Step;
+use types::level::{NEWEST, OLDEST};
+
+use crate::bugs::planted::level::{self, Support};
+use crate::manager::host::{Host, Waiter, index};
+use crate::script::params::SEC;
+use crate::script::rng::mix;
+use crate::world::World;
+
+/// Short enough to pass between two faults.
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
+
+/// Returns the highest level that a machine's installed version supports. One machine in three is
+/// upgraded within ten minutes; the others start with the new version.
+pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
+    let draw = mix(seed ^ mix(at as u64));
+    match draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) {
+        true => OLDEST,
+        false => NEWEST,
+    }
+}
+
+impl World {
+    /// Raises the level if the manager leads and all members support it.
+    pub(crate) fn raise_level(&mut self, at: usize) {
+        let host = &self.hosts[at];
+        let is_open = |p: &&crate::manager::host::Process| {
+            p.leadership.is_some() && p.state.feature_level() < NEWEST
+        };
+        let Some(process) = host.process.as_ref().filter(is_open) else {
+            return;
+        };
+        // A simulated joiner has its ID before its entry is applied, and cannot be rejected later.
+        if self.calm || host.changes_members_after(process.applied) {
+            return;
+        }
+        let support = |member: &Host| {
+            let answers = member.process.is_some() && !self.cut.contains(&(member.at, at));
+            Support {
+                node: member.node,
+                level_max: answers.then_some(member.level_max),
+            }
+        };
+        let membership = process.consensus.status().membership;
+        let members = membership.members.keys();
+        let members: Vec<_> = members.map(|id| support(&self.hosts[index(*id)])).collect();
+        let clock = self.clock(at);
+        let Some(leading) = self.leading(at) else {
+            return;
+        };
+        if let Some(raise) = leading.rise.look(leading.core.head(), &members, clock)
+            && let Some(mut draft) = leading.core.draft(clock)
+        {
+            draft
+                .add(Step::unguarded(raise))
+                .expect("U1: the next level fits");
+            self.accept(at, draft, Waiter::Pipeline);
+            self.wake_pipeline(at, 0);
+            self.mark("the feature level rises");
+        }
+    }
+
+    /// Upgrades a joining manager that is rejected as too old.
+    pub(crate) fn admit(&mut self, at: usize, joiner: usize) {
+        let known = self.hosts[joiner].level_max;
+        let refused = self
+            .leading(at)
+            .is_some_and(|l| level::admit(l.core.head(), known).is_err());
+        if refused {
+            self.mark("a program is too old to join");
+            self.hosts[joiner].level_max = NEWEST;
+        }
+    }
+
+    /// U1: every raft member supports the cluster's level.
+    pub(crate) fn check_programs(&mut self) {
+        let level = self.oracle.state().feature_level();
+        let mut members = self
+            .voters
+            .iter()
+            .chain(&self.learners)
+            .map(|id| index(*id));
+        if let Some(at) = members.find(|at| self.hosts[*at].level_max < level) {
+            self.violate(
+                "U1",
+                format!("m{at} is a member and does not know level {level}"),
+            );
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Backups of the cluster state, encoded by the real codec and checked against the oracle (B1).
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use control::recovery::{self, Alive, has_quorum};
+use invariants::{Checker, Violation};
+use store::{Draft, Key, State};
+use types::{Node, NodeId, NodeRole, Timestamp};
+use wire::backup::{self, Header};
+use wire::swarm::v1 as pb;
+
+use crate::oracle::{Oracle, same};
+
+/// A backup as it is read from its file.
+#[derive(Clone)]
+pub(crate) struct Backup {
+    pub(crate) header: Header,
+    pub(crate) tables: State,
+    /// The invariant checker as it was when the backup was taken.
+    pub(crate) checker: Checker,
+}
+
+fn broken(why: impl ToString) -> Violation {
+    Violation::new("B1", why.to_string())
+}
+
+impl Backup {
+    /// Writes a backup and reads it back with the cluster's unlock key. Returns it only if it has
+    /// the latest version, because the checker's state exists for no other.
+    ///
+    /// # Errors
+    /// Fails unless it holds exactly what was committed at one version.
+    pub(crate) fn take(
+        oracle: &Oracle,
+        header: &Header,
+        state: &State,
+    ) -> Result<Option<Self>, Violation> {
+        let version = state.version();
+        let never = || {
+            broken(format!(
+                "a backup holds version {version}, which is not committed"
+            ))
+        };
+        let truth = oracle.at(version).ok_or_else(never)?;
+        let mut file = Vec::new();
+        let Ok(()) = backup::write(header, state, |piece| {
+            file.extend(piece);
+            Ok::<_, Infallible>(())
+        });
+        let key = truth.cluster().and_then(|c| seal::unlock_key(c));
+        if key.is_some() && backup::read(&file[..], None).is_ok() {
+            return Err(broken("the backup of a locked cluster needs no key"));
+        }
+        let (header, tables) = backup::read(&file[..], key.as_ref()).map_err(broken)?;
+        same("B1", &tables, truth)?;
+        Ok((version == oracle.state().version()).then(|| Self {
+            header,
+            tables,
+            checker: oracle.checker().clone(),
+        }))
+    }
+
+    /// Returns the cluster state of a manager that is restored from this backup.
+    ///
+    /// # Errors
+    /// Fails if the restore does more than add the manager and remove active operations.
+    pub(crate) fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
+        let key = Key::Node(manager.id);
+        let restored = recovery::restored(&self.tables, manager, None, now).map_err(broken)?;
+        let mut without = Draft::new(&restored, now);
+        control::crud::remove(&mut without, key).map_err(broken)?;
+        // Operations on volumes that were under way must not resume against today's data.
+        let mut expected = Draft::new(&self.tables, now);
+        for operation in self.tables.operations().iter().filter(|o| o.is_active()) {
+            control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
+        }
+        match without.state().digest() == expected.state().digest() {
+            true => Ok(restored),
+            false => Err(broken("a restore changes more than it adds its manager")),
+        }
+    }
+
+    /// Returns why the manager on `node`, which sees these members, blocks a restore.
+    pub(crate) fn objection(&self, node: NodeId, members: &[control::Member]) -> Option<Alive> {
+        let mut nodes = self.tables.nodes().iter();
+        let former = nodes.find(|node| node.role == NodeRole::Manager)?;
+        let shown = |member: &control::Member| pb::Member {
+            node_id: member.node_id.to_string(),
+            addr: member.addr.clone(),
+            ..pb::Member::default()
+        };
+        let leader = members.iter().find(|member| member.leader);
+        let status = pb::StatusResponse {
+            leader_node_id: leader.map(|m| m.node_id.to_string()).unwrap_or_default(),
+            members: members.iter().map(shown).collect(),
+            has_quorum: has_quorum(members, node),
+            ..pb::StatusResponse::default()
+        };
+        recovery::objection(&status, "", former.id)
+    }
+
+    /// Whether the current nodes can use the backup's root: no rotation has advanced since, and
+    /// none in the backup would have to wait for `unknown_nodes`.
+    pub(crate) fn has_roots_for(&self, now: &State, strangers: &BTreeSet<NodeId>) -> bool {
+        let Some((then, now)) = self.tables.cluster().zip(now.cluster()) else {
+            return false;
+        };
+        let (then, now) = (&then.root_ca, &now.root_ca);
+        let goes_on = then.root_rotation == now.root_rotation && strangers.is_empty();
+        then.ca_cert == now.ca_cert && (then.root_rotation.is_none() || goes_on)
+    }
+}
