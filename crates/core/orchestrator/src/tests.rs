@@ -1,8 +1,8 @@
 //! Tests of the stages as a whole, on a small cluster in memory.
 
 mod canaries;
-mod cluster;
 mod enforcing;
+mod fixture;
 mod later;
 mod modes;
 mod monitoring;

@@ -7,12 +7,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use control::service;
 use control::task::TaskFilter;
+use store::State;
+use test_cluster::status_report;
 use types::network::NetworkAttachmentConfig;
 use types::service::{EndpointSpec, PortConfig, UpdateConfig};
 use types::{Annotations, ServiceId, ServiceMode, ServiceSpec, TaskState};
 use wire::api;
 
-use crate::world::{NETWORK, World};
+use crate::leader::{NETWORK, World, new_world};
 
 /// How often a case repeats a small operation.
 const TIMES: u64 = 20;
@@ -47,50 +49,53 @@ fn counted<T>(name: &str, units: u64, work: impl FnOnce() -> Result<T>) -> Resul
 }
 
 fn one_large_service(size: u64) -> Result<()> {
-    let world = &mut World::new()?;
+    let world = &mut new_world()?;
     let large = counted("a task of a new service", size, || {
-        let id = world.create(spec("large", ServiceMode::Replicated { replicas: size }))?;
-        world.until(|w| w.running() == size)?;
+        let id = create(
+            world,
+            spec("large", ServiceMode::Replicated { replicas: size }),
+        )?;
+        world.run_until(|s| running(s) == size)?;
         Ok(id)
     })?;
     counted("a task that fails and is replaced", TIMES, || {
         (1..=TIMES).try_for_each(|slot| {
-            world.fail(large, slot)?;
-            world.until(|w| w.running() == size)
+            fail(world, large, slot)?;
+            Ok(world.run_until(|s| running(s) == size)?)
         })
     })?;
     counted("a task that is found by its slot", TIMES, || {
         (1..=TIMES).try_for_each(|slot| find_slot(world, large, slot))
     })?;
     counted("a global service beside it, made and removed", 1, || {
-        let tasks = world.state().tasks().len();
-        let id = world.create(spec("everywhere", ServiceMode::Global))?;
-        world.until(|w| w.running() > size)?;
+        let tasks = world.state.tasks().len();
+        let id = create(world, spec("everywhere", ServiceMode::Global))?;
+        world.run_until(|s| running(s) > size)?;
         world.write(|draft, _| service::remove(draft, &id.to_string()))?;
-        world.until(|w| w.state().tasks().len() == tasks)
+        Ok(world.run_until(|s| s.tasks().len() == tasks)?)
     })?;
-    let stopped = |w: &World| w.state().tasks().count(TaskState::Shutdown) as u64;
+    let stopped = |s: &State| s.tasks().count(TaskState::Shutdown) as u64;
     update(world, large)?;
-    world.until(|w| stopped(w) == 1)?;
+    world.run_until(|s| stopped(s) == 1)?;
     counted("a step of a rolling update", TIMES, || {
-        world.until(|w| stopped(w) == 1 + TIMES)
+        Ok(world.run_until(|s| stopped(s) == 1 + TIMES)?)
     })?;
     counted("a task of a service that is removed", size, || {
         world.write(|draft, _| service::remove(draft, &large.to_string()))?;
-        world.until(|w| w.state().tasks().is_empty())
+        Ok(world.run_until(|s| s.tasks().is_empty())?)
     })
 }
 
 fn many_services(size: u64) -> Result<()> {
-    let world = &mut World::new()?;
+    let world = &mut new_world()?;
     for number in 0..size {
-        world.create(published(number))?;
+        create(world, published(number))?;
     }
-    world.until(|w| w.running() == size)?;
+    world.run_until(|s| running(s) == size)?;
     let made: Vec<ServiceId> = counted("a service that is made", TIMES, || {
         let make = |number| {
-            let id = world.create(published(number))?;
-            world.until(|w| w.running() == number + 1)?;
+            let id = create(world, published(number))?;
+            world.run_until(|s| running(s) == number + 1)?;
             Ok(id)
         };
         (size..size + TIMES).map(make).collect()
@@ -100,9 +105,9 @@ fn many_services(size: u64) -> Result<()> {
     })?;
     counted("a service that is removed", TIMES, || {
         made.iter().try_for_each(|id| {
-            let tasks = world.state().tasks().len();
+            let tasks = world.state.tasks().len();
             world.write(|draft, _| service::remove(draft, &id.to_string()))?;
-            world.until(|w| w.state().tasks().len() < tasks)
+            Ok(world.run_until(|s| s.tasks().len() < tasks)?)
         })
     })
 }
@@ -146,13 +151,31 @@ fn published(number: u64) -> ServiceSpec {
     }
 }
 
+fn running(state: &State) -> u64 {
+    state.tasks().count(TaskState::Running) as u64
+}
+
+fn create(world: &mut World, spec: ServiceSpec) -> Result<ServiceId> {
+    let now = world.now;
+    let created = world.write(|draft, entropy| service::create(draft, spec, now, entropy))?;
+    Ok(created.id)
+}
+
+/// Fails the first task of a slot.
+fn fail(world: &mut World, service: ServiceId, slot: u64) -> Result<()> {
+    let task = world.state.tasks().of_slot(service, slot).next();
+    let task = task.context("the slot is empty")?;
+    Ok(world.act(status_report(task, TaskState::Failed, None, world.now))?)
+}
+
 fn update(world: &mut World, id: ServiceId) -> Result<()> {
-    let old = world.state().services().get(id).context("it is gone")?;
+    let old = world.state.services().get(id).context("it is gone")?;
     let mut spec = ServiceSpec::clone(&old.spec);
     spec.task.force_update += 1;
     let update = service::Update::to(old, spec);
-    let now = world.state().time();
-    world.write(|draft, _| service::update(draft, update, now).map(drop))
+    let now = world.state.time();
+    world.write(|draft, _| service::update(draft, update, now))?;
+    Ok(())
 }
 
 fn find_slot(world: &World, service: ServiceId, slot: u64) -> Result<()> {
@@ -161,7 +184,7 @@ fn find_slot(world: &World, service: ServiceId, slot: u64) -> Result<()> {
         name_prefixes: vec![format!("large.{slot}.")],
         ..<_>::default()
     });
-    let found = filter.list(world.state())?.tasks.len();
+    let found = filter.list(&world.state)?.tasks.len();
     ensure!(found == 2, "{found} tasks in slot {slot}");
     Ok(())
 }
@@ -171,7 +194,7 @@ fn find_service(world: &World, number: u64) -> Result<()> {
         names: vec![format!("s{number}")],
         ..<_>::default()
     };
-    let found = service::list(world.state(), &filters).len();
+    let found = service::list(&world.state, &filters).len();
     ensure!(found == 1, "{found} services of the name s{number}");
     Ok(())
 }

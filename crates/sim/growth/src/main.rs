@@ -5,7 +5,7 @@
 //! nothing. `swarm-bench scale` measures the same with real processes.
 
 mod cases;
-mod world;
+mod leader;
 
 use std::process::{Command, ExitCode};
 

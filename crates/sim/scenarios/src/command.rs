@@ -1,20 +1,19 @@
 //! The script commands. Each returns the output that a script records.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use control::ControlError;
 use control::service::{self, Update};
 use scheduler::rebalance as planner;
 use store::{Action, Draft, Key};
+use test_cluster::{Behaviour, overlay_engine, ready_node, status_report};
 use types::entropy::SeededEntropy;
-use types::node::{EngineDescription, NodeDescription, NodeStatus, Platform, PluginDescription};
+use types::node::{NodeDescription, Platform};
 use types::options::Rebalancing;
 use types::{
-    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskId,
+    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskState,
 };
 
-use crate::agents::{Behaviour, Fate};
 use crate::declare::Declared;
 use crate::words::{number, pair, span, split};
 use crate::{World, show};
@@ -42,7 +41,7 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "kill" => kill(world, one(rest)?),
         "wait" => wait(world, span(one(rest)?)?),
         "leader-change" => {
-            world.change_leader();
+            world.leader.restart(world.now);
             settled(world)
         }
         "at-rest" => at_rest(world),
@@ -80,7 +79,7 @@ fn wait(world: &mut World, time: Duration) -> Outcome {
 /// Reports whether both this leader and a new one would be idle.
 fn at_rest(world: &mut World) -> Outcome {
     world.settle()?;
-    Ok(if world.proposes_something() {
+    Ok(if world.leader.successor_has_work(world.now) {
         "no: a new leader would change something"
     } else {
         "yes"
@@ -123,21 +122,14 @@ fn add_node(world: &mut World, name: &str, attributes: &[String]) -> Result<(), 
             os: "linux".to_owned(),
         },
         resources,
-        engine: EngineDescription {
-            plugins: vec![PluginDescription::of_networks()],
-            ..EngineDescription::default()
-        },
+        engine: overlay_engine(),
         ..NodeDescription::default()
     };
     let node = Node {
-        description: Some(Arc::new(description)),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
-        ..Node::new(NodeId::random(&mut world.entropy), spec)
+        spec,
+        ..ready_node(NodeId::random(&mut world.entropy), description)
     };
-    world.act(vec![Action::Create(node.into())])
+    Ok(world.act(Action::Create(node.into()))?)
 }
 
 fn node(world: &mut World, words: &[String]) -> Outcome {
@@ -187,19 +179,20 @@ fn cluster(world: &mut World, words: &[String]) -> Outcome {
 
 fn image(world: &mut World, words: &[String]) -> Outcome {
     let (name, words) = words.split_first().ok_or("takes a name")?;
-    let mut behaviour = Behaviour::default();
+    let (mut behaviour, mut timing) = (Behaviour::Runs, world.agents.timing);
     for word in words {
         match pair(word) {
-            ("pull", time) => behaviour.pull = span(time)?,
-            ("start", time) => behaviour.start = span(time)?,
-            ("stop", time) => behaviour.stop = span(time)?,
-            ("missing", _) => behaviour.fate = Fate::Missing,
-            ("fails", time) => behaviour.fate = Fate::Fails(span(time)?),
-            ("completes", time) => behaviour.fate = Fate::Completes(span(time)?),
+            ("pull", time) => timing.pull = span(time)?,
+            ("start", time) => timing.start = span(time)?,
+            ("stop", time) => timing.stop = span(time)?,
+            ("missing", _) => behaviour = Behaviour::Missing,
+            ("fails", time) => (behaviour, timing.run) = (Behaviour::Crashes, span(time)?),
+            ("completes", time) => (behaviour, timing.run) = (Behaviour::Completes, span(time)?),
             (other, _) => return Err(format!("{other} is nothing an image does")),
         }
     }
-    world.agents.set(name, behaviour);
+    world.agents.set_behaviour(name, behaviour);
+    world.agents.set_timing(name, timing);
     Ok(String::new())
 }
 
@@ -226,7 +219,7 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
         }
         "remove" => {
             let id = world.service(name)?.id;
-            world.act(vec![Action::Remove(Key::Service(id))])?;
+            world.act(Action::Remove(Key::Service(id)))?;
         }
         "plan" => return plan(world, name, words),
         other => return Err(format!("service {other} is no command")),
@@ -246,10 +239,7 @@ pub(crate) fn edit<T>(
     world: &mut World,
     change: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<T, ControlError>,
 ) -> Result<(), String> {
-    let mut draft = Draft::new(&world.state, world.now);
-    change(&mut draft, &mut world.entropy).map_err(|e| e.to_string())?;
-    let (tx, ..) = draft.finish();
-    world.act(tx.actions)
+    world.write(change).map(drop).map_err(|e| e.to_string())
 }
 
 fn create(world: &mut World, spec: ServiceSpec) -> Result<(), String> {
@@ -281,8 +271,9 @@ fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
 }
 
 fn kill(world: &mut World, name: &str) -> Outcome {
-    let id: TaskId = show::task(world, name)?.id;
-    world.fail(id)?;
+    let task = show::task(world, name)?;
+    let error = Some("task: killed by the script");
+    world.act(status_report(task, TaskState::Failed, error, world.now))?;
     settled(world)
 }
 

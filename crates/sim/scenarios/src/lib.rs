@@ -6,17 +6,15 @@
 //! A `.swarm` file is a list of commands (`> service create web replicas=3`), each followed by its
 //! output. `tests/scenarios/README.md` lists the commands.
 
-mod agents;
 mod command;
 mod declare;
+mod leader;
 mod script;
 mod show;
 mod volumes;
 mod words;
-mod world;
 
-pub use agents::Behaviour;
 pub use command::run as command;
 pub use declare::Declared;
+pub use leader::{ScriptLeader, World, new_world};
 pub use script::{Mismatch, rewrite, run};
-pub use world::World;

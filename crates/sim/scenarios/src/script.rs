@@ -1,7 +1,6 @@
 //! Runs `.swarm` files. Commands start with `> `, and their output is indented below them.
 
-use crate::World;
-use crate::command;
+use crate::{command, new_world};
 
 const PROMPT: &str = "> ";
 
@@ -33,7 +32,7 @@ pub fn rewrite(text: &str) -> String {
 }
 
 fn play(text: &str, mut differs: impl FnMut(Mismatch)) -> String {
-    let mut world = World::new();
+    let mut world = new_world();
     let mut out = String::new();
     let mut lines = text.lines().enumerate().peekable();
     while let Some((at, line)) = lines.next() {

@@ -149,7 +149,7 @@ fn hidden(text: &str) -> String {
 /// Prints the minimum number of running tasks since the previous call.
 pub(crate) fn least_running(world: &mut World, service: &str) -> Outcome {
     let id = world.service(service)?.id;
-    Ok(world.lowest(id).to_string())
+    Ok(world.leader.take_least_running(id).to_string())
 }
 
 /// Prints which filter rejects which nodes, and how the others rank.

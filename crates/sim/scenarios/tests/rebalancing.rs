@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use scenarios::World;
+use scenarios::{World, new_world};
 use scheduler::rebalance::{Scope, plan};
 use types::TaskState;
 
@@ -26,7 +26,7 @@ fn command(world: &mut World, line: &str) -> String {
 
 /// Two nodes with settled services, then some more nodes and maybe a request to use them.
 fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
-    let mut world = World::new();
+    let mut world = new_world();
     command(&mut world, "nodes 2");
     for (at, shape) in shapes.iter().enumerate() {
         command(
@@ -61,7 +61,7 @@ fn is_level(world: &World, shapes: &[Shape], overall: bool) -> bool {
 
 #[test]
 fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
-    let mut world = World::new();
+    let mut world = new_world();
     command(&mut world, "nodes 2");
     command(&mut world, "cluster history=1");
     command(
@@ -101,7 +101,7 @@ proptest! {
         let mut world = crowded(&shapes, joined, asked);
         for seconds in leader_changes {
             world.run(Duration::from_secs(seconds)).unwrap();
-            world.change_leader();
+            world.leader.restart(world.now);
         }
         world.run(Duration::from_secs(600)).unwrap();
         for (at, (replicas, parallelism, first, _)) in shapes.iter().enumerate() {
@@ -111,7 +111,7 @@ proptest! {
         }
         prop_assert!(is_level(&world, &shapes, asked), "a second plan proposes nothing");
         let tables = world.state.version();
-        world.change_leader();
+        world.leader.restart(world.now);
         world.run(Duration::from_secs(600)).unwrap();
         prop_assert_eq!(world.state.version(), tables, "nothing moves to and fro");
     }

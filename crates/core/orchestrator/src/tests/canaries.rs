@@ -7,7 +7,7 @@ use types::level::SCALING;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Service, ServiceMode};
 
-use super::cluster::{Behaviour, Cluster, replicated, set_image};
+use super::fixture::{Behaviour, Cluster, replicated, set_image};
 use crate::{abort, promote, rescale};
 
 const LONG: Duration = Duration::from_secs(120);
@@ -106,7 +106,7 @@ fn a_canary_that_crashes_is_not_held_and_cannot_be_promoted() {
     let mut c = Cluster::new(2, replicated(3));
     c.set_history_and_level(5, SCALING);
     c.update(|spec| spec.options.canary = 1);
-    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v2", Behaviour::Crashes);
     c.run(LONG);
     c.update(|spec| set_image(spec, "v2"));
     assert_eq!(versions(&mut c)[0], 2);

@@ -10,7 +10,7 @@ use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::{Placement, RestartCondition};
 use types::{Availability, Resources, ServiceSpec, Task, TaskId, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, update_config};
 
 fn memory(bytes: i64) -> Resources {
     Resources {
@@ -38,7 +38,7 @@ fn a_node_that_shrinks_keeps_its_oldest_tasks_and_loses_the_rest() {
     let mut c = Cluster::new(1, spec);
     offer(&mut c, 0, memory(300));
     c.settle();
-    c.full = true;
+    c.leader.placer.full = true;
     offer(&mut c, 0, memory(150));
     c.settle();
     assert_eq!(c.running().len(), 1);
@@ -55,7 +55,7 @@ fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
     });
     let mut c = Cluster::new(4, spec);
     c.settle();
-    c.stop_time = Duration::from_secs(20);
+    c.agents.timing.stop = Duration::from_secs(20);
     for moves in 1..=3 {
         let there = c.running()[0].node_id;
         let at = c.nodes.iter().position(|n| Some(*n) == there);
@@ -74,9 +74,9 @@ fn no_task_goes_for_lack_of_room_once_an_older_one_ended() {
     let mut c = Cluster::new(1, spec);
     offer(&mut c, 0, memory(200));
     c.settle();
-    c.full = true;
+    c.leader.placer.full = true;
     offer(&mut c, 0, memory(150));
-    let steps = c.enforcer.plan(&c.state.clone(), c.now).steps;
+    let steps = c.plan_evictions().steps;
     assert_eq!(steps.len(), 1);
     let oldest = c.running()[0].id;
     c.fail(oldest);
@@ -92,7 +92,7 @@ fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it
     spec.update = update_config(1);
     let mut c = Cluster::new(1, spec);
     c.settle();
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.update(|s| {
         set_image(s, "bad");
         s.task.placement = Some(Placement {
@@ -101,7 +101,7 @@ fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it
         });
         s.options.progress_deadline = Some(Duration::from_secs(5));
     });
-    c.full = true;
+    c.leader.placer.full = true;
     c.run(Duration::from_secs(10));
     assert_eq!(c.update_state(), UpdateState::Paused);
     assert_eq!(c.running().len(), 2);
@@ -163,7 +163,7 @@ fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
 #[test]
 fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_one_allows_it() {
     let mut c = outside_of_zone_b();
-    c.images.insert("slow".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("slow", Behaviour::Slow);
     c.update(|s| {
         set_image(s, "slow");
         s.task.placement = None;

@@ -8,7 +8,7 @@ use types::service::{FailureAction, UpdateState};
 use types::task::{DISPLACED, Placement, RestartCondition, TaskStatus};
 use types::{Availability, ServiceMode, ServiceSpec, TaskId, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 use crate::{PLACED_DEADLINE, UNPLACED_DEADLINE};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ fn a_task_that_ends_after_other_credentials_came_gets_them_and_begins_no_update(
     c.fail(ends);
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Unknown);
-    assert_eq!((c.created.len(), c.running().len()), (4, 3));
+    assert_eq!((c.created().len(), c.running().len()), (4, 3));
     let version = Some(c.get().spec_version);
     let new = c
         .running()
@@ -80,7 +80,7 @@ fn a_task_that_ends_after_other_credentials_came_gets_them_and_begins_no_update(
     displace(&mut c, old);
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Unknown);
-    assert_eq!((c.created.len(), c.running().len()), (5, 3));
+    assert_eq!((c.created().len(), c.running().len()), (5, 3));
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_task_whose_node_left_the_zone_is_made_as_asked_for_now_and_begins_no_update
     assert_eq!(c.update_state(), UpdateState::Unknown);
     let constraints = |t: &types::Task| t.spec().placement.is_some();
     assert_eq!(c.running().iter().filter(|t| constraints(t)).count(), 1);
-    assert_eq!(c.created.len(), 3);
+    assert_eq!(c.created().len(), 3);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_paused_node_that_leaves_the_zone_keeps_its_tasks_until_an_update() {
     set_zone(&mut c, 0, "b");
     c.run(20 * SECOND);
     assert_eq!(
-        (c.update_state(), c.created.len()),
+        (c.update_state(), c.created().len()),
         (UpdateState::Unknown, 2)
     );
 }
@@ -112,7 +112,7 @@ fn what_ran_to_its_end_is_not_run_again_because_its_node_is_gone() {
     spec.task.restart = restart(RestartCondition::None, 0);
     set_image(&mut spec, "once");
     let mut c = Cluster::new(2, spec);
-    c.images.insert("once".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("once", Behaviour::Completes);
     c.settle();
     c.update(|s| s.task.placement = Some(Placement::default()));
     c.run(SECOND);
@@ -122,7 +122,7 @@ fn what_ran_to_its_end_is_not_run_again_because_its_node_is_gone() {
     c.change_leader();
     c.run(20 * SECOND);
     assert_eq!(
-        (c.created.len(), c.update_state()),
+        (c.created().len(), c.update_state()),
         (1, UpdateState::Unknown)
     );
 }
@@ -159,7 +159,7 @@ fn what_failed_for_good_is_not_run_again_for_other_credentials() {
     c.fail(only);
     c.run(20 * SECOND);
     assert_eq!(
-        (c.created.len(), c.update_state()),
+        (c.created().len(), c.update_state()),
         (1, UpdateState::Unknown)
     );
 }
@@ -197,7 +197,7 @@ fn slots_that_are_settled_first_count_among_those_of_the_update() {
     config.failure_action = FailureAction::Pause;
     spec.update = Some(config);
     let mut c = Cluster::new(4, spec);
-    c.images.insert("slow".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("slow", Behaviour::Slow);
     c.settle();
     c.update(|s| set_image(s, "slow"));
     c.settle();
@@ -227,18 +227,18 @@ fn a_displaced_task_comes_back_as_it_was_although_lower_slots_are_free() {
     let mut spec = replicated(4);
     spec.update = update_config(1);
     let mut c = Cluster::new(4, spec);
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.settle();
     let second = c.tasks().into_iter().find(|t| t.slot == 2).unwrap();
     let at = c.nodes.iter().position(|n| Some(*n) == second.node_id);
     // Slots that do not run go first.
-    c.full = true;
+    c.leader.placer.full = true;
     c.set_availability(at.unwrap(), Availability::Drain);
     c.settle();
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 3 });
     c.settle();
     assert_eq!(c.slots_running(), [1, 3, 4]);
-    c.full = false;
+    c.leader.placer.full = false;
     c.update(|s| set_image(s, "bad"));
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
@@ -258,7 +258,7 @@ fn a_displaced_task_comes_back_although_what_was_tried_beside_it_was_given_up() 
     config.order = types::service::UpdateOrder::StartFirst;
     spec.update = Some(config);
     let mut c = Cluster::new(2, spec);
-    c.images.insert("missing".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("missing", Behaviour::Missing);
     c.settle();
     c.update(|s| {
         set_image(s, "missing");
@@ -280,7 +280,7 @@ fn the_records_an_update_is_judged_by_stay_when_its_service_is_scaled() {
     spec.update = update_config(1);
     let mut c = Cluster::new(2, spec);
     c.set_history(1);
-    c.images.insert("slow".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("slow", Behaviour::Slow);
     c.settle();
     c.update(|s| set_image(s, "slow"));
     c.run(SECOND);
@@ -303,13 +303,13 @@ fn an_update_whose_policy_is_changed_meanwhile_still_goes_back_to_the_spec_befor
     config.failure_action = FailureAction::Rollback;
     spec.update = Some(config);
     let mut c = Cluster::new(2, spec);
-    c.images.insert("bad".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("bad", Behaviour::Slow);
     c.settle();
     c.update(|s| set_image(s, "bad"));
     c.run(SECOND);
     assert_eq!(c.update_state(), UpdateState::Updating);
     c.update(|s| s.update.as_mut().unwrap().parallelism = 2);
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     assert_eq!(c.running().len(), 2);
@@ -327,12 +327,12 @@ fn an_update_that_empties_a_paused_node_goes_on_when_its_policy_is_changed_meanw
     c.add_node();
     set_zone(&mut c, 1, "b");
     c.set_availability(0, Availability::Pause);
-    c.images.insert("v1".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     c.update(|s| in_zone(s, "b"));
     c.run(SECOND);
     assert_eq!(c.running().len(), 2);
     c.update(|s| s.update.as_mut().unwrap().parallelism = 2);
-    c.images.insert("v1".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v1", Behaviour::Runs);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     assert!(c.running().iter().all(|t| t.node_id == Some(c.nodes[1])));
@@ -342,7 +342,7 @@ fn an_update_that_empties_a_paused_node_goes_on_when_its_policy_is_changed_meanw
 fn paused_by_crashes(mut spec: ServiceSpec) -> Cluster {
     spec.update = update_config(1);
     let mut c = Cluster::new(1, spec);
-    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v2", Behaviour::Crashes);
     c.settle();
     c.update(|s| set_image(s, "v2"));
     c.run(120 * SECOND);
@@ -356,7 +356,7 @@ fn a_resumed_update_tries_again_the_slot_whose_new_task_was_given_up() {
     spec.task.restart = restart(RestartCondition::Any, 1);
     let mut c = paused_by_crashes(spec);
     assert_eq!(c.running().len(), 0);
-    c.images.insert("v2".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v2", Behaviour::Runs);
     c.update(|_| {});
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
@@ -377,13 +377,13 @@ fn a_resumed_update_goes_on_although_one_replica_fits_nowhere_any_more() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let mut c = Cluster::new(3, spec);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.settle();
     c.update(|s| set_image(s, "v2"));
     c.run(SECOND);
     let node = c.in_state(TaskState::Preparing)[0].node_id;
     let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
-    c.full = true;
+    c.leader.placer.full = true;
     c.set_availability(at, Availability::Drain);
     c.run(UNPLACED_DEADLINE + 5 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
@@ -403,7 +403,7 @@ fn slots_that_were_done_before_an_update_was_resumed_count_and_are_not_judged_ag
     c.settle();
     c.update(|s| set_image(s, "v2"));
     c.run(25 * SECOND);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.run(PLACED_DEADLINE + 60 * SECOND);
     assert_eq!(
         (c.update_state(), c.running().len()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::{Availability, NodeState, ServiceMode, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, spec};
+use super::fixture::{Behaviour, Cluster, replicated, restart, spec};
 use types::service::UpdateState;
 use types::task::RestartCondition;
 
@@ -15,7 +15,7 @@ fn a_replicated_service_fills_the_lowest_slots_and_spreads_nothing_else() {
     let mut c = Cluster::new(3, replicated(5));
     c.settle();
     assert_eq!(c.slots_running(), [1, 2, 3, 4, 5]);
-    assert_eq!(c.created.len(), 5);
+    assert_eq!(c.created().len(), 5);
     assert!(c.plan().steps.is_empty(), "planning again proposes nothing");
     c.change_leader();
     assert!(c.plan().steps.is_empty(), "nor does a new leader");
@@ -50,7 +50,7 @@ fn scaling_down_takes_from_the_most_crowded_node_and_what_does_not_run_first() {
         c.nodes.iter().map(|n| on(*n)).collect::<Vec<_>>()
     };
     assert_eq!(per_node(&c), [4, 2]);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 8 });
     c.settle();
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
@@ -80,14 +80,14 @@ fn scaling_down_gives_up_what_ended_for_good_before_anything_that_runs() {
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 2 });
     c.settle();
     assert_eq!(c.slots_running(), slots);
-    assert_eq!(c.created.len(), 4, "nothing that ran was replaced");
+    assert_eq!(c.created().len(), 4, "nothing that ran was replaced");
 }
 
 #[test]
 fn a_service_that_is_removed_leaves_no_task_and_no_record() {
     let mut c = Cluster::new(2, replicated(4));
     c.settle();
-    c.stop_time = SECOND;
+    c.agents.timing.stop = SECOND;
     c.remove_service();
     c.change_leader();
     c.settle();
@@ -130,7 +130,7 @@ fn tasks_of_a_node_that_is_down_move_at_once_and_stop_there_when_it_returns() {
     assert!(c.now.since(before) < Duration::from_millis(1));
     c.set_node_state(0, NodeState::Ready);
     c.settle();
-    assert_eq!((c.running().len(), c.created.len()), (6, 8));
+    assert_eq!((c.running().len(), c.created().len()), (6, 8));
 }
 
 #[test]
@@ -141,14 +141,14 @@ fn tasks_of_a_node_that_is_unknown_or_disconnected_stay() {
     c.settle();
     c.set_node_state(1, NodeState::Disconnected);
     c.run(10 * SECOND);
-    assert_eq!(c.created.len(), 4);
+    assert_eq!(c.created().len(), 4);
 }
 
 #[test]
 fn a_drained_node_loses_its_tasks_without_restart_delay_but_after_they_stopped() {
     let mut c = Cluster::new(2, replicated(4));
     c.settle();
-    c.stop_time = 3 * SECOND;
+    c.agents.timing.stop = 3 * SECOND;
     c.set_availability(0, Availability::Drain);
     c.settle();
     assert_eq!(c.running().len(), 2);
@@ -257,12 +257,12 @@ fn job(max_concurrent: u64, total_completions: u64) -> types::ServiceSpec {
 #[test]
 fn a_job_completes_exactly_as_often_as_asked_and_a_new_run_starts_over() {
     let mut c = Cluster::new(2, job(3, 10));
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.settle();
     c.change_leader();
     c.run(10 * SECOND);
     assert_eq!(c.in_state(TaskState::Complete).len(), 10);
-    assert_eq!(c.created.len(), 10);
+    assert_eq!(c.created().len(), 10);
     c.update(|_| {});
     c.run(10 * SECOND);
     let runs = |n| {
@@ -271,7 +271,7 @@ fn a_job_completes_exactly_as_often_as_asked_and_a_new_run_starts_over() {
             .filter(|t| t.job_iteration == Some(n))
             .count()
     };
-    assert_eq!((runs(1), c.created.len()), (10, 20));
+    assert_eq!((runs(1), c.created().len()), (10, 20));
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn a_job_never_has_more_tasks_than_its_concurrency_and_reruns_those_of_lost_node
     c.settle();
     let live = c.tasks().iter().filter(|t| t.is_runnable()).count();
     assert_eq!(live, 4);
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.set_node_state(0, NodeState::Ready);
     c.run(10 * SECOND);
     let done = c.in_state(TaskState::Complete);
@@ -305,12 +305,12 @@ fn lowering_a_job_below_what_runs_shrinks_it() {
 #[test]
 fn a_node_that_joins_later_gets_its_task_of_a_global_job_once() {
     let mut c = Cluster::new(2, spec(ServiceMode::GlobalJob));
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.run(2 * SECOND);
     c.add_node();
     c.run(20 * SECOND);
     assert_eq!(c.in_state(TaskState::Complete).len(), 3);
-    assert_eq!(c.created.len(), 3);
+    assert_eq!(c.created().len(), 3);
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
     c.run(10 * SECOND);
     c.update(|s| s.task.force_update += 1);
     c.run(10 * SECOND);
-    let made = c.created.len();
+    let made = c.created().len();
     let mut service = types::Service::clone(c.get());
     let previous = service.previous_spec.replace(service.spec.clone()).unwrap();
     let version = service.previous_spec_version.replace(service.spec_version);
@@ -354,6 +354,6 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
     c.act(store::Action::Update(store::Object::from(service)));
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
-    assert_eq!(c.created.len(), made + 2);
+    assert_eq!(c.created().len(), made + 2);
     assert!(c.plan().steps.is_empty());
 }

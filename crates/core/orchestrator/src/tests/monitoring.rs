@@ -6,7 +6,7 @@ use types::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
 use types::{Availability, TaskId, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -24,7 +24,7 @@ fn start_first(config: &mut UpdateConfig) {
 }
 
 fn newest(c: &Cluster) -> TaskId {
-    c.created.last().unwrap().2
+    c.created().last().unwrap().2
 }
 
 fn running(c: &Cluster) -> Vec<TaskId> {
@@ -60,7 +60,7 @@ fn start_first_keeps_the_old_task_for_a_version_that_dies_within_the_monitor_per
     c.update(|s| set_image(s, "v2"));
     c.run(4 * SECOND);
     assert_eq!(running(&c).len(), 2);
-    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v2", Behaviour::Crashes);
     c.run(120 * SECOND);
     assert_eq!((c.update_state(), running(&c)), (UpdateState::Paused, old));
 }
@@ -89,14 +89,14 @@ fn a_rejected_task_is_tried_on_another_node_at_once_and_on_the_same_after_the_de
         let mut spec = replicated(1);
         spec.task.restart = restart(RestartCondition::Any, 0);
         let mut c = Cluster::new(1, spec);
-        c.images.insert("v1".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v1", Behaviour::Slow);
         c.settle();
         if moves {
             c.add_node();
             c.set_availability(0, Availability::Pause);
         }
         c.act(c.report(c.tasks()[0], TaskState::Rejected));
-        c.images.clear();
+        c.agents.set_behaviour("v1", Behaviour::Runs);
         c.run(SECOND / 2);
         assert_eq!(c.running().len(), usize::from(moves));
     }
@@ -107,7 +107,7 @@ fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
     for history in [0, 2, 5, -1] {
         let mut c = Cluster::new(20, replicated(1));
         c.set_history(history);
-        c.images.insert("v1".to_owned(), Behaviour::Missing);
+        c.agents.set_behaviour("v1", Behaviour::Missing);
         for _ in 0..40 {
             // As the scheduler does, leave out the nodes that have rejected it.
             let tried: Vec<_> = c.tasks().iter().filter_map(|t| t.node_id).collect();
@@ -118,6 +118,6 @@ fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
             }
             c.run(SECOND / 4);
         }
-        assert!(c.created.len() <= 7, "{history}: {}", c.created.len());
+        assert!(c.created().len() <= 7, "{history}: {}", c.created().len());
     }
 }

@@ -9,7 +9,7 @@ use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState, Timestamp};
 
-use super::cluster::{Behaviour, Cluster, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, restart, set_image, spec, update_config};
 
 const NODES: usize = 4;
 
@@ -58,7 +58,7 @@ const IMAGES: [&str; 5] = ["v0", "v1", "v2", "v3", "v9"];
 
 fn behave(c: &mut Cluster, behaviour: Behaviour) {
     for image in IMAGES {
-        c.images.insert(image.to_owned(), behaviour);
+        c.agents.set_behaviour(image, behaviour);
     }
 }
 
@@ -217,7 +217,7 @@ fn a_task_that_outlives_those_tried_beside_it_stays_with_their_history() {
 /// Returns the creation times of the tasks in each slot.
 fn by_slot(c: &Cluster) -> BTreeMap<SlotKey, Vec<Timestamp>> {
     let mut slots: BTreeMap<_, Vec<Timestamp>> = BTreeMap::new();
-    for (at, slot, _) in &c.created {
+    for (at, slot, _) in c.created() {
         slots.entry(*slot).or_default().push(*at);
     }
     slots
@@ -270,7 +270,7 @@ proptest! {
         for event in events.iter().filter(|e| !matches!(e, Event::Update(_) | Event::Scale(_))) {
             happen(&mut c, event);
         }
-        prop_assert!(c.slots_in_flight_max <= config.parallelism as usize);
+        prop_assert!(c.leader.monitor.slots_in_flight_max <= config.parallelism as usize);
     }
 
     #[test]
@@ -287,7 +287,7 @@ proptest! {
         spec.task.restart.iter_mut().for_each(|r| r.window = window);
         let mut c = Cluster::new(2, spec);
         c.set_history(history);
-        c.images.insert("v1".to_owned(), Behaviour::Crashes);
+        c.agents.set_behaviour("v1", Behaviour::Crashes);
         for wait in leader_changes {
             c.run(Duration::from_millis(wait));
             c.change_leader();

@@ -10,7 +10,7 @@ use types::{
     Availability, Node, NodeState, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
 };
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -46,13 +46,13 @@ fn a_scale_that_is_taken_back_at_once_costs_no_task() {
 #[test]
 fn a_record_whose_deletion_was_dropped_is_deleted_later() {
     let mut c = Cluster::new(1, replicated(1));
-    c.full = true;
+    c.leader.placer.full = true;
     c.settle();
     let task = c.tasks()[0].clone();
     c.remove_service();
     let plan = c.plan();
     c.apply(plan.steps);
-    let deletion = c.reaper.plan(&c.state.clone(), c.now);
+    let deletion = c.plan_deletions();
     let report = c.report(&task, TaskState::Pending);
     c.act(report);
     assert_eq!(c.apply(deletion.steps), 1, "the step is dropped");
@@ -77,13 +77,13 @@ fn an_eviction_that_was_dropped_is_made_later() {
     });
     c.settle();
     move_to("two", &mut c);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     assert_eq!(evictions.steps.len(), 1);
     let task = c.running()[0].clone();
     let report = c.report(&task, TaskState::Running);
     c.act(report);
     assert_eq!(c.apply(evictions.steps), 1, "the step is dropped");
-    let again = c.enforcer.plan(&c.state.clone(), c.now);
+    let again = c.plan_evictions();
     assert_eq!(again.steps.len(), 1);
 }
 
@@ -124,14 +124,14 @@ fn a_job_slot_that_completes_after_all_is_not_run_again() {
     c.act(complete);
     assert_eq!(c.apply(plan.steps), 1, "the second run is dropped");
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 1);
+    assert_eq!(c.created().len(), 1);
 }
 
 #[test]
 fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
     let mut c = Cluster::new(2, spec(ServiceMode::Global));
     c.settle();
-    c.images.insert("v2".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| {
         s.update = update_config(1);
         set_image(s, "v2");
@@ -144,11 +144,11 @@ fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
     let report = c.report(&task, TaskState::Ready);
     c.act(report);
     assert_eq!(c.apply(plan.steps), 1, "the stop is dropped");
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     c.settle();
     let next = c.in_state(TaskState::Preparing)[0].node_id;
     assert_ne!(next, task.node_id, "the update goes on");
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
     let mut c = Cluster::new(2, spec(mode));
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
-    c.images.insert("v1".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     let at = c.nodes.iter().position(|n| Some(*n) == first.node_id);
     c.set_node_state(at.unwrap(), NodeState::Down);
     c.run(10 * SECOND);
@@ -175,7 +175,7 @@ fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
     c.check_concurrency();
     c.settle();
     c.check_concurrency();
-    assert!(c.created.len() > 2, "the job goes on");
+    assert!(c.created().len() > 2, "the job goes on");
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_task_that_ends_while_it_is_about_to_be_moved_is_replaced_only_if_its_policy
     c.act(complete);
     assert_eq!(c.apply(plan.steps), 1, "the move is dropped");
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 1, "it is done for good");
+    assert_eq!(c.created().len(), 1, "it is done for good");
 }
 
 /// Changes the service without changing its spec.
@@ -268,7 +268,7 @@ fn taken_over() -> (Cluster, TaskId, TaskId) {
     let mut c = Cluster::new(1, spec);
     c.settle();
     let old = c.running()[0].id;
-    c.images.insert("v2".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| set_image(s, "v2"));
     c.settle();
     let new = c.in_state(TaskState::Preparing)[0].clone();
@@ -316,7 +316,7 @@ fn a_constraint_that_is_taken_back_at_once_costs_no_task() {
     c.update(outside_of_zone_two);
     c.settle();
     c.edit_node(0, into_zone_two);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     c.roll_back();
     assert_eq!(c.apply(evictions.steps), 1, "the eviction is dropped");
     c.settle();
@@ -330,10 +330,10 @@ fn an_eviction_dropped_by_a_change_of_the_service_that_decides_nothing_is_made_l
     let mut c = Cluster::new(1, spec);
     c.settle();
     c.edit_node(0, into_zone_two);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     edit_service(&mut c, |s| s.update_status = None);
     assert_eq!(c.apply(evictions.steps), 1, "the eviction is dropped");
-    let again = c.enforcer.plan(&c.state.clone(), c.now);
+    let again = c.plan_evictions();
     assert_eq!(again.steps.len(), 1);
 }
 
@@ -344,7 +344,7 @@ fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
         total_completions: 1,
     };
     let mut c = Cluster::new(2, spec(mode));
-    c.stop_time = 600 * SECOND;
+    c.agents.timing.stop = 600 * SECOND;
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
     c.set_availability(place_of(&c, &first), Availability::Drain);
@@ -374,7 +374,7 @@ fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
     edit_service(&mut c, |s| {
         s.job_status.get_or_insert_default().iteration = 1
     });
-    c.images.insert("v1".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     c.settle();
     let [first, second] = [0, 1].map(|n| c.in_state(TaskState::Preparing)[n].clone());
     // The first task is preempted, which empties its slot.
@@ -390,5 +390,5 @@ fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
     c.check_concurrency();
     c.settle();
     c.check_concurrency();
-    assert_eq!(c.created.len(), 3, "the job goes on");
+    assert_eq!(c.created().len(), 3, "the job goes on");
 }

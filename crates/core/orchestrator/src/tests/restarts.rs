@@ -6,7 +6,7 @@ use types::service::UpdateState;
 use types::task::RestartCondition;
 use types::{NodeId, TaskState, Timestamp};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -14,7 +14,7 @@ fn crashing(condition: RestartCondition, max_attempts: u64, behaviour: Behaviour
     let mut spec = replicated(1);
     spec.task.restart = restart(condition, max_attempts);
     let mut c = Cluster::new(2, spec);
-    c.images.insert("v1".to_owned(), behaviour);
+    c.agents.set_behaviour("v1", behaviour);
     c
 }
 
@@ -71,7 +71,7 @@ fn conditions_decide_which_ends_are_followed_by_a_restart() {
     for (condition, behaviour, restarts) in cases {
         let mut c = crashing(condition, 0, behaviour);
         c.run(3 * SECOND);
-        let again = c.created.len() > 1;
+        let again = c.created().len() > 1;
         assert_eq!(again, restarts, "{condition:?} {behaviour:?}");
     }
 }
@@ -85,10 +85,10 @@ fn attempts_are_counted_from_records_whatever_leader_looks_and_however_short_his
             c.run(SECOND);
             c.change_leader();
         }
-        assert_eq!(c.created.len(), 4, "the first task and three attempts");
+        assert_eq!(c.created().len(), 4, "the first task and three attempts");
         c.update(|s| s.task.force_update += 1);
         c.run(60 * SECOND);
-        assert_eq!(c.created.len(), 8, "a new spec starts counting again");
+        assert_eq!(c.created().len(), 8, "a new spec starts counting again");
     }
 }
 
@@ -106,7 +106,7 @@ fn attempts_outside_the_window_are_forgotten() {
         c.fail(task);
         c.run(20 * SECOND);
     }
-    assert_eq!(c.created.len(), 11, "ends that are far apart are allowed");
+    assert_eq!(c.created().len(), 11, "ends that are far apart are allowed");
     for _ in 0..2 {
         let task = c.running()[0].id;
         c.fail(task);
@@ -123,7 +123,7 @@ fn an_image_that_cannot_be_pulled_makes_no_hot_loop() {
     for behaviour in [Behaviour::Missing, Behaviour::Crashes, Behaviour::Completes] {
         let mut c = crashing(RestartCondition::Any, 0, behaviour);
         c.run(60 * SECOND);
-        let starts = &c.created;
+        let starts = c.created();
         let gaps = starts[1..].windows(2).map(|w| w[1].0.since(w[0].0));
         let least = gaps.min().unwrap_or_default();
         assert!(
@@ -151,9 +151,9 @@ fn a_zero_delay_makes_no_hot_loop() {
         });
         let mut c = Cluster::new(1, spec);
         c.set_history(history);
-        c.images.insert("v1".to_owned(), behaviour);
+        c.agents.set_behaviour("v1", behaviour);
         c.run(60 * SECOND);
-        let count = c.created.len();
+        let count = c.created().len();
         assert!(count < most, "{behaviour:?}: {count} tasks in a minute");
     }
 }
@@ -162,7 +162,7 @@ fn a_zero_delay_makes_no_hot_loop() {
 fn a_replacement_waits_for_the_old_task_for_a_minute_at_most() {
     let mut c = Cluster::new(2, replicated(1));
     c.settle();
-    c.stop_time = Duration::from_secs(1_000);
+    c.agents.timing.stop = Duration::from_secs(1_000);
     c.set_availability(0, types::Availability::Drain);
     c.set_availability(1, types::Availability::Drain);
     c.settle();
@@ -178,7 +178,7 @@ fn a_replacement_waits_for_the_old_task_for_a_minute_at_most() {
 #[test]
 fn a_slot_that_came_to_rest_is_not_looked_at_again() {
     let mut c = Cluster::new(2, replicated(1));
-    c.stop_time = 5 * SECOND;
+    c.agents.timing.stop = 5 * SECOND;
     c.settle();
     let is_its = |n: &NodeId| Some(*n) == c.running()[0].node_id;
     let at = c.nodes.iter().position(is_its).unwrap();
@@ -203,7 +203,7 @@ fn history_keeps_the_newest_records_of_a_slot() {
     c.run(50 * SECOND);
     let created: Vec<Timestamp> = c.tasks().iter().map(|t| t.meta.created_at).collect();
     let newest: Vec<Timestamp> = c
-        .created
+        .created()
         .iter()
         .rev()
         .take(3)
@@ -221,13 +221,13 @@ fn a_loop_is_seen_beside_the_records_that_a_paused_update_needs() {
     let mut c = Cluster::new(1, spec);
     c.set_history(4);
     c.settle();
-    c.images.insert("v2".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("v2", Behaviour::Missing);
     c.update(|s| set_image(s, "v2"));
     c.run(SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
-    let before = c.created.len();
+    let before = c.created().len();
     c.run(60 * SECOND);
-    let created = c.created.len() - before;
+    let created = c.created().len() - before;
     assert!(created <= 60, "{created} tasks in a minute");
 }
 
@@ -243,12 +243,12 @@ fn a_replacement_that_fails_beside_a_task_of_a_drained_node_is_tried_again_after
         let mut c = Cluster::new(2, spec);
         c.set_history(history);
         c.settle();
-        c.images.insert("v1".to_owned(), Behaviour::Missing);
+        c.agents.set_behaviour("v1", Behaviour::Missing);
         let node = c.running()[0].node_id;
         let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
         c.set_availability(at, types::Availability::Drain);
         c.run(60 * SECOND);
-        let made = c.created.len();
+        let made = c.created().len();
         assert!(
             (3..=most).contains(&made),
             "{history} {max_attempts}: {made}"
@@ -268,7 +268,7 @@ fn who_ends_after_the_one_that_was_to_take_over_counts_as_an_attempt() {
     let mut c = Cluster::new(2, spec);
     c.settle();
     let old = c.running()[0].clone();
-    c.images.insert("v1".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     let at = c
         .nodes
         .iter()
@@ -282,7 +282,7 @@ fn who_ends_after_the_one_that_was_to_take_over_counts_as_an_attempt() {
     c.now = c.now.plus(SECOND);
     c.fail(old.id);
     c.run(60 * SECOND);
-    assert_eq!(c.created.len(), 2, "one attempt is allowed");
+    assert_eq!(c.created().len(), 2, "one attempt is allowed");
 }
 
 #[test]

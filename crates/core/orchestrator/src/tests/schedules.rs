@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::{NodeState, ServiceMode, ServiceSpec, SlotKey, TaskState, Timestamp};
 
-use super::cluster::{Behaviour, Cluster, set_image, spec};
+use super::fixture::{Behaviour, Cluster, set_image, spec};
 use crate::{ON_TIME_MAX, next_run};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ fn cluster(spec: ServiceSpec, behaviour: Behaviour) -> Cluster {
     let mut service = types::Service::clone(c.get());
     service.job_status.as_mut().unwrap().last_execution = c.now;
     c.act(store::Action::Update(store::Object::from(service)));
-    c.images.insert("v1".to_owned(), behaviour);
+    c.agents.set_behaviour("v1", behaviour);
     c.settle();
     c
 }
@@ -55,7 +55,7 @@ fn a_scheduled_job_has_no_task_before_it_is_due_and_runs_each_time_it_is() {
     let due = Timestamp::from_secs(1_200);
     assert_eq!(next_run(c.get(), c.now), Some(due));
     c.run(2 * MINUTE + 59 * SECOND);
-    assert!(c.created.is_empty());
+    assert!(c.created().is_empty());
     c.run(2 * SECOND);
     assert_eq!(by_run(&c, TaskState::Complete), [(1, 3)].into());
     assert_eq!(c.get().job_status.unwrap().last_execution, due);
@@ -73,7 +73,7 @@ fn a_scheduled_global_job_runs_on_every_node_also_on_one_that_joins_during_the_r
     let mut c = cluster(spec, Behaviour::Completes);
     c.add_node();
     c.run(2 * SECOND);
-    assert!(c.created.is_empty(), "nothing is due yet");
+    assert!(c.created().is_empty(), "nothing is due yet");
     c.run(MINUTE);
     assert_eq!(by_run(&c, TaskState::Complete), [(1, 3)].into());
     c.add_node();
@@ -85,10 +85,10 @@ fn a_scheduled_global_job_runs_on_every_node_also_on_one_that_joins_during_the_r
 fn upstream_has_no_schedules_and_a_run_that_is_not_over_is_left_alone_by_default() {
     let mut c = cluster(job("* * * * *", |_| {}), Behaviour::Runs);
     c.run(3 * MINUTE);
-    assert_eq!((iteration(&c), c.created.len()), (1, 2));
+    assert_eq!((iteration(&c), c.created().len()), (1, 2));
     let newest_due = Timestamp::from_secs(1_200);
     assert_eq!(c.get().job_status.unwrap().last_execution, newest_due);
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.run(30 * SECOND);
     assert_eq!(
         iteration(&c),
@@ -103,7 +103,7 @@ fn upstream_has_no_schedules_and_a_run_that_is_not_over_is_left_alone_by_default
 fn a_run_replaces_the_one_before_where_the_schedule_says_so() {
     let spec = job("* * * * *", |s| s.concurrency = Concurrency::Replace);
     let mut c = cluster(spec, Behaviour::Runs);
-    c.stop_time = 5 * SECOND;
+    c.agents.timing.stop = 5 * SECOND;
     c.run(2 * MINUTE + SECOND);
     assert_eq!(iteration(&c), 2);
     let live = |c: &Cluster| by_run(c, TaskState::Running);
@@ -130,7 +130,7 @@ fn runs_go_on_beside_one_another_to_their_end_where_the_schedule_says_so() {
             each(2),
             "it is run again in its run"
         );
-        c.images.insert("v1".to_owned(), Behaviour::Completes);
+        c.agents.set_behaviour("v1", Behaviour::Completes);
         for _ in 0..20 {
             if leaders {
                 c.change_leader();
@@ -138,7 +138,7 @@ fn runs_go_on_beside_one_another_to_their_end_where_the_schedule_says_so() {
             c.run(SECOND);
         }
         assert_eq!(by_run(&c, TaskState::Complete), each(3));
-        assert_eq!(c.created.len(), 10);
+        assert_eq!(c.created().len(), 10);
         assert!(c.plan().steps.is_empty());
     }
 }
@@ -184,7 +184,7 @@ fn tasks_of_as_many_finished_runs_as_asked_for_are_kept_besides_the_newest_run()
         c.change_leader();
         c.settle();
         assert_eq!(by_run(&c, TaskState::Complete), kept);
-        assert_eq!(c.created.len(), 18);
+        assert_eq!(c.created().len(), 18);
     }
 }
 
@@ -239,14 +239,14 @@ fn an_update_waits_for_the_next_run_unless_it_is_forced() {
     c.run(4 * MINUTE);
     assert_eq!(iteration(&c), 1);
     c.update(|s| set_image(s, "v2"));
-    c.images.insert("v2".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v2", Behaviour::Completes);
     c.run(MINUTE);
-    assert_eq!((iteration(&c), c.created.len()), (1, 3));
+    assert_eq!((iteration(&c), c.created().len()), (1, 3));
     c.update(|s| s.task.force_update += 1);
     c.run(MINUTE);
-    assert_eq!((iteration(&c), c.created.len()), (2, 6));
+    assert_eq!((iteration(&c), c.created().len()), (2, 6));
     c.run(10 * MINUTE);
-    assert_eq!((iteration(&c), c.created.len()), (3, 9));
+    assert_eq!((iteration(&c), c.created().len()), (3, 9));
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn a_job_that_gets_a_schedule_while_it_runs_comes_to_its_end_first() {
             s.options.schedule = Some(schedule);
         });
         c.run(SECOND);
-        c.images.insert("v1".to_owned(), Behaviour::Completes);
+        c.agents.set_behaviour("v1", Behaviour::Completes);
         c.run(5 * SECOND);
         assert_eq!(by_run(&c, TaskState::Complete), [(0, 3)].into());
         c.run(5 * MINUTE);
@@ -314,7 +314,7 @@ fn a_run_goes_on_to_its_end_when_runs_may_overlap_from_now_on() {
         c.fail(failed);
         c.run(10 * SECOND);
         assert_eq!(by_run(&c, TaskState::Running), [(1, 2)].into());
-        c.images.insert("v1".to_owned(), Behaviour::Completes);
+        c.agents.set_behaviour("v1", Behaviour::Completes);
         c.run(10 * SECOND);
         let both = [(1, 3), (2, 3)].into();
         assert_eq!(by_run(&c, TaskState::Complete), both, "one was due");
@@ -383,7 +383,7 @@ proptest! {
         let minutes = c.now.secs() / 60 - 1_020 / 60;
         prop_assert_eq!(iteration(&c), minutes);
         let size = if global { 2 } else { 3 };
-        prop_assert_eq!(c.created.len() as u64, minutes * size);
+        prop_assert_eq!(c.created().len() as u64, minutes * size);
         prop_assert!(c.plan().steps.is_empty());
         c.change_leader();
         prop_assert!(c.plan().steps.is_empty());
@@ -425,7 +425,7 @@ proptest! {
         for node in 0..3 {
             c.set_node_state(node, NodeState::Ready);
         }
-        c.images.insert("v1".to_owned(), Behaviour::Completes);
+        c.agents.set_behaviour("v1", Behaviour::Completes);
         c.run(3 * MINUTE);
         check_completions(&c, concurrency, 3);
     }
@@ -435,7 +435,7 @@ proptest! {
 const FORCE: u8 = 5;
 
 fn happen(c: &mut Cluster, event: u8, which: usize) {
-    let behave = |c: &mut Cluster, behaviour| _ = c.images.insert("v1".to_owned(), behaviour);
+    let behave = |c: &mut Cluster, behaviour| c.agents.set_behaviour("v1", behaviour);
     match event {
         0 => behave(c, Behaviour::Completes),
         1 => behave(c, Behaviour::Runs),
@@ -466,7 +466,8 @@ fn check_completions(c: &Cluster, concurrency: Concurrency, slots: usize) {
     assert!(whole(iteration(c)), "{done:?}");
     let is_global = c.get().spec.mode.is_global();
     if concurrency == Concurrency::Allow && !is_global {
-        let mut sound = (1..=iteration(c)).filter(|run| !c.failed_runs.contains(run));
+        let mut sound =
+            (1..=iteration(c)).filter(|run| !c.leader.monitor.failed_runs.contains(run));
         assert!(sound.all(whole), "{done:?}");
     }
 }

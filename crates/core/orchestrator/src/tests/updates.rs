@@ -12,7 +12,7 @@ use types::{
     ServiceSpec, TaskState,
 };
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 use crate::PLACED_DEADLINE;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ fn service(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Cluster {
     spec.update = Some(config);
     spec.rollback = update_config(1);
     let mut c = Cluster::new(3, spec);
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.settle();
     c
 }
@@ -44,17 +44,17 @@ fn all_run(c: &Cluster, image: &str, count: usize) {
 fn an_update_replaces_every_slot_once_with_no_more_in_flight_than_allowed() {
     for parallelism in [1, 2, 0] {
         let mut c = service(6, |u| u.parallelism = parallelism);
-        c.stop_time = SECOND;
+        c.agents.timing.stop = SECOND;
         c.update(to("v2"));
         c.run(30 * SECOND);
         all_run(&c, "v2", 6);
-        assert_eq!(c.created.len(), 12);
+        assert_eq!(c.created().len(), 12);
         let expected = if parallelism == 0 {
             6
         } else {
             parallelism as usize
         };
-        assert_eq!(c.slots_in_flight_max, expected);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, expected);
         assert_eq!(c.update_state(), UpdateState::Completed);
         assert_eq!(c.update_message(), "update completed");
     }
@@ -65,29 +65,32 @@ fn the_delay_passes_between_one_slot_and_the_next_also_across_leaders() {
     let mut c = service(3, |u| u.delay = 10 * SECOND);
     c.update(to("v2"));
     c.run(9 * SECOND);
-    assert_eq!(c.created.len(), 4);
+    assert_eq!(c.created().len(), 4);
     c.change_leader();
     c.run(Duration::from_millis(900));
     assert_eq!(
-        c.created.len(),
+        c.created().len(),
         4,
         "a new leader does not start the delay again or skip it"
     );
     c.run(Duration::from_millis(200));
-    assert_eq!(c.created.len(), 5);
+    assert_eq!(c.created().len(), 5);
 }
 
 #[test]
 fn a_leader_change_at_every_step_repeats_no_slot_and_skips_none() {
     let mut c = service(8, |u| u.parallelism = 2);
-    c.stop_time = SECOND;
+    c.agents.timing.stop = SECOND;
     c.update(to("v2"));
     for _ in 0..200 {
         c.change_leader();
         c.run(Duration::from_millis(250));
     }
     all_run(&c, "v2", 8);
-    assert_eq!((c.created.len(), c.slots_in_flight_max), (16, 2));
+    assert_eq!(
+        (c.created().len(), c.leader.monitor.slots_in_flight_max),
+        (16, 2)
+    );
     assert_eq!(c.update_state(), UpdateState::Completed);
 }
 
@@ -134,7 +137,7 @@ fn a_rollback_that_fails_pauses_whatever_its_failure_action() {
         set_image(s, "bad");
         s.rollback = s.update;
     });
-    c.images.insert("v1".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v1", Behaviour::Crashes);
     let rollback = UpdateConfig {
         failure_action: FailureAction::Rollback,
         ..update_config(1).unwrap()
@@ -206,14 +209,14 @@ fn a_task_that_fails_after_its_monitor_period_does_not_fail_the_update() {
 #[test]
 fn start_first_keeps_the_old_task_until_the_new_one_runs() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(10 * SECOND);
     all_run(&c, "v1", 3);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(30 * SECOND);
     all_run(&c, "v2", 3);
-    assert_eq!(c.created.len(), 6);
+    assert_eq!(c.created().len(), 6);
 }
 
 #[test]
@@ -222,7 +225,7 @@ fn start_first_with_a_bad_image_never_stops_an_old_task() {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Rollback;
     });
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     let before: Vec<_> = c.running().iter().map(|t| t.id).collect();
     c.update(to("gone"));
     c.run(60 * SECOND);
@@ -234,11 +237,11 @@ fn start_first_with_a_bad_image_never_stops_an_old_task() {
 #[test]
 fn start_first_drains_by_starting_the_replacement_first() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
-    c.full = true;
+    c.leader.placer.full = true;
     c.set_availability(0, types::Availability::Drain);
     c.run(5 * SECOND);
     assert_eq!(c.running().len(), 3);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(5 * SECOND);
     assert_eq!(c.slots_running(), [1, 2, 3]);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
@@ -247,7 +250,7 @@ fn start_first_drains_by_starting_the_replacement_first() {
 #[test]
 fn an_update_that_cannot_be_placed_pauses_with_the_reason() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(590));
     assert_eq!(c.update_state(), UpdateState::Updating);
@@ -283,7 +286,7 @@ fn changing_only_the_number_of_replicas_replaces_nothing() {
     });
     c.run(5 * SECOND);
     assert_eq!(
-        (c.created.len(), c.update_state()),
+        (c.created().len(), c.update_state()),
         (5, UpdateState::Unknown)
     );
 }
@@ -302,7 +305,7 @@ fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
         });
     });
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 3);
+    assert_eq!(c.created().len(), 3);
     c.update(|s| {
         let placement = s.task.placement.as_mut().unwrap();
         placement.constraints = vec!["node.role==manager".to_owned()];
@@ -314,7 +317,7 @@ fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
 #[test]
 fn affinities_strategy_and_priority_reach_the_tasks_that_wait_and_no_others() {
     let mut c = service(2, |u| u.parallelism = 0);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
     c.settle();
     let edits: [fn(&mut ServiceOptions); 3] = [
@@ -323,17 +326,17 @@ fn affinities_strategy_and_priority_reach_the_tasks_that_wait_and_no_others() {
         |o| o.priority = 9,
     ];
     for edit in edits {
-        let before = c.created.len();
+        let before = c.created().len();
         c.update(|s| edit(&mut s.options));
         c.run(SECOND);
-        assert_eq!(c.created.len(), before + 2);
+        assert_eq!(c.created().len(), before + 2);
         let waiting = c.in_state(TaskState::Pending);
         assert_eq!(waiting.len(), 2);
         let options = &c.get().spec.options;
         let asked = |t: &&std::sync::Arc<types::Task>| t.service_spec.options == *options;
         assert!(waiting.iter().all(asked));
     }
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(10 * SECOND);
     all_run(&c, "v1", 4);
     assert_eq!(c.update_state(), UpdateState::Completed);
@@ -349,7 +352,7 @@ fn a_global_service_is_updated_node_by_node_and_a_paused_node_keeps_what_it_has(
     c.set_availability(0, types::Availability::Pause);
     c.update(to("v2"));
     c.run(20 * SECOND);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     assert_eq!(c.update_state(), UpdateState::Completed);
     let images = c.images_running();
     let old = images.values().filter(|i| *i == "v1").count();
@@ -370,15 +373,15 @@ fn a_node_that_takes_tasks_again_is_brought_up_to_date_and_nothing_else_is_touch
         c.update(to("v2"));
         c.run(20 * SECOND);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let made = c.created.len();
-        c.images.insert("v2".to_owned(), Behaviour::Missing);
+        let made = c.created().len();
+        c.agents.set_behaviour("v2", Behaviour::Missing);
         c.set_availability(0, Availability::Active);
         c.run(20 * SECOND);
         all_run(&c, "v2", 2);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let tried = c.created.len() - made;
+        let tried = c.created().len() - made;
         assert!((2..10).contains(&tried), "{tried} in 20 seconds");
-        c.images.insert("v2".to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour("v2", Behaviour::Runs);
         c.run(120 * SECOND);
         all_run(&c, "v2", 3);
         assert_eq!(c.update_state(), UpdateState::Completed);
@@ -395,10 +398,13 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
     c.update(to("v2"));
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     (0..2).for_each(|at| c.set_availability(at, Availability::Active));
     c.run(20 * SECOND);
-    assert_eq!((c.running().len(), c.slots_in_flight_max), (2, 1));
+    assert_eq!(
+        (c.running().len(), c.leader.monitor.slots_in_flight_max),
+        (2, 1)
+    );
     c.now = c.now.plus(PLACED_DEADLINE);
     c.run(SECOND);
     assert_eq!(c.running().len(), 1, "the second one waits no longer");
@@ -412,9 +418,9 @@ fn an_update_goes_on_while_old_tasks_take_the_time_to_stop_that_they_may() {
     let container = spec.task.container_mut().unwrap();
     container.stop_grace_period = Some(Duration::from_secs(1_800));
     let mut c = Cluster::new(2, spec);
-    c.tasks_per_node = 1;
+    c.leader.placer.tasks_per_node = Some(1);
     c.settle();
-    c.stop_time = Duration::from_secs(900);
+    c.agents.timing.stop = Duration::from_secs(900);
     c.update(|s| s.task.container_mut().unwrap().image = "v2".to_owned());
     for _ in 0..25 {
         c.now = c.now.plus(100 * SECOND);
@@ -429,11 +435,11 @@ fn a_task_that_was_given_longer_to_stop_is_waited_for_when_that_is_rolled_back()
     let mut c = Cluster::new(1, replicated(1));
     c.run(30 * SECOND);
     let old = c.running()[0].id;
-    c.stop_time = 200 * SECOND;
+    c.agents.timing.stop = 200 * SECOND;
     c.update(|s| s.task.container_mut().unwrap().stop_grace_period = Some(300 * SECOND));
     c.run(10 * SECOND);
     // The successor has not started, and ends at once.
-    c.stop_time = Duration::ZERO;
+    c.agents.timing.stop = Duration::ZERO;
     c.roll_back();
     c.run(150 * SECOND);
     assert!(matches!(c.in_state(TaskState::Running)[..], [only] if only.id == old));
@@ -449,7 +455,7 @@ fn a_slot_whose_new_task_lost_its_node_stays_in_flight_however_little_history_is
     c.set_history(0);
     c.settle();
     for image in ["v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour(image, Behaviour::Slow);
     }
     c.update(to("v2"));
     c.settle();
@@ -460,7 +466,7 @@ fn a_slot_whose_new_task_lost_its_node_stays_in_flight_however_little_history_is
     c.settle();
     c.set_availability(2, Availability::Drain);
     c.settle();
-    assert_eq!(c.slots_in_flight_max, 2);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 2);
 }
 
 #[test]
@@ -477,11 +483,11 @@ fn a_node_lost_during_an_update_does_not_stop_it() {
 #[test]
 fn an_update_that_may_fail_waits_past_its_deadline_without_spinning() {
     let mut c = service(2, |u| u.failure_action = FailureAction::Continue);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(700));
     assert_eq!(c.update_state(), UpdateState::Updating);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(10 * SECOND);
     all_run(&c, "v2", 2);
 }
@@ -495,7 +501,7 @@ fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     all_run(&c, "v1", 3);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
 /// The first new task is stopped by a drain, so the slot is in flight until the next one runs.
@@ -503,13 +509,13 @@ fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
 fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
     for leaders in [false, true] {
         let mut c = service(4, |_| {});
-        c.images.insert("v2".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v2", Behaviour::Slow);
         c.update(to("v2"));
         c.settle();
         let first = c.tasks().into_iter().find(|t| t.spec_version != Some(0));
         let node = first.unwrap().node_id;
         let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
-        c.full = true;
+        c.leader.placer.full = true;
         c.set_availability(at, types::Availability::Drain);
         for _ in 0..20 {
             c.run(SECOND);
@@ -517,11 +523,11 @@ fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
                 c.change_leader();
             }
         }
-        assert_eq!(c.slots_in_flight_max, 1);
-        c.full = false;
-        c.images.remove("v2");
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
+        c.leader.placer.full = false;
+        c.agents.set_behaviour("v2", Behaviour::Runs);
         c.run(60 * SECOND);
-        assert_eq!(c.slots_in_flight_max, 1);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
         assert_eq!(c.update_state(), UpdateState::Completed);
     }
 }
@@ -529,7 +535,7 @@ fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
 #[test]
 fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
     let mut c = service(4, |_| {});
-    c.images.insert("bad".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("bad", Behaviour::Slow);
     c.update(to("bad"));
     c.settle();
     let first = c.tasks().into_iter().find(|t| t.spec_version != Some(0));
@@ -537,7 +543,7 @@ fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
     let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
     c.set_availability(at, types::Availability::Drain);
     c.settle();
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
 }
@@ -550,8 +556,8 @@ fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
         (FailureAction::Continue, false),
     ] {
         let mut c = service(3, |u| u.failure_action = action);
-        c.stop_time = SECOND;
-        c.tasks_per_node = 1;
+        c.agents.timing.stop = SECOND;
+        c.leader.placer.tasks_per_node = Some(1);
         c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
         c.run(20 * SECOND);
         assert_eq!(c.running().len(), 3);
@@ -564,14 +570,14 @@ fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
         }
         all_run(&c, "v2", 3);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        assert_eq!(c.slots_in_flight_max, 1);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
         let waiting = c.in_state(TaskState::Pending);
         assert_eq!(waiting.len(), 1);
         assert_eq!(waiting[0].service_spec, c.get().spec);
-        assert_eq!(c.created.len(), 8, "one for each slot and update");
+        assert_eq!(c.created().len(), 8, "one for each slot and update");
         c.run(Duration::from_secs(700));
         assert_eq!(c.update_state(), UpdateState::Completed);
-        c.tasks_per_node = 2;
+        c.leader.placer.tasks_per_node = Some(2);
         c.run(10 * SECOND);
         all_run(&c, "v2", 4);
     }
@@ -580,14 +586,14 @@ fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
 #[test]
 fn an_update_that_is_asked_for_again_has_its_time_again() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(610));
     assert_eq!(c.update_state(), UpdateState::Paused);
     c.update(|_| {});
     c.run(Duration::from_secs(590));
     assert_eq!(c.update_state(), UpdateState::Updating);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(30 * SECOND);
     all_run(&c, "v2", 2);
 }
@@ -596,7 +602,7 @@ fn an_update_that_is_asked_for_again_has_its_time_again() {
 fn the_progress_deadline_of_the_service_replaces_the_default() {
     for (deadline, paused_after, going_after) in [(30, 31, 29), (1_200, 1_201, 1_199)] {
         let mut c = service(2, |_| {});
-        c.full = true;
+        c.leader.placer.full = true;
         c.update(|s| {
             set_image(s, "v2");
             s.options.progress_deadline = Some(Duration::from_secs(deadline));
@@ -617,7 +623,7 @@ fn the_progress_deadline_of_the_service_replaces_the_default() {
 #[test]
 fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| {
         set_image(s, "v2");
         s.options.progress_deadline = Some(Duration::ZERO);
@@ -626,7 +632,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
     assert_eq!(c.update_state(), UpdateState::Updating);
 
     let mut c = service(2, |u| u.failure_action = FailureAction::Rollback);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| {
         set_image(s, "v2");
         s.options.progress_deadline = Some(Duration::from_secs(20));
@@ -659,7 +665,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
     c.update(to("v3"));
     c.settle();
     for image in ["v0", "v1", "v3"] {
-        c.images.insert(image.to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour(image, Behaviour::Slow);
     }
     c.settle();
     c.update(to("v0"));
@@ -667,7 +673,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
     c.set_availability(0, types::Availability::Drain);
     c.settle();
     for image in ["v0", "v1", "v3"] {
-        c.images.insert(image.to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour(image, Behaviour::Runs);
     }
     c.set_availability(0, types::Availability::Active);
     c.set_availability(1, types::Availability::Active);
@@ -681,7 +687,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
 fn an_update_ends_although_its_tasks_were_stopped_and_may_not_be_replaced() {
     for action in [FailureAction::Continue, FailureAction::Pause] {
         let mut c = service(1, |u| u.failure_action = action);
-        c.images.insert("v2".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v2", Behaviour::Slow);
         c.update(|s| {
             s.task.restart = restart(RestartCondition::None, 0);
             set_image(s, "v2");
@@ -709,7 +715,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
     c.update(to("v0"));
     c.settle();
     for image in ["v0", "v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Missing);
+        c.agents.set_behaviour(image, Behaviour::Missing);
     }
     c.settle();
     let failed = c.in_state(TaskState::Running)[0].id;
@@ -720,7 +726,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
         c.settle();
     }
     for image in ["v0", "v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour(image, Behaviour::Runs);
     }
     if c.update_state() == UpdateState::Paused {
         c.update(|_| {});
@@ -748,7 +754,7 @@ fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
         assert!(!over || back == 6, "over with {back} of 6 slots");
     }
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
 /// The old tasks end while their replacements are starting, and a rollback makes the old spec
@@ -766,18 +772,18 @@ fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
     };
     c.update(|s| s.task.restart = Some(at_once));
     c.run(10 * SECOND);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(to("v2"));
     c.settle();
     let old: Vec<_> = c.running().iter().map(|t| t.id).collect();
     assert_eq!((old.len(), c.in_state(TaskState::Preparing).len()), (2, 2));
     c.roll_back();
     old.into_iter().for_each(|id| c.fail(id));
-    let before = c.created.len();
+    let before = c.created().len();
     for _ in 0..3 {
         let plan = c.plan();
         c.apply(plan.steps);
-        assert!(c.created.len() <= before + 1, "no agent has run anything");
+        assert!(c.created().len() <= before + 1, "no agent has run anything");
     }
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
@@ -792,7 +798,7 @@ fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again(
         u.failure_action = FailureAction::Continue;
     });
     c.expect_overlap();
-    c.images.insert("v2".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("v2", Behaviour::Missing);
     c.update(to("v2"));
     c.settle();
     assert_eq!(c.running().len(), 1);
@@ -804,7 +810,7 @@ fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again(
         let live = |t: &&&std::sync::Arc<types::Task>| t.desired_state == TaskState::Running;
         assert!(c.tasks().iter().filter(live).count() <= 1);
     }
-    c.images.insert("v2".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v2", Behaviour::Runs);
     c.run(30 * SECOND);
     all_run(&c, "v2", 1);
 }
@@ -898,7 +904,7 @@ fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_sp
     c.act(Action::Remove(Key::Config(config)));
     c.run(5 * SECOND);
     all_run(&c, "v1", 2);
-    c.images.insert("bad".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("bad", Behaviour::Runs);
     let victim = c.running()[0].clone();
     c.fail(victim.id);
     c.run(10 * SECOND);
@@ -912,7 +918,7 @@ fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_sp
 #[test]
 fn attempts_of_a_paused_update_do_not_count_for_the_like_of_a_drained_task() {
     let mut c = service(2, |u| u.order = UpdateOrder::StartFirst);
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(|s| {
         set_image(s, "gone");
         s.task.restart = restart(RestartCondition::Any, 1);
@@ -937,7 +943,7 @@ fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stop
     });
     let mut c = Cluster::new(3, global);
     c.settle();
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(to("v2"));
     c.run(SECOND);
     let new = c.in_state(TaskState::Preparing)[0].node_id;
@@ -945,7 +951,7 @@ fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stop
     c.set_availability(at, Availability::Drain);
     c.run(SECOND);
     c.set_availability(at, Availability::Pause);
-    c.images.insert("v2".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v2", Behaviour::Runs);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     all_run(&c, "v2", 2);
@@ -957,30 +963,30 @@ fn a_drained_task_moves_to_its_like_although_an_update_that_cannot_run_goes_on()
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Continue;
     });
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(|s| {
         set_image(s, "gone");
         s.task.restart = restart(RestartCondition::Any, 1);
     });
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
-    let before = c.created.len();
+    let before = c.created().len();
     // The replacement with the old spec is slow to start.
-    c.images.insert("v1".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     c.set_availability(0, Availability::Drain);
     c.run(10 * SECOND);
-    c.images.insert("v1".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v1", Behaviour::Runs);
     c.run(60 * SECOND);
     all_run(&c, "v1", 2);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
-    let made = c.created.len() - before;
+    let made = c.created().len() - before;
     assert!(made < 10, "{made} tasks");
 }
 
 #[test]
 fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
     let (mut c, config) = service_with_config(3, |u| u.order = UpdateOrder::StartFirst);
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(to("gone"));
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
@@ -989,7 +995,7 @@ fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
     c.set_availability(0, Availability::Drain);
     c.run(5 * SECOND);
     all_run(&c, "v1", 3);
-    c.images.insert("gone".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("gone", Behaviour::Runs);
     c.run(60 * SECOND);
     let running = c.running();
     assert_eq!(running.len(), 3);
@@ -1002,11 +1008,11 @@ fn a_drained_task_whose_like_cannot_start_has_its_turn_in_the_update() {
     c.update(to("v2"));
     c.act(Action::Remove(Key::Config(config)));
     c.set_availability(0, Availability::Drain);
-    c.slots_in_flight_max = 0;
+    c.leader.monitor.slots_in_flight_max = 0;
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     all_run(&c, "v2", 3);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
 }
 

@@ -10,7 +10,7 @@ use types::service::{FailureAction, UpdateConfig, UpdateState};
 use types::task::RestartCondition;
 use types::{GenericResource, NodeState, Resources, ServiceMode, ServiceSpec, SlotKey, TaskState};
 
-use super::cluster::{
+use super::fixture::{
     Behaviour, Cluster, gpu, replicated, restart, set_image, spec, update_config,
 };
 
@@ -41,7 +41,7 @@ fn upstream_jobs_ignore_node_loss_until_orphaning_and_new_nodes_of_global_jobs()
     assert_eq!(jobs_running(&c), 3, "at once, not after a day");
 
     let mut c = Cluster::new(1, spec(ServiceMode::GlobalJob));
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.settle();
     c.add_node();
     c.settle();
@@ -55,7 +55,7 @@ fn upstream_job_numbers_lowered_below_what_lives_underflow() {
     c.update(|s| s.mode = job(1, 2).mode);
     c.run(5 * SECOND);
     assert_eq!(jobs_running(&c), 1);
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.run(5 * SECOND);
     let run = c.get().job_status.map(|j| j.iteration);
     let done = c.in_state(TaskState::Complete);
@@ -66,13 +66,13 @@ fn upstream_job_numbers_lowered_below_what_lives_underflow() {
 fn upstream_records_of_jobs_are_never_reaped() {
     let mut c = Cluster::new(1, job(2, 2));
     c.set_history(3);
-    c.images.insert("v1".to_owned(), Behaviour::Completes);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
     c.run(SECOND);
     for _ in 0..10 {
         c.update(|s| s.task.force_update += 1);
         c.run(5 * SECOND);
     }
-    assert_eq!((c.created.len(), c.tasks().len()), (22, 6));
+    assert_eq!((c.created().len(), c.tasks().len()), (22, 6));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn upstream_a_rollback_that_fails_with_action_rollback_is_called_completed() {
     let mut c = Cluster::new(2, spec);
     c.settle();
     for image in ["v1", "bad"] {
-        c.images.insert(image.to_owned(), Behaviour::Crashes);
+        c.agents.set_behaviour(image, Behaviour::Crashes);
     }
     c.update(|s| set_image(s, "bad"));
     c.run(60 * SECOND);
@@ -109,7 +109,7 @@ fn upstream_an_update_that_cannot_be_scheduled_hangs_for_ever() {
     spec.update = update_config(1);
     let mut c = Cluster::new(2, spec);
     c.settle();
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| set_image(s, "v2"));
     c.run(601 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
@@ -144,14 +144,14 @@ fn upstream_a_lost_generic_resource_ends_the_scan_after_one_arbitrary_victim() {
         });
     };
     offer(&mut c, &["a", "b", "c"]);
-    c.gives_generic = vec!["a", "b", "c"];
+    c.leader.placer.gives_generic = vec!["a", "b", "c"];
     c.settle();
     let keeper = c
         .running()
         .into_iter()
         .find(|t| t.assigned_generic_resources == gpus(&["b"]).generic);
     let keeper = keeper.unwrap().id;
-    c.full = true;
+    c.leader.placer.full = true;
     offer(&mut c, &["b"]);
     c.settle();
     assert_eq!(c.evicted().len(), 2, "all that lost theirs, and no other");
@@ -163,13 +163,13 @@ fn upstream_the_restart_history_is_lost_with_the_leader() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 2);
     let mut c = Cluster::new(1, spec);
-    c.images.insert("v1".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v1", Behaviour::Crashes);
     for _ in 0..60 {
         c.change_leader();
         c.run(SECOND);
     }
     assert_eq!(
-        c.created.len(),
+        c.created().len(),
         3,
         "the first task and two attempts, whoever leads"
     );
@@ -183,7 +183,7 @@ fn upstream_a_failed_task_of_a_paused_update_comes_back_with_the_new_spec() {
         ..u
     });
     let mut c = Cluster::new(2, spec);
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.settle();
     c.update(|s| set_image(s, "bad"));
     c.run(SECOND);
