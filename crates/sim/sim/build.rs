@@ -9,7 +9,7 @@ use std::path::Path;
 const SOURCE: &str = "../../core/leadership/src";
 
 /// The modules to copy. The others are used unchanged.
-const MODULES: [&str; 4] = ["leading", "level", "lifecycle", "pipeline"];
+const MODULES: [&str; 4] = ["leader_state", "level", "lifecycle", "pipeline"];
 
 const STAGE_PLANS: &str = "self.stages[self.turns - 1].plan(&self.head, now, entropy)";
 

@@ -10,7 +10,7 @@
 //! - [`logs`]: which nodes a log subscription waits for.
 
 mod feed;
-mod leading;
+mod leader_state;
 pub mod level;
 mod lifecycle;
 pub mod logs;
@@ -20,7 +20,7 @@ pub mod roles;
 pub mod stages;
 
 pub use feed::FeedReader;
-pub use leading::{
+pub use leader_state::{
     Accepted, Basis, CLOCK_PERIOD, Encode, HISTORY_CHANGES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX,
     Leading, Limits, TRANSACTION_BYTES_MAX, TooLarge,
 };

@@ -6,11 +6,11 @@
 use types::Service;
 use types::service::{CanaryPhase, UpdateState};
 
-use crate::needs;
+use crate::dependencies;
+use crate::policies::canary_limit;
 use crate::service_view::ServiceView;
 use crate::slot_index::SlotIndex;
-use crate::terms::canary_limit;
-use crate::turn::Turn;
+use crate::update_plan::Turn;
 
 /// Limits an update to `limit` slots, and holds it once the canaries have passed monitoring.
 /// `is_settled` means that no new task is starting or being monitored.
@@ -43,7 +43,7 @@ pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
     let is_held = service.update_status.as_ref()?.canary == CanaryPhase::Held;
     let previous = service.previous_spec.as_ref().filter(|_| is_held)?;
     canary_limit(service)?;
-    let can_start = needs::removed(service_view.view, previous).is_none();
+    let can_start = dependencies::removed(service_view.view, previous).is_none();
     service.previous_spec_version.filter(|_| can_start)
 }
 

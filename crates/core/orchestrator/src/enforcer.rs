@@ -25,7 +25,7 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
-use crate::fit;
+use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::age;
 use crate::spec_diff::Difference;
@@ -157,8 +157,8 @@ fn outgrown<'a>(
     service_view.learn(tasks());
     tasks().filter(|t| t.is_active()).filter_map(move |t| {
         let node = view.nodes().get(t.node_id?)?;
-        let waits = service_view.is_outdated(t) && fit::constraints_hold(node, t.spec());
-        (!waits && !fit::constraints_hold(node, spec)).then_some(node.id)
+        let waits = service_view.is_outdated(t) && node_fit::constraints_hold(node, t.spec());
+        (!waits && !node_fit::constraints_hold(node, spec)).then_some(node.id)
     })
 }
 
@@ -214,13 +214,13 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
 /// Whether the orchestrator stops this global service's task on the node anyway.
 fn gives_up(service: &Service, node: &Node) -> bool {
     let is_global = service.spec.mode == ServiceMode::Global;
-    is_global && !fit::constraints_hold(node, &service.spec.task)
+    is_global && !node_fit::constraints_hold(node, &service.spec.task)
 }
 
 /// Whether the node satisfies the service's constraints, or the task's own constraints while the
 /// update is unfinished. `is_recent` means that the update may not have started.
 fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent: bool) -> bool {
-    let own = || fit::constraints_hold(node, task.spec());
+    let own = || node_fit::constraints_hold(node, task.spec());
     service.map_or_else(own, |service| {
         let status = service.update_status.as_ref().map(|s| s.state);
         let over = match status.unwrap_or_default() {
@@ -231,7 +231,7 @@ fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent:
         // An update with failure action `continue` can complete and leave outdated tasks behind.
         let left = || Difference::between(&task.service_spec, &service.spec) == Difference::Hard;
         let counts = || service.spec.mode.is_job() || !over || left();
-        fit::constraints_hold(node, &service.spec.task) || (own() && counts())
+        node_fit::constraints_hold(node, &service.spec.task) || (own() && counts())
     })
 }
 

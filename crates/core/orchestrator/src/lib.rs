@@ -19,45 +19,45 @@
 
 mod budget;
 mod canary;
-mod deadline;
+mod dependencies;
 mod enforcer;
-mod fit;
-mod judge;
+mod inspector;
+mod job_deadline;
+mod job_schedule;
 mod mode;
-mod needs;
+mod node_fit;
 mod orchestrator;
+mod policies;
 mod reaper;
 mod rebalance;
 mod restart;
-mod schedule;
 mod service_view;
-mod settle;
 mod slot;
 mod slot_index;
-mod slot_reading;
+mod slot_reconciler;
 mod slot_step;
+mod slot_summary;
 mod spec_change;
 mod spec_diff;
 mod standby;
-mod terms;
-mod turn;
 mod update;
 mod update_number;
+mod update_plan;
 
 #[cfg(test)]
 mod tests;
 
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use canary::promote;
-pub use deadline::exceeded_deadline;
 pub use enforcer::Enforcer;
-pub use judge::Judge;
+pub use inspector::Judge;
+pub use job_deadline::exceeded_deadline;
+pub use job_schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use orchestrator::Orchestrator;
+pub use policies::PLACED_DEADLINE;
 pub use reaper::Reaper;
 pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
-pub use schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use slot::records;
 pub use spec_change::{rescale, revise};
-pub use terms::PLACED_DEADLINE;
 pub use update::{UNPLACED_DEADLINE, abort};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState};
 
-use crate::deadline::{Deadline, has_expired};
-use crate::fit;
-use crate::schedule;
+use crate::job_deadline::{Deadline, has_expired};
+use crate::job_schedule;
+use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 use crate::slot_index::SlotIndex;
@@ -42,7 +42,7 @@ fn want_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
             match service_view.view.nodes().get(node) {
                 None => Want::Forget,
-                Some(node) if fit::keeps_task(node, &spec.task) => Want::Keep,
+                Some(node) if node_fit::keeps_task(node, &spec.task) => Want::Keep,
                 Some(_) => Want::Stop,
             }
         }
@@ -56,7 +56,7 @@ pub(crate) fn fills_at_sight(service_view: &ServiceView<'_>, key: SlotKey) -> bo
     let SlotKey::Node(node) = key else {
         return false;
     };
-    if !service_view.is_present() || schedule::is_before_first_run(service_view) {
+    if !service_view.is_present() || job_schedule::is_before_first_run(service_view) {
         return false;
     }
     let is_job = service_view.service.spec.mode.is_job();
@@ -80,7 +80,7 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
 /// Returns the numbered slots to fill. Slots with history come first, because their task may have
 /// to be recreated with its old spec.
 pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
-    if schedule::is_before_first_run(service_view) || has_expired(service_view) {
+    if job_schedule::is_before_first_run(service_view) || has_expired(service_view) {
         return Vec::new();
     }
     let (first, end, count) = match service_view.mode {

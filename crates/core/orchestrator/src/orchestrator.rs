@@ -10,14 +10,14 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
-use crate::deadline::Deadline;
+use crate::job_deadline::Deadline;
+use crate::job_schedule::{self, RunState};
 use crate::mode::{self, Want};
 use crate::reaper;
-use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
-use crate::settle::settle;
 use crate::slot::{Slot, fits_nowhere, records, version_after};
 use crate::slot_index::{SlotIndex, SlotSummary};
+use crate::slot_reconciler::settle;
 use crate::slot_step::SlotStep;
 use crate::update;
 
@@ -236,7 +236,7 @@ impl Orchestrator {
                 };
                 let mut slot_index = SlotIndex::default();
                 slot_index.has_earlier_runs =
-                    !schedule::open_earlier_runs(&service_view).is_empty();
+                    !job_schedule::open_earlier_runs(&service_view).is_empty();
                 (slots, slot_index, before.unwrap_or_default())
             }
         };
@@ -260,7 +260,7 @@ impl Orchestrator {
 
     /// Reconciles the job runs that overlap the current one. Returns whether there are any.
     fn go_on_with_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
-        let runs = schedule::open_earlier_runs(present);
+        let runs = job_schedule::open_earlier_runs(present);
         for (run, mode) in &runs {
             let service_view = present.of_run(*run, *mode);
             let (mut slot_index, room) = (SlotIndex::default(), work.budget.left());
@@ -271,9 +271,9 @@ impl Orchestrator {
             self.fill(&service_view, &slot_index, work);
             let untouched = work.budget.left() == room;
             // A run that keeps failing ends too, or their number would grow with every due time.
-            let over = schedule::is_over(&service_view, &slot_index)
+            let over = job_schedule::is_over(&service_view, &slot_index)
                 || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
-            for step in schedule::close(&service_view).filter(|_| over) {
+            for step in job_schedule::close(&service_view).filter(|_| over) {
                 if work.budget.is_spent() {
                     self.mark_whole(service_view.service.id);
                     break;

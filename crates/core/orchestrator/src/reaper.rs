@@ -19,11 +19,11 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
-use crate::deadline::Deadline;
-use crate::schedule::is_of_open_run;
+use crate::job_deadline::Deadline;
+use crate::job_schedule::is_of_open_run;
+use crate::policies::{iteration, retention, schedule, was_stopped};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, age, ended_by_itself, records};
-use crate::terms::{iteration, retention, schedule, was_stopped};
 
 /// How long to keep a task without a service that has failed or has no node. Its creator normally
 /// reads the error and removes the task, unless that manager has died.

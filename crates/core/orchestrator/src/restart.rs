@@ -11,10 +11,10 @@ use types::{
     NodeId, Service, ServiceSpec, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp,
 };
 
+use crate::policies::retention;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, ended_by_itself, reached_at};
 use crate::standby;
-use crate::terms::retention;
 
 /// Failures in a row after which the delay starts to double.
 const CRASH_LOOP_MIN: usize = 3;

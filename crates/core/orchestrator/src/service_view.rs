@@ -9,10 +9,10 @@ use types::level::KEPT_TASKS;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::fit;
+use crate::node_fit;
+use crate::policies::iteration;
 use crate::spec_change::is_resumed;
 use crate::spec_diff::Difference;
-use crate::terms::iteration;
 use crate::update_number::UpdateNumber;
 
 /// One service, in one version of the cluster state, at one time.
@@ -181,7 +181,7 @@ impl<'a> ServiceView<'a> {
     /// else. If the node was only cut off, the task then continues without a restart.
     pub(crate) fn is_kept(&self, task: &Task) -> bool {
         let may_return = |node: &Node| gone(Some(node)) && !drains(node);
-        let has_node = || fit::has_available_node(self.view, &self.service.spec.task);
+        let has_node = || node_fit::has_available_node(self.view, &self.service.spec.task);
         self.node_of(task).is_some_and(may_return)
             && !self.service.spec.mode.is_global()
             && self.view.feature_level() >= KEPT_TASKS

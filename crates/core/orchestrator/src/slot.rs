@@ -7,9 +7,9 @@ use std::sync::Arc;
 use store::State;
 use types::{ServiceId, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
-use crate::needs;
+use crate::dependencies;
+use crate::policies::{runs_beside_others, runs_overlap, schedule};
 use crate::service_view::ServiceView;
-use crate::terms::{runs_beside_others, runs_overlap, schedule};
 
 /// All records of one slot.
 #[derive(Debug, Clone)]
@@ -165,7 +165,7 @@ pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Opti
         && !(task.status.has_failed() && takes_corrections(service_view));
     let own = task.spec_version.filter(|_| like);
     match own {
-        Some(_) if needs::removed(service_view.view, &task.service_spec).is_some() => None,
+        Some(_) if dependencies::removed(service_view.view, &task.service_spec).is_some() => None,
         Some(own) => Some(own),
         None => Some(service_view.service.spec_version),
     }

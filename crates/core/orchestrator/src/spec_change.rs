@@ -6,8 +6,8 @@ use std::sync::Arc;
 use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
+use crate::policies::canary_limit;
 use crate::spec_diff::Difference;
-use crate::terms::canary_limit;
 
 enum Course {
     /// A new update starts, and the current spec becomes the rollback target.

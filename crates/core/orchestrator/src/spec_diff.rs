@@ -3,7 +3,7 @@
 use types::container::PullOptions;
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
 
-use crate::fit;
+use crate::node_fit;
 
 /// How a task's spec differs from the current one. The replica count, update policies, and the
 /// service's name and labels are ignored.
@@ -94,7 +94,7 @@ impl Difference {
 
     /// Whether only the placement requires a replacement, because it no longer allows the node.
     pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
-        let fits = || node.is_some_and(|n| fit::constraints_hold(n, &new.task));
+        let fits = || node.is_some_and(|n| node_fit::constraints_hold(n, &new.task));
         matches!(
             self,
             Self::Soft {

@@ -7,7 +7,7 @@ use types::{
     Availability, Node, NodeId, NodeState, Resources, ServiceSpec, Task, TaskReason, TaskState,
 };
 
-use crate::fit;
+use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 
@@ -31,7 +31,7 @@ pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId>
     let takes_it = |node: &&Node| {
         node.spec.availability == Availability::Active
             && matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
-            && fit::constraints_hold(node, &has.task)
+            && node_fit::constraints_hold(node, &has.task)
     };
     let node = service_view.node_of(old).filter(takes_it)?;
     in_place::keeps_node(had, has).then_some(node.id)

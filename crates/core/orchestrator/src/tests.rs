@@ -3,12 +3,12 @@
 mod canaries;
 mod enforcing;
 mod fixture;
-mod later;
 mod modes;
 mod monitoring;
 mod properties;
 mod races;
 mod restarts;
 mod schedules;
+mod spec_changes;
 mod updates;
 mod upstream;

@@ -12,16 +12,16 @@ use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, Upda
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
 use crate::canary;
-use crate::needs;
+use crate::dependencies;
+use crate::job_schedule::{self, RunState};
+use crate::policies::{PLACED_DEADLINE, canary_limit, monitored};
 use crate::restart::wait_max;
-use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, fits_nowhere};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
 use crate::standby;
-use crate::terms::{PLACED_DEADLINE, canary_limit, monitored};
-use crate::turn::Turn;
+use crate::update_plan::Turn;
 
 /// How long a new task of an update may wait for a node. SwarmKit waits for ever; ten minutes
 /// are what Kubernetes gives a rollout.
@@ -71,7 +71,7 @@ pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Tu
 pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Turn {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
-        _ => schedule::next(service_view, run),
+        _ => job_schedule::next(service_view, run),
     }
 }
 
@@ -175,7 +175,7 @@ fn failure(
     config: &UpdateConfig,
 ) -> Option<String> {
     if service_view.update_state() == UpdateState::RollbackStarted
-        && let Some(why) = needs::removed(service_view.view, &service_view.service.spec)
+        && let Some(why) = dependencies::removed(service_view.view, &service_view.service.spec)
     {
         // The dependency was removed after the rollback was planned, so no task could start.
         return Some(format!("because {why}"));
@@ -247,7 +247,7 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
     let back = service_view.update_state() == UpdateState::RollbackStarted;
     let previous = service.previous_spec.clone();
     let spec = previous.as_ref();
-    let removed = spec.and_then(|spec| needs::removed(service_view.view, spec));
+    let removed = spec.and_then(|spec| dependencies::removed(service_view.view, spec));
     let mut status = service.update_status.clone().unwrap_or_default();
     match (back, action, previous, removed) {
         (false, FailureAction::Rollback, Some(_), Some(why)) => {

@@ -8,13 +8,13 @@
 
 mod access;
 mod checker;
-mod desired;
+mod convergence;
 mod networks;
 mod replication;
 mod services;
 mod slots;
+mod state_equality;
 mod stops;
-mod tables;
 mod tasks;
 #[cfg(test)]
 mod testing;
@@ -22,11 +22,11 @@ mod volumes;
 
 pub use access::{Certificate, Certificates, Hearsay, Proof, admitted};
 pub use checker::Checker;
-pub use desired::{
+pub use convergence::{
     as_desired, history_is_bounded, is_updating, must_run, nothing_misplaced, updates_gave_up,
 };
 pub use replication::{Position, Replication};
-pub use tables::{first_difference, state_hash};
+pub use state_equality::{first_difference, state_hash};
 
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

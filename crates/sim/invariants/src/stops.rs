@@ -7,7 +7,7 @@ use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
 use types::{Availability, Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState};
 
-use crate::desired::{constraints, reserved};
+use crate::convergence::{constraints, reserved};
 use crate::slots::records;
 use crate::{Verdict, must};
 

@@ -3,7 +3,7 @@
 use store::{Diff, State};
 use types::{Actor, Availability, GenericResource, Node, NodeState, Task, TaskState};
 
-use crate::desired::{clash, constraints, host_ports, reserved};
+use crate::convergence::{clash, constraints, host_ports, reserved};
 use crate::slots::inherits;
 use crate::{Verdict, must};
 

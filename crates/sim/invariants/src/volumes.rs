@@ -8,7 +8,7 @@ use types::level::VOLUME_CLAIMS;
 use types::operation::Phase;
 use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
 
-use crate::desired::constraints;
+use crate::convergence::constraints;
 use crate::{Verdict, must};
 
 const SLOT: &str = "{{.Task.Slot}}";

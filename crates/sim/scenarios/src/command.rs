@@ -14,8 +14,8 @@ use types::{
     Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskState,
 };
 
-use crate::declare::Declared;
-use crate::words::{number, pair, span, split};
+use crate::parse::{number, pair, span, split};
+use crate::spec_builder::Declared;
 use crate::{World, show};
 
 /// The default move limit of `rebalance`.

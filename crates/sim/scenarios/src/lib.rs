@@ -7,14 +7,14 @@
 //! output. `tests/scenarios/README.md` lists the commands.
 
 mod command;
-mod declare;
 mod leader;
+mod parse;
 mod script;
 mod show;
+mod spec_builder;
 mod volumes;
-mod words;
 
 pub use command::run as command;
-pub use declare::Declared;
 pub use leader::{ScriptLeader, World, new_world};
 pub use script::{Mismatch, rewrite, run};
+pub use spec_builder::Declared;

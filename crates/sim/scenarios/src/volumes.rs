@@ -6,7 +6,7 @@ use types::container::{Mount, MountKind};
 use wire::swarm::v1 as pb;
 
 use crate::command::edit;
-use crate::words::{number, pair};
+use crate::parse::{number, pair};
 use crate::{World, show};
 
 type Outcome = Result<String, String>;

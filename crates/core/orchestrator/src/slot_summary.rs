@@ -5,15 +5,15 @@ use std::sync::Arc;
 use types::defaults::UPDATE_MONITOR;
 use types::{Task, TaskState, Timestamp};
 
+use crate::job_schedule::keeps_failing;
 use crate::mode::{Want, takes_updates};
+use crate::policies::{monitored, was_stopped};
 use crate::restart::{is_done, may_restart};
-use crate::schedule::keeps_failing;
 use crate::service_view::{ServiceView, TaskCondition};
-use crate::settle::{is_completed, is_moving};
 use crate::slot::{Slot, ended_by_itself, fits_nowhere, reached_at};
 use crate::slot_index::{Outdated, Progress, SlotSummary, Touch};
+use crate::slot_reconciler::{is_completed, is_moving};
 use crate::spec_change::is_resumed;
-use crate::terms::{monitored, was_stopped};
 use crate::update;
 
 impl SlotSummary {

@@ -10,15 +10,15 @@ use std::time::Duration;
 use store::Step;
 use types::{Entropy, Task, TaskState, Timestamp};
 
-use crate::deadline::Deadline;
+use crate::job_deadline::Deadline;
+use crate::job_schedule;
 use crate::mode::Want;
+use crate::policies::{PLACED_DEADLINE, monitored, schedule};
 use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
-use crate::schedule;
 use crate::service_view::{ServiceView, TaskCondition};
 use crate::slot::{Slot, age, ended_by_itself, reached_at, version_after};
 use crate::slot_step::SlotStep;
 use crate::standby;
-use crate::terms::{PLACED_DEADLINE, monitored, schedule};
 
 /// How long the new task of a move may wait for a node. It was created because one had capacity.
 const MOVE_UNPLACED_MAX: Duration = Duration::from_secs(60);
@@ -106,7 +106,7 @@ impl Settler<'_, '_> {
             let ended = task.status.state.is_terminal();
             match scheduled {
                 // The runs of a schedule are kept as history.
-                true if !ended || schedule::is_of_open_run(task) => self.leave(task),
+                true if !ended || job_schedule::is_of_open_run(task) => self.leave(task),
                 false if !ended => self.step.forget(task),
                 _ => {}
             }
@@ -154,7 +154,7 @@ impl Settler<'_, '_> {
                 self.stop_all(&reading.gone);
                 self.start_when_due(current);
             }
-            (None, Some(outdated)) if schedule::is_corrected(self.service_view, outdated) => {
+            (None, Some(outdated)) if job_schedule::is_corrected(self.service_view, outdated) => {
                 self.stop_all(&reading.leaving);
                 self.stop_all(&reading.gone);
                 self.follow(outdated, Some(self.present()));

@@ -9,7 +9,7 @@ use types::service::{
 use types::task::{Placement, PlacementPreference, RestartCondition, RestartPolicy};
 use types::{Annotations, Resources, ServiceMode, ServiceSpec};
 
-use crate::words::{number, pair, span};
+use crate::parse::{number, pair, span};
 
 /// A service under construction.
 #[derive(Debug, Clone)]

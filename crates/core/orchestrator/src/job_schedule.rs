@@ -15,12 +15,12 @@ use types::options::{Concurrency, MissedRuns, Schedule};
 use types::service::JobStatus;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 
-use crate::deadline::has_expired;
+use crate::job_deadline::has_expired;
+use crate::policies::{iteration, retention, runs_beside_others, runs_overlap, schedule};
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, takes_corrections};
 use crate::slot_index::SlotIndex;
-use crate::terms::{iteration, retention, runs_beside_others, runs_overlap, schedule};
-use crate::turn::Turn;
+use crate::update_plan::Turn;
 
 /// A run that would start more than this after its due time counts as missed. A leader change takes
 /// seconds, and must not cause a miss.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use store::State;
 use types::{Service, SlotKey, Task, Timestamp};
 
-use crate::deadline::Deadline;
+use crate::job_deadline::Deadline;
 use crate::mode::{takes_updates, want};
 use crate::service_view::ServiceView;
-use crate::settle::is_completed;
 use crate::slot::Slot;
 use crate::slot_index::SlotSummary;
+use crate::slot_reconciler::is_completed;
 
 /// Classifies the tasks of one service by the orchestrator's rules.
 #[derive(Debug)]
