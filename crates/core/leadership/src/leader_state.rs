@@ -40,7 +40,7 @@ pub const CLOCK_PERIOD: Duration = Duration::from_secs(10);
 
 /// The number of consecutive checks that must find it behind. Cluster time never decreases, so an
 /// operator needs time to correct a wrongly set clock before the cluster adopts it.
-const BEHIND_LOOKS: u32 = 6;
+const BEHIND_CHECKS: u32 = 6;
 
 /// Encodes a transaction as a log entry.
 pub type Encode = fn(&Transaction) -> Bytes;
@@ -102,6 +102,7 @@ impl Basis {
 }
 
 /// The cluster state including everything that one leadership has proposed.
+// RENAME: LeaderState
 pub struct Leading {
     leadership: Leadership,
     began: Timestamp,
@@ -161,7 +162,7 @@ impl Leading {
             true => self.behind + 1,
             false => 0,
         };
-        self.behind >= BEHIND_LOOKS
+        self.behind >= BEHIND_CHECKS
     }
 
     /// Committed state plus everything in flight.
@@ -171,6 +172,7 @@ impl Leading {
 
     /// Returns the commits between version `seen` and the head. Earlier ones are discarded, because
     /// the pipeline is the only caller.
+    // RENAME: commits_since
     pub fn news(&mut self, seen: u64) -> Resume {
         self.feed.forget(seen);
         self.feed.after(seen, usize::MAX)
@@ -191,11 +193,12 @@ impl Leading {
 
     /// Returns an empty draft for a client's write, or `None` while too much is in flight.
     pub fn draft(&self, now: Timestamp) -> Option<Draft> {
-        let has_room = self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX;
-        has_room.then(|| Draft::new(self.head(), now))
+        let has_capacity = self.in_flight() < IN_FLIGHT_MAX && self.bytes < IN_FLIGHT_BYTES_MAX;
+        has_capacity.then(|| Draft::new(self.head(), now))
     }
 
     /// Whether the pipeline may continue. Half of the capacity is reserved for clients.
+    // RENAME: has_capacity_for_plans
     pub fn has_room_for_plans(&self) -> bool {
         self.in_flight() < IN_FLIGHT_MAX / 2
             && self.bytes < IN_FLIGHT_BYTES_MAX / 2

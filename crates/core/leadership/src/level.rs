@@ -16,6 +16,7 @@ pub const GRACE: Duration = Duration::from_secs(600);
 
 /// The highest level that a raft member supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+// RENAME: MemberLevel
 pub struct Support {
     /// The member's node.
     pub node: NodeId,
@@ -25,6 +26,7 @@ pub struct Support {
 
 /// Whether and when the cluster's level will be raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: LevelStatus
 pub enum Outlook {
     /// This version supports no higher level.
     Newest,
@@ -39,6 +41,7 @@ pub enum Outlook {
 }
 
 /// Returns the status of the level, given all raft members including learners.
+// RENAME: level_status
 pub fn outlook(state: &State, members: &[Support]) -> Outlook {
     let next = state.feature_level() + 1;
     let Some(cluster) = state.cluster().filter(|_| next <= NEWEST) else {
@@ -62,6 +65,7 @@ pub fn outlook(state: &State, members: &[Support]) -> Outlook {
 
 /// Times the grace period for the next level. A new leader restarts it, which is the safe choice.
 #[derive(Debug)]
+// RENAME: LevelRaiser
 pub struct Rise {
     grace: Duration,
     since: Option<Timestamp>,
@@ -74,6 +78,7 @@ impl Rise {
     }
 
     /// Returns the action that raises the level, if it is due.
+    // RENAME: poll
     pub fn look(&mut self, head: &State, members: &[Support], now: Timestamp) -> Option<Action> {
         assert!(!members.is_empty(), "a leader is a member");
         let since = self.since.take().unwrap_or(now);

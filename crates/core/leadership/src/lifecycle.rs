@@ -28,11 +28,13 @@ pub struct LogStatus {
     /// Index of the last entry that it has applied.
     pub applied: u64,
     /// Whether its disk has free space for entries.
+    // RENAME: has_free_space
     pub has_room: bool,
 }
 
 /// Why a leadership ended.
 #[derive(Debug, thiserror::Error)]
+// RENAME: EndReason
 pub enum End {
     /// Another manager leads, or none does.
     #[error("this manager no longer leads")]
@@ -75,6 +77,7 @@ impl Leadership {
 
 impl End {
     /// Whether to transfer raft leadership, rather than continue without a component.
+    // RENAME: transfers_leadership
     pub fn gives_way(&self) -> bool {
         matches!(self, Self::Lost(_))
     }

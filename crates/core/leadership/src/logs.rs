@@ -53,14 +53,14 @@ pub enum StreamEnd {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum NodePhase {
     /// The node is subscribed but not sending yet. Holds the time of the next check.
-    Asked(Duration),
+    Subscribed(Duration),
     Sending,
     /// The node has reconnected, and its old stream may still be open.
-    Returning,
+    Reconnected,
     /// The node has finished or was abandoned.
-    Over,
+    Finished,
 }
 
 /// The nodes of one subscription.
@@ -68,7 +68,7 @@ enum Part {
 pub struct Relay {
     selector: Selector,
     follow: bool,
-    nodes: BTreeMap<NodeId, Part>,
+    nodes: BTreeMap<NodeId, NodePhase>,
     /// The newest stream of each node. Only its lines are forwarded, because it repeats older
     /// streams.
     newest: BTreeMap<NodeId, u64>,
@@ -92,6 +92,7 @@ impl Relay {
     }
 
     /// Whether another node may have matching tasks after this change.
+    // RENAME: is_affected_by
     pub fn is_moved_by(change: &Change) -> bool {
         let Change::Task(diff) = change else {
             return false;
@@ -102,6 +103,7 @@ impl Relay {
 
     /// Subscribes every node that has matching tasks and is not subscribed yet. `send` delivers the
     /// subscription, and returns whether the node is connected.
+    // RENAME: subscribe_nodes
     pub fn ask(&mut self, view: &State, now: Duration, mut send: impl FnMut(NodeId) -> bool) {
         let tasks = self.selector.tasks(view);
         let tasks = tasks.filter(|t| self.follow || t.status.state >= TaskState::Running);
@@ -110,51 +112,59 @@ impl Relay {
         nodes.retain(|node| !self.nodes.contains_key(node));
         for node in nodes {
             match send(node) {
-                true => _ = self.nodes.insert(node, Part::Asked(now + BEGIN_MAX)),
-                false => self.give_up(view, node, "is not available"),
+                true => {
+                    _ = self
+                        .nodes
+                        .insert(node, NodePhase::Subscribed(now + BEGIN_MAX))
+                }
+                false => self.abandon(view, node, "is not available"),
             }
         }
     }
 
     /// Records that a stream has started.
+    // RENAME: stream_started
     pub fn begins(&mut self, source: Source) {
-        self.nodes.insert(source.node, Part::Sending);
+        self.nodes.insert(source.node, NodePhase::Sending);
         self.newest.insert(source.node, source.stream);
     }
 
     /// Whether to discard a stream's lines, because a newer stream repeats them.
+    // RENAME: is_superseded
     pub fn is_overtaken(&self, source: Source) -> bool {
         let newest = self.newest.get(&source.node);
         newest.is_some_and(|newest| source.stream < *newest)
     }
 
     /// Records that a stream has ended. Returns whether to subscribe its node again.
+    // RENAME: stream_ended
     pub fn ends(&mut self, view: &State, source: Source, end: StreamEnd) -> bool {
         if self.is_overtaken(source) {
             return false;
         }
         let node = source.node;
-        if self.follow && self.nodes.get(&node) == Some(&Part::Returning) {
+        if self.follow && self.nodes.get(&node) == Some(&NodePhase::Reconnected) {
             self.nodes.remove(&node);
             return true;
         }
         match end {
-            StreamEnd::Complete => _ = self.nodes.insert(node, Part::Over),
-            StreamEnd::Broken => self.give_up(view, node, "disconnected unexpectedly"),
+            StreamEnd::Complete => _ = self.nodes.insert(node, NodePhase::Finished),
+            StreamEnd::Broken => self.abandon(view, node, "disconnected unexpectedly"),
         }
         false
     }
 
     /// Records that a node has connected, which discards its earlier subscriptions. Returns whether
     /// to subscribe it now.
+    // RENAME: node_connected
     pub fn listens(&mut self, node: NodeId) -> bool {
         match self.nodes.get(&node) {
-            Some(Part::Over) if !self.follow => false,
-            Some(Part::Sending | Part::Returning) => {
-                self.nodes.insert(node, Part::Returning);
+            Some(NodePhase::Finished) if !self.follow => false,
+            Some(NodePhase::Sending | NodePhase::Reconnected) => {
+                self.nodes.insert(node, NodePhase::Reconnected);
                 false
             }
-            Some(Part::Over | Part::Asked(_)) | None => {
+            Some(NodePhase::Finished | NodePhase::Subscribed(_)) | None => {
                 self.nodes.remove(&node);
                 true
             }
@@ -163,24 +173,30 @@ impl Relay {
 
     /// Returns when to call [`Self::expire_unresponsive`] next.
     pub fn due(&self) -> Option<Duration> {
-        let asked = self.nodes.values().filter_map(|part| match part {
-            Part::Asked(due) => Some(*due),
+        let asked = self.nodes.values().filter_map(|phase| match phase {
+            NodePhase::Subscribed(due) => Some(*due),
             _ => None,
         });
         asked.min()
     }
 
     /// Abandons the nodes that have not started sending and are down or disconnected.
+    // RENAME: expire_unresponsive
     pub fn give_up_late(&mut self, view: &State, now: Duration, listens: impl Fn(NodeId) -> bool) {
-        let is_late = |part: &Part| matches!(part, Part::Asked(due) if *due <= now);
-        let late = self.nodes.iter().filter(|(_, part)| is_late(part));
+        let is_late =
+            |phase: &NodePhase| matches!(phase, NodePhase::Subscribed(due) if *due <= now);
+        let late = self.nodes.iter().filter(|(_, phase)| is_late(phase));
         for node in late.map(|(node, _)| *node).collect::<Vec<_>>() {
             // After a power failure, the connection can still appear open when the node is down.
             let known = view.nodes().get(node);
             let is_up = known.is_some_and(|n| n.status.state != NodeState::Down);
             match is_up && listens(node) {
-                true => _ = self.nodes.insert(node, Part::Asked(now + BEGIN_MAX)),
-                false => self.give_up(view, node, "did not answer in time"),
+                true => {
+                    _ = self
+                        .nodes
+                        .insert(node, NodePhase::Subscribed(now + BEGIN_MAX))
+                }
+                false => self.abandon(view, node, "did not answer in time"),
             }
         }
         debug_assert!(self.due().is_none_or(|due| due > now), "nothing stays late");
@@ -188,7 +204,11 @@ impl Relay {
 
     /// Whether all nodes have finished.
     pub fn is_over(&self) -> bool {
-        !self.follow && self.nodes.values().all(|part| *part == Part::Over)
+        !self.follow
+            && self
+                .nodes
+                .values()
+                .all(|phase| *phase == NodePhase::Finished)
     }
 
     /// Records that this manager has lost leadership.
@@ -214,8 +234,8 @@ impl Relay {
         })
     }
 
-    fn give_up(&mut self, view: &State, node: NodeId, why: &str) {
-        self.nodes.insert(node, Part::Over);
+    fn abandon(&mut self, view: &State, node: NodeId, why: &str) {
+        self.nodes.insert(node, NodePhase::Finished);
         let name = view.node_name(node);
         self.gaps.insert(format!("node {name} {why}"));
     }

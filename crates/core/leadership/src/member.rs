@@ -42,6 +42,7 @@ pub fn announced(members: &[Member]) -> Arc<[Manager]> {
 }
 
 /// Whether a majority of the remaining voters is reachable after `node` has left.
+// RENAME: has_quorum_without
 pub fn survives_without(members: &[Member], node: NodeId) -> bool {
     let rest: Vec<_> = members
         .iter()

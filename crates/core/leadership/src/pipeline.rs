@@ -12,7 +12,7 @@ use crate::stages::{MakeStages, Stage, StageKind};
 
 /// The stages of one leadership, and what they have seen.
 pub struct Pipeline {
-    make: Arc<MakeStages>,
+    factory: Arc<MakeStages>,
     stages: Vec<Box<dyn Stage>>,
     head: State,
     /// The head's version when the current pass started.
@@ -24,13 +24,13 @@ pub struct Pipeline {
 
 impl Pipeline {
     /// Creates a pipeline at the start of its first pass.
-    pub fn new(make: Arc<MakeStages>, head: State, now: Timestamp) -> Self {
+    pub fn new(factory: Arc<MakeStages>, head: State, now: Timestamp) -> Self {
         Self {
-            stages: make(&head, now),
+            stages: factory(&head, now),
             began: head.version(),
             turns: 0,
             timer: None,
-            make,
+            factory,
             head,
         }
     }
@@ -41,12 +41,12 @@ impl Pipeline {
     }
 
     /// Advances to a newer head. `changes` leads from [`Self::head`] to it.
-    pub fn catch_up(&mut self, head: State, news: Resume, now: Timestamp) {
+    pub fn catch_up(&mut self, head: State, changes: Resume, now: Timestamp) {
         assert!(
             head.version() >= self.head.version(),
             "a head never goes back"
         );
-        match news {
+        match changes {
             Resume::Commits(commits) => {
                 for change in commits.iter().flat_map(|commit| &commit.changes) {
                     self.stages
@@ -54,7 +54,7 @@ impl Pipeline {
                         .for_each(|stage| stage.observe(change));
                 }
             }
-            Resume::Compacted => self.stages = (self.make)(&head, now),
+            Resume::Compacted => self.stages = (self.factory)(&head, now),
         }
         self.head = head;
     }

@@ -14,6 +14,7 @@ use crate::member::{Member, member_of, survives_without};
 
 /// The next step towards a node's desired role.
 #[derive(Debug, PartialEq, Eq)]
+// RENAME: RoleChange
 pub enum Duty {
     /// Allow it a manager certificate.
     Promote(NodeId),
@@ -26,6 +27,7 @@ pub enum Duty {
 }
 
 /// Returns the pending role changes. `own` is this manager's node.
+// RENAME: pending_changes
 pub fn duties(state: &State, members: &[Member], own: NodeId) -> Vec<Duty> {
     let of_node = |node: &Arc<Node>| {
         let member = member_of(members, node.id);
@@ -64,6 +66,7 @@ impl Duty {
 
 /// Why a node may not become a raft member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+// RENAME: JoinRejection
 pub enum Unwelcome {
     /// The node was removed or never joined.
     #[error("node {0} is not known to the cluster; join with a manager token")]

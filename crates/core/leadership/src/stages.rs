@@ -42,6 +42,7 @@ pub trait Stage: Send {
 }
 
 /// Creates the stages for a new leader, or for one that fell behind its own feed.
+// RENAME: StageFactory
 pub type MakeStages = dyn Fn(&State, Timestamp) -> Vec<Box<dyn Stage>> + Send + Sync;
 
 impl StageKind {
@@ -89,6 +90,7 @@ stage!(Scheduler, entropy);
 stage!(Reaper);
 
 /// Creates all stages. Each sees the changes of the earlier stages in the same pass.
+// RENAME: create
 pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(ClaimKeeper::new(view, now)),

@@ -10,31 +10,34 @@ use crate::dependencies;
 use crate::policies::canary_limit;
 use crate::service_view::ServiceView;
 use crate::slot_index::SlotIndex;
-use crate::update_plan::Turn;
+use crate::update_plan::UpdatePlan;
 
 /// Limits an update to `limit` slots, and holds it once the canaries have passed monitoring.
 /// `is_settled` means that no new task is starting or being monitored.
-pub(crate) fn restrain(
+pub(crate) fn limit_to_canaries(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
     (limit, is_settled): (u64, bool),
-    mut turn: Turn,
-) -> Turn {
+    mut update_plan: UpdatePlan,
+) -> UpdatePlan {
     let (service, canaries) = (service_view.service, slot_index.up_to_date());
-    let room = limit.min(slot_index.held()).saturating_sub(canaries);
-    let room = usize::try_from(room).unwrap_or(usize::MAX);
-    if room == 0 && is_settled && !service.is_canary_held() {
+    let remaining = limit.min(slot_index.held()).saturating_sub(canaries);
+    let remaining = usize::try_from(remaining).unwrap_or(usize::MAX);
+    if remaining == 0 && is_settled && !service.is_canary_held() {
         let mut service = Service::clone(service);
         let status = service.update_status.get_or_insert_default();
         status.canary = CanaryPhase::Held;
         "the canary runs; the update waits to be promoted".clone_into(&mut status.message);
-        return Turn::status(service);
+        return UpdatePlan::status(service);
     }
-    turn.slots.truncate(room);
+    update_plan.slots.truncate(remaining);
     // A slot that is emptied now would be filled with the previous spec again.
-    turn.unplaced
-        .truncate(if service.is_canary_held() { 0 } else { room });
-    turn
+    update_plan.unplaced.truncate(if service.is_canary_held() {
+        0
+    } else {
+        remaining
+    });
+    update_plan
 }
 
 /// Returns the spec version for a new slot during a canary hold, so that scaling adds no canaries.
@@ -49,9 +52,9 @@ pub(crate) fn stable_version(service_view: &ServiceView<'_>) -> Option<u64> {
 
 /// Lets a canary update replace the remaining tasks. Returns whether one was in progress.
 pub fn promote(service: &mut Service) -> bool {
-    let is_on_trial = canary_limit(service).is_some();
+    let is_canary = canary_limit(service).is_some();
     match &mut service.update_status {
-        Some(status) if is_on_trial && status.state == UpdateState::Updating => {
+        Some(status) if is_canary && status.state == UpdateState::Updating => {
             status.canary = CanaryPhase::Promoted;
             "update promoted".clone_into(&mut status.message);
             true

@@ -60,7 +60,7 @@ impl Enforcer {
             Change::Node(Diff {
                 old,
                 new: Some(new),
-            }) if old.as_ref().is_none_or(|old| offers_differ(old, new))
+            }) if old.as_ref().is_none_or(|old| eligibility_changed(old, new))
                 || planned.nodes.contains(&new.id) =>
             {
                 self.dirty.insert(new.id);
@@ -86,13 +86,13 @@ impl Enforcer {
     /// Plans the evictions for the marked nodes.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         if std::mem::take(&mut self.fresh) {
-            self.dirty.extend(demanding(view));
+            self.dirty.extend(nodes_with_requirements(view));
             // The previous leader may have stored a spec without starting its update.
             self.recent.extend(view.services().iter().map(|s| s.id));
         }
         let changed = std::mem::take(&mut self.services);
         for service in changed.iter().filter_map(|id| view.services().get(*id)) {
-            self.dirty.extend(outgrown(view, service, now));
+            self.dirty.extend(violating_nodes(view, service, now));
         }
         self.recent.extend(changed);
         let mut budget = Budget::new();
@@ -100,8 +100,8 @@ impl Enforcer {
             && let Some(id) = self.dirty.pop_first()
         {
             let node = view.nodes().get(id);
-            let judged = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
-            if let Some(node) = node.filter(judged) {
+            let is_enforced = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
+            if let Some(node) = node.filter(is_enforced) {
                 for eviction in evictions(view, node, &self.recent) {
                     budget.push(eviction.step(view, node, now));
                 }
@@ -119,7 +119,7 @@ impl Enforcer {
 }
 
 /// Returns the nodes that have tasks with placement or resource requirements, in one scan.
-fn demanding(view: &State) -> BTreeSet<NodeId> {
+fn nodes_with_requirements(view: &State) -> BTreeSet<NodeId> {
     let mut services: BTreeMap<ServiceId, bool> = BTreeMap::new();
     let asks = |spec: &TaskSpec| spec.placement.is_some() || spec.reservations().is_some();
     let mut found = BTreeSet::new();
@@ -142,7 +142,7 @@ fn demanding(view: &State) -> BTreeSet<NodeId> {
 /// Returns the nodes that violate a service's constraints and run up-to-date tasks of it. An
 /// outdated task is left to the update, unless the node violates its own constraints too, which
 /// means that only an intermediate spec allowed it there.
-fn outgrown<'a>(
+fn violating_nodes<'a>(
     view: &'a State,
     service: &'a Arc<Service>,
     now: Timestamp,
@@ -154,7 +154,7 @@ fn outgrown<'a>(
         .is_some_and(|p| !p.constraints.is_empty());
     let tasks = || view.tasks().of_service(service.id).filter(move |_| asks);
     let mut service_view = ServiceView::new(view, service, now);
-    service_view.learn(tasks());
+    service_view.cache_differences(tasks());
     tasks().filter(|t| t.is_active()).filter_map(move |t| {
         let node = view.nodes().get(t.node_id?)?;
         let waits = service_view.is_outdated(t) && node_fit::constraints_hold(node, t.spec());
@@ -162,7 +162,7 @@ fn outgrown<'a>(
     })
 }
 
-fn offers_differ(old: &Node, new: &Node) -> bool {
+fn eligibility_changed(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
         || old.role != new.role
         || old.status.addr != new.status.addr
@@ -191,17 +191,17 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
     let mut evictions = Vec::new();
     for task in tasks {
         let service = task.service_id.and_then(|id| view.services().get(id));
-        if service.is_some_and(|s| gives_up(s, node)) {
+        if service.is_some_and(|s| is_stopped_by_orchestrator(s, node)) {
             continue;
         }
         let is_recent = service.is_some_and(|s| recent.contains(&s.id));
-        let shares_room = |old: &Arc<Task>| old.node_id == task.node_id;
+        let shares_node = |old: &Arc<Task>| old.node_id == task.node_id;
         let crowded_by = if !may_stay(service, task, node, is_recent) {
             Vec::new()
-        } else if view.predecessor(task).is_some_and(shares_room) {
+        } else if view.predecessor(task).is_some_and(shares_node) {
             continue;
         } else if left.as_mut().is_none_or(|left| take(left, task)) {
-            kept.extend(Some(task).filter(|t| takes_room(t)));
+            kept.extend(Some(task).filter(|t| reserves_resources(t)));
             continue;
         } else {
             kept.clone()
@@ -212,7 +212,7 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
 }
 
 /// Whether the orchestrator stops this global service's task on the node anyway.
-fn gives_up(service: &Service, node: &Node) -> bool {
+fn is_stopped_by_orchestrator(service: &Service, node: &Node) -> bool {
     let is_global = service.spec.mode == ServiceMode::Global;
     is_global && !node_fit::constraints_hold(node, &service.spec.task)
 }
@@ -235,7 +235,7 @@ fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent:
     })
 }
 
-fn takes_room(task: &Task) -> bool {
+fn reserves_resources(task: &Task) -> bool {
     task.spec().reservations().is_some() || !task.assigned_generic_resources.is_empty()
 }
 

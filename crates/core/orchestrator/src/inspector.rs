@@ -6,7 +6,7 @@ use store::State;
 use types::{Service, SlotKey, Task, Timestamp};
 
 use crate::job_deadline::Deadline;
-use crate::mode::{takes_updates, want};
+use crate::mode::{intent, takes_updates};
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 use crate::slot_index::SlotSummary;
@@ -14,6 +14,7 @@ use crate::slot_reconciler::is_completed;
 
 /// Classifies the tasks of one service by the orchestrator's rules.
 #[derive(Debug)]
+// RENAME: TaskInspector
 pub struct Judge<'a> {
     service_view: ServiceView<'a>,
 }
@@ -23,7 +24,7 @@ impl<'a> Judge<'a> {
     pub fn new(view: &'a State, service: &'a Arc<Service>, tasks: &[&Arc<Task>]) -> Self {
         // None of the answers depends on the time.
         let mut service_view = ServiceView::new(view, service, Timestamp::ZERO);
-        service_view.learn(tasks.iter().copied());
+        service_view.cache_differences(tasks.iter().copied());
         Self { service_view }
     }
 
@@ -48,20 +49,20 @@ impl<'a> Judge<'a> {
             return None;
         }
         let slot = Slot::read(&self.service_view, key);
-        let facts = SlotSummary::of(
+        let summary = SlotSummary::of(
             &self.service_view,
             &slot,
-            want(&self.service_view, key),
+            intent(&self.service_view, key),
             None,
         );
         let is_filled = slot.tasks().any(|t| self.service_view.is_wanted(t));
-        let has_turn = facts.outdated.is_some() || facts.owed;
+        let is_updatable = summary.outdated.is_some() || summary.deferred;
         let last = slot.newest()?;
         let deadline = Deadline::of(&self.service_view, key);
         let has_expired = deadline.is_some_and(|deadline| deadline.at <= last.meta.updated_at);
-        let stays = (facts.held || has_expired)
+        let stays = (summary.held || has_expired)
             && !is_filled
-            && !has_turn
+            && !is_updatable
             && !is_completed(&self.service_view, &slot);
         (stays && last.status.state.is_terminal()).then_some(last)
     }
@@ -73,7 +74,7 @@ impl<'a> Judge<'a> {
         let last = slot.newest()?;
         let is_final = last.status.has_failed()
             && !service_view.is_wanted(last)
-            && !service_view.is_earlier(last)
+            && !service_view.predates_update(last)
             && !service_view.is_outdated(last);
         is_final.then_some(last)
     }

@@ -18,9 +18,9 @@ use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 use crate::job_deadline::has_expired;
 use crate::policies::{iteration, retention, runs_beside_others, runs_overlap, schedule};
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, takes_corrections};
+use crate::slot::{Slot, retries_with_current_spec};
 use crate::slot_index::SlotIndex;
-use crate::update_plan::Turn;
+use crate::update_plan::UpdatePlan;
 
 /// A run that would start more than this after its due time counts as missed. A leader change takes
 /// seconds, and must not cause a miss.
@@ -69,14 +69,14 @@ pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> 
 /// Whether an outdated task is replaced because it is still held back, or cannot start.
 pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool {
     let is_stuck = task.status.state < TaskState::Starting && !task.status.err.is_empty();
-    takes_corrections(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
+    retries_with_current_spec(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
 }
 
 /// Returns when the next run is due, or `None` if there is no schedule or no further due time.
 pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let schedule = schedule(service)?;
     let calendar = Calendar::of(schedule).ok()?;
-    calendar.next_after(now.max(dealt_with(service)))
+    calendar.next_after(now.max(handled_until(service)))
 }
 
 /// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
@@ -181,44 +181,44 @@ pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 }
 
 /// Starts or skips the run that is due. A run that keeps failing does not block it.
-pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> Turn {
+pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     let service = service_view.service;
     let Some(schedule) = schedule(service) else {
-        return Turn::default();
+        return UpdatePlan::default();
     };
     // Validation rejects invalid schedules.
     let Ok(calendar) = Calendar::of(schedule) else {
-        return Turn::default();
+        return UpdatePlan::default();
     };
-    let after = dealt_with(service);
+    let after = handled_until(service);
     let last_due = calendar.last_until(service_view.now);
     let Some(due) = last_due.filter(|due| *due > after) else {
         // Attempts that take long could otherwise cover every due time.
-        let was_in_the_way = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
-        if run == RunState::Failing && last_due.is_some_and(was_in_the_way) {
+        let was_blocking = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
+        if run == RunState::Failing && last_due.is_some_and(was_blocking) {
             let mut next = Service::clone(service);
             next.job_status.get_or_insert_default().iteration += 1;
-            return Turn::status(next);
+            return UpdatePlan::status(next);
         }
-        return Turn::wait(calendar.next_after(service_view.now.max(after)));
+        return UpdatePlan::wait(calendar.next_after(service_view.now.max(after)));
     };
     let over = run != RunState::Active;
     let beside = schedule.concurrency == Concurrency::Allow;
     if beside && !over && !tasks_of_run(service_view).all(|t| runs_beside_others(t)) {
         // A run that started under a different policy cannot overlap, so it must finish first.
-        return Turn::wait(calendar.next_after(service_view.now));
+        return UpdatePlan::wait(calendar.next_after(service_view.now));
     }
     let missed = service_view.now.since(due) > ON_TIME_MAX && schedule.missed == MissedRuns::Skip;
-    let in_the_way = !over && schedule.concurrency == Concurrency::Forbid;
+    let is_blocked = !over && schedule.concurrency == Concurrency::Forbid;
     let mut next = Service::clone(service);
     let job = next.job_status.get_or_insert_default();
-    job.iteration += u64::from(!missed && !in_the_way);
+    job.iteration += u64::from(!missed && !is_blocked);
     job.last_execution = due;
-    Turn::status(next)
+    UpdatePlan::status(next)
 }
 
 /// Returns the time up to which all due times were run or skipped.
-fn dealt_with(service: &Service) -> Timestamp {
+fn handled_until(service: &Service) -> Timestamp {
     let last = service.job_status.unwrap_or_default().last_execution;
     last.max(service.meta.created_at)
 }

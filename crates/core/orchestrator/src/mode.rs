@@ -13,50 +13,50 @@ use crate::slot_index::SlotIndex;
 
 /// What should happen to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Want {
+pub(crate) enum SlotIntent {
     /// Keep a task running.
     Keep,
     /// Stop its tasks and keep their records.
     Stop,
     /// Stop its tasks and delete their records.
-    Forget,
+    Remove,
 }
 
-pub(crate) fn want(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
-    match want_by_mode(service_view, key) {
-        Want::Keep if Deadline::passed(service_view, key).is_some() => Want::Stop,
-        want => want,
+pub(crate) fn intent(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
+    match intent_by_mode(service_view, key) {
+        SlotIntent::Keep if Deadline::passed(service_view, key).is_some() => SlotIntent::Stop,
+        intent => intent,
     }
 }
 
-fn want_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> Want {
+fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
     let spec = &service_view.service.spec;
     match (service_view.mode, key) {
-        (ServiceMode::Replicated { .. }, SlotKey::Number(_)) => Want::Keep,
+        (ServiceMode::Replicated { .. }, SlotKey::Number(_)) => SlotIntent::Keep,
         (
             ServiceMode::ReplicatedJob {
                 total_completions, ..
             },
             SlotKey::Number(number),
-        ) if number < total_completions => Want::Keep,
+        ) if number < total_completions => SlotIntent::Keep,
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
             match service_view.view.nodes().get(node) {
-                None => Want::Forget,
-                Some(node) if node_fit::keeps_task(node, &spec.task) => Want::Keep,
-                Some(_) => Want::Stop,
+                None => SlotIntent::Remove,
+                Some(node) if node_fit::keeps_task(node, &spec.task) => SlotIntent::Keep,
+                Some(_) => SlotIntent::Stop,
             }
         }
-        _ => Want::Forget,
+        _ => SlotIntent::Remove,
     }
 }
 
 /// Whether this is a node's slot that gets a task as soon as it is empty. For numbered slots, see
 /// [`missing`].
-pub(crate) fn fills_at_sight(service_view: &ServiceView<'_>, key: SlotKey) -> bool {
+pub(crate) fn is_filled_when_empty(service_view: &ServiceView<'_>, key: SlotKey) -> bool {
     let SlotKey::Node(node) = key else {
         return false;
     };
-    if !service_view.is_present() || job_schedule::is_before_first_run(service_view) {
+    if !service_view.is_current_run() || job_schedule::is_before_first_run(service_view) {
         return false;
     }
     let is_job = service_view.service.spec.mode.is_job();
@@ -73,7 +73,7 @@ pub(crate) fn takes_updates(service_view: &ServiceView<'_>, key: SlotKey) -> boo
     }
     match key {
         SlotKey::Number(_) => true,
-        SlotKey::Node(_) => fills_at_sight(service_view, key),
+        SlotKey::Node(_) => is_filled_when_empty(service_view, key),
     }
 }
 
@@ -91,9 +91,9 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
             max_concurrent,
             total_completions,
         } => {
-            let room = max_concurrent.saturating_sub(slot_index.busy());
+            let remaining = max_concurrent.saturating_sub(slot_index.busy());
             let open = total_completions.saturating_sub(slot_index.held());
-            (0, total_completions, room.min(open))
+            (0, total_completions, remaining.min(open))
         }
         ServiceMode::Global | ServiceMode::GlobalJob => return Vec::new(),
     };

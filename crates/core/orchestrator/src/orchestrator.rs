@@ -12,12 +12,12 @@ use types::{
 use crate::budget::{Budget, Guarded};
 use crate::job_deadline::Deadline;
 use crate::job_schedule::{self, RunState};
-use crate::mode::{self, Want};
+use crate::mode::{self, SlotIntent};
 use crate::reaper;
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, fits_nowhere, records, version_after};
+use crate::slot::{Slot, is_unschedulable, records, version_after};
 use crate::slot_index::{SlotIndex, SlotSummary};
-use crate::slot_reconciler::settle;
+use crate::slot_reconciler::reconcile_slot;
 use crate::slot_step::SlotStep;
 use crate::update;
 
@@ -31,7 +31,7 @@ enum Dirty {
 }
 
 /// The key of a timer: a whole service, or one slot with its job run.
-type Place = (ServiceId, Option<(Option<u64>, SlotKey)>);
+type TimerKey = (ServiceId, Option<(Option<u64>, SlotKey)>);
 
 /// The stage that creates, replaces, starts and stops the tasks of all services.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ pub struct Orchestrator {
     stalled: BTreeSet<(ServiceId, SlotKey)>,
     /// Whether a node, claim or setting has changed since the last plan.
     is_stalled_stale: bool,
-    alarms: Timers<Place>,
+    timers: Timers<TimerKey>,
     /// The guards of the latest plan. Even an otherwise irrelevant change to one can drop a step.
     planned: Guarded,
     /// The service that was reconciled last. Round robin keeps a large one from starving the
@@ -103,14 +103,14 @@ impl Orchestrator {
 
     /// Plans the changes for the marked slots.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
-        self.ring(now);
-        self.look_at_nodes(view);
+        self.fire_timers(now);
+        self.mark_nodes(view);
         if std::mem::take(&mut self.is_stalled_stale) {
             for (service, key) in std::mem::take(&mut self.stalled) {
                 self.mark(service, key);
             }
         }
-        let grouped = self.first_look(view);
+        let grouped = self.initial_scan(view);
         let mut work = Work {
             view,
             now,
@@ -132,7 +132,7 @@ impl Orchestrator {
         if !self.dirty.is_empty() {
             plan.wake(now);
         }
-        if let Some(at) = self.alarms.next() {
+        if let Some(at) = self.timers.next() {
             plan.wake(at);
         }
         plan
@@ -149,8 +149,8 @@ impl Orchestrator {
     }
 
     /// Marks the slots and services whose timers have expired.
-    fn ring(&mut self, now: Timestamp) {
-        while let Some((service, slot)) = self.alarms.pop(now) {
+    fn fire_timers(&mut self, now: Timestamp) {
+        while let Some((service, slot)) = self.timers.pop(now) {
             match slot {
                 Some((_, key)) => self.mark(service, key),
                 None => self.mark_whole(service),
@@ -158,9 +158,9 @@ impl Orchestrator {
         }
     }
 
-    fn forget_alarms(&mut self, service: ServiceId) {
-        let alarms = &mut self.alarms;
-        alarms.clear_while((service, None), |(id, _)| *id == service);
+    fn clear_timers(&mut self, service: ServiceId) {
+        let timers = &mut self.timers;
+        timers.clear_while((service, None), |(id, _)| *id == service);
     }
 
     fn mark_whole(&mut self, service: ServiceId) {
@@ -170,7 +170,7 @@ impl Orchestrator {
     }
 
     /// Marks the slots that the changed nodes may affect.
-    fn look_at_nodes(&mut self, view: &State) {
+    fn mark_nodes(&mut self, view: &State) {
         if self.nodes.is_empty() {
             return;
         }
@@ -191,7 +191,7 @@ impl Orchestrator {
 
     /// Groups all tasks by service for the first plan. One scan is several times faster than a
     /// lookup per service, and also finds the tasks of removed services.
-    fn first_look<'a>(&mut self, view: &'a State) -> Grouped<'a> {
+    fn initial_scan<'a>(&mut self, view: &'a State) -> Grouped<'a> {
         let mut grouped = Grouped::new();
         if std::mem::take(&mut self.fresh) {
             for task in view.tasks().iter() {
@@ -218,8 +218,8 @@ impl Orchestrator {
         let view = work.view;
         let Some(service) = view.services().get(id) else {
             self.slot_indexes.remove(&id);
-            self.forget_alarms(id);
-            return self.forget(id, dirty, work);
+            self.clear_timers(id);
+            return self.remove_service(id, dirty, work);
         };
         let mut service_view = ServiceView::new(view, service, work.now);
         let known = self.slot_indexes.remove(&id);
@@ -229,7 +229,7 @@ impl Orchestrator {
                 (slots.collect(), slot_index, SlotIndex::default())
             }
             (_, before) => {
-                self.forget_alarms(id);
+                self.clear_timers(id);
                 let slots = match work.grouped.remove(&id) {
                     Some(tasks) => Slot::sort_all(&service_view, tasks),
                     None => Slot::read_all(&service_view),
@@ -240,36 +240,36 @@ impl Orchestrator {
                 (slots, slot_index, before.unwrap_or_default())
             }
         };
-        service_view.learn(slots.iter().flat_map(|s| s.records.iter().copied()));
-        let room = work.budget.left();
+        service_view.cache_differences(slots.iter().flat_map(|s| s.records.iter().copied()));
+        let remaining = work.budget.left();
         for slot in &slots {
             let before = slot_index.get(slot.key).or(before.get(slot.key)).copied();
-            let facts = self.visit(&service_view, slot, before, work);
-            slot_index.put(slot.key, facts);
+            let summary = self.visit(&service_view, slot, before, work);
+            slot_index.put(slot.key, summary);
         }
         self.fill(&service_view, &slot_index, work);
-        if !self.give_up(&service_view, &slot_index, work) {
-            let untouched = work.budget.left() == room;
+        if !self.scale_down(&service_view, &slot_index, work) {
+            let untouched = work.budget.left() == remaining;
             self.update(&service_view, &slot_index, untouched, work);
         }
         if slot_index.has_earlier_runs {
-            slot_index.has_earlier_runs = self.go_on_with_earlier_runs(&service_view, work);
+            slot_index.has_earlier_runs = self.reconcile_earlier_runs(&service_view, work);
         }
         self.slot_indexes.insert(id, slot_index);
     }
 
     /// Reconciles the job runs that overlap the current one. Returns whether there are any.
-    fn go_on_with_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
+    fn reconcile_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
         let runs = job_schedule::open_earlier_runs(present);
         for (run, mode) in &runs {
             let service_view = present.of_run(*run, *mode);
-            let (mut slot_index, room) = (SlotIndex::default(), work.budget.left());
+            let (mut slot_index, remaining) = (SlotIndex::default(), work.budget.left());
             for slot in Slot::read_all(&service_view) {
-                let facts = self.visit(&service_view, &slot, None, work);
-                slot_index.put(slot.key, facts);
+                let summary = self.visit(&service_view, &slot, None, work);
+                slot_index.put(slot.key, summary);
             }
             self.fill(&service_view, &slot_index, work);
-            let untouched = work.budget.left() == room;
+            let untouched = work.budget.left() == remaining;
             // A run that keeps failing ends too, or their number would grow with every due time.
             let over = job_schedule::is_over(&service_view, &slot_index)
                 || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
@@ -285,7 +285,7 @@ impl Orchestrator {
     }
 
     /// Removes the tasks of a removed service. Finished tasks are deleted immediately.
-    fn forget(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
+    fn remove_service(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
         let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
         let mut slots = match dirty {
             Dirty::Slots(slots) => slots,
@@ -324,38 +324,40 @@ impl Orchestrator {
     ) -> Option<SlotSummary> {
         let service = service_view.service.id;
         let place = (service, Some((service_view.run, slot.key)));
-        let want = mode::want(service_view, slot.key);
+        let intent = mode::intent(service_view, slot.key);
         if is_stalled(service_view, slot) {
             self.stalled.insert((service, slot.key));
         }
-        if want == Want::Keep
-            && let Some(facts) = SlotSummary::of_quiet(service_view, slot)
+        if intent == SlotIntent::Keep
+            && let Some(summary) = SlotSummary::of_steady(service_view, slot)
             && Deadline::of(service_view, slot.key).is_none()
         {
-            self.alarms.clear(place);
+            self.timers.clear(place);
             debug_assert_eq!(
-                facts,
-                SlotSummary::of(service_view, slot, want, before.as_ref())
+                summary,
+                SlotSummary::of(service_view, slot, intent, before.as_ref())
             );
-            debug_assert!(settle(service_view, slot, want, work.entropy).is_settled());
-            return Some(facts);
+            debug_assert!(reconcile_slot(service_view, slot, intent, work.entropy).is_settled());
+            return Some(summary);
         }
-        let mut facts = SlotSummary::of(service_view, slot, want, before.as_ref());
+        let mut summary = SlotSummary::of(service_view, slot, intent, before.as_ref());
         if work.budget.is_spent() {
             self.mark(service, slot.key);
-            facts.defer();
-            return slot.newest().map(|_| facts);
+            summary.defer();
+            return slot.newest().map(|_| summary);
         }
-        let settled = settle(service_view, slot, want, work.entropy);
-        self.alarms.set(place, settled.wake_at);
-        if !settled.step.actions.is_empty() {
-            facts.defer();
-            work.budget.push(settled.step);
-        } else if want == Want::Keep && !facts.held && mode::fills_at_sight(service_view, slot.key)
+        let slot_plan = reconcile_slot(service_view, slot, intent, work.entropy);
+        self.timers.set(place, slot_plan.wake_at);
+        if !slot_plan.step.actions.is_empty() {
+            summary.defer();
+            work.budget.push(slot_plan.step);
+        } else if intent == SlotIntent::Keep
+            && !summary.held
+            && mode::is_filled_when_empty(service_view, slot.key)
         {
             work.fill(service_view, slot);
         }
-        slot.newest().map(|_| facts)
+        slot.newest().map(|_| summary)
     }
 
     /// Fills numbered slots.
@@ -378,7 +380,7 @@ impl Orchestrator {
 
     /// Removes surplus numbered slots, and the records of vacant ones. Returns whether there were
     /// any.
-    fn give_up(
+    fn scale_down(
         &mut self,
         service_view: &ServiceView<'_>,
         slot_index: &SlotIndex,
@@ -396,7 +398,7 @@ impl Orchestrator {
                 self.mark_whole(service_view.service.id);
                 break;
             }
-            work.give_up(service_view, &Slot::read(service_view, *key));
+            work.remove_slot(service_view, &Slot::read(service_view, *key));
         }
         !slots.is_empty()
     }
@@ -409,7 +411,7 @@ impl Orchestrator {
         untouched: bool,
         work: &mut Work<'_>,
     ) {
-        let turn = if !service_view.mode.is_job() {
+        let update_plan = if !service_view.mode.is_job() {
             update::next(service_view, slot_index)
         } else if work.budget.is_spent() {
             // All tasks of a run are created before the next run starts.
@@ -418,12 +420,12 @@ impl Orchestrator {
             let run = RunState::of(service_view, slot_index, untouched);
             update::next_of_job(service_view, run)
         };
-        self.alarms
-            .set((service_view.service.id, None), turn.wake_at);
-        if let Some(step) = turn.status {
+        self.timers
+            .set((service_view.service.id, None), update_plan.wake_at);
+        if let Some(step) = update_plan.status {
             work.budget.push(step);
         }
-        for key in turn.unplaced {
+        for key in update_plan.unplaced {
             if work.budget.is_spent() {
                 return self.mark_whole(service_view.service.id);
             }
@@ -431,7 +433,7 @@ impl Orchestrator {
             let step = update::empty(service_view, &slot, work.entropy);
             work.budget.push(step);
         }
-        for key in turn.slots {
+        for key in update_plan.slots {
             if work.budget.is_spent() {
                 return self.mark_whole(service_view.service.id);
             }
@@ -466,9 +468,9 @@ impl Work<'_> {
     }
 
     /// Removes a slot with all its records.
-    fn give_up<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
+    fn remove_slot<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         let mut step = SlotStep::new(service_view, slot, self.entropy);
-        step.give_up();
+        step.remove_slot();
         self.budget.push(step.finish());
     }
 }
@@ -494,7 +496,7 @@ fn task_matters(diff: &Diff<Task>) -> bool {
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
         || (was != is && is >= TaskState::Running)
-        || fits_nowhere(old) != fits_nowhere(new)
+        || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)
         || crossed(TaskState::Assigned)
 }

@@ -66,9 +66,9 @@ pub(crate) fn canary_limit(service: &Service) -> Option<u64> {
         service.update_status.as_ref()?,
         service.previous_spec.as_ref()?,
     );
-    let is_on_trial = service.spec.options.canary > 0
+    let is_canary = service.spec.options.canary > 0
         && matches!(status.state, UpdateState::Updating | UpdateState::Paused)
         && status.canary != CanaryPhase::Promoted
         && Difference::between(previous, &service.spec) == Difference::Hard;
-    is_on_trial.then_some(service.spec.options.canary.into())
+    is_canary.then_some(service.spec.options.canary.into())
 }

@@ -27,7 +27,7 @@ use crate::slot::{Slot, age, ended_by_itself, records};
 
 /// How long to keep a task without a service that has failed or has no node. Its creator normally
 /// reads the error and removes the task, unless that manager has died.
-const STRAY_KEPT: Duration = Duration::from_secs(60);
+const STRAY_RETENTION: Duration = Duration::from_secs(60);
 
 /// Deletes task records.
 #[derive(Debug, Default)]
@@ -153,7 +153,7 @@ impl Reaper {
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         let mut budget = Budget::new();
         self.delete_strays(view, now, &mut budget);
-        self.spread_lost_nodes(view);
+        self.mark_removed_nodes(view);
         self.mark_rescheduled(view);
         for service in std::mem::take(&mut self.updated) {
             self.mark_crowded(view, view.tasks().of_service(service));
@@ -186,7 +186,11 @@ impl Reaper {
         while !budget.is_spent()
             && let Some(id) = self.strays.pop_first()
         {
-            match view.tasks().get(id).and_then(|t| Some((t, stray_end(t)?))) {
+            match view
+                .tasks()
+                .get(id)
+                .and_then(|t| Some((t, stray_expiry(t)?)))
+            {
                 Some((task, at)) if at <= now => delete(task, budget),
                 Some((_, at)) => _ = self.kept.insert((at, id)),
                 None => {}
@@ -199,7 +203,7 @@ impl Reaper {
     }
 
     /// Marks the slots with tasks on removed nodes, which will never report that they stopped.
-    fn spread_lost_nodes(&mut self, view: &State) {
+    fn mark_removed_nodes(&mut self, view: &State) {
         let first = (ServiceId::MIN, SlotKey::Number(0));
         let marks: Vec<_> = self
             .slots
@@ -230,15 +234,15 @@ pub(crate) fn delete(task: &Task, budget: &mut Budget) {
 }
 
 /// Returns when a task without a service can be deleted, given its current state.
-fn stray_end(task: &Task) -> Option<Timestamp> {
+fn stray_expiry(task: &Task) -> Option<Timestamp> {
     let state = task.status.state;
-    let was_told = state.is_terminal() && task.desired_state >= TaskState::Shutdown;
+    let was_shut_down = state.is_terminal() && task.desired_state >= TaskState::Shutdown;
     match state {
-        _ if was_told || state == TaskState::Orphaned => Some(Timestamp::ZERO),
+        _ if was_shut_down || state == TaskState::Orphaned => Some(Timestamp::ZERO),
         _ if !task.is_unmanaged() || task.is_active() => None,
         TaskState::Complete | TaskState::Shutdown => Some(Timestamp::ZERO),
-        _ if state.is_terminal() => Some(task.meta.updated_at.plus(STRAY_KEPT)),
-        _ => Some(task.meta.created_at.plus(STRAY_KEPT)),
+        _ if state.is_terminal() => Some(task.meta.updated_at.plus(STRAY_RETENTION)),
+        _ => Some(task.meta.created_at.plus(STRAY_RETENTION)),
     }
 }
 
@@ -345,7 +349,7 @@ fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTree
             .map(|t| t.id),
     );
     needed.extend(attempts(tasks));
-    needed.extend(judged(service_view, tasks));
+    needed.extend(monitored_by_update(service_view, tasks));
     if let Some(task) = tasks.first()
         && !tasks.iter().any(|t| service_view.is_wanted(t))
     {
@@ -373,7 +377,7 @@ fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
 /// Returns the task that decides whether the slot's update fails, and the task that it replaced. If
 /// the update's first task was stopped before it ran, that is included too. Without it, its
 /// successor would appear to have filled an empty slot.
-fn judged(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
+fn monitored_by_update(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
     if !is_updating(service_view.service) {
         return Vec::new();
     }
@@ -381,7 +385,7 @@ fn judged(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
         return Vec::new();
     };
     let mut new = tasks.iter().skip(old + 1);
-    let first = new.find(|t| !was_stopped(t) && !service_view.was_tried(t));
+    let first = new.find(|t| !was_stopped(t) && !service_view.stopped_before_update(t));
     let kept = tasks.iter().skip(old).take(2).chain(first);
     kept.map(|t| t.id).collect()
 }

@@ -22,7 +22,7 @@ use crate::slot::{Slot, reached_at};
 use crate::update;
 
 /// The minimum time between evaluations. Each costs as much as creating a scheduler.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const EVALUATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of automatic moves per evaluation.
 const AUTO_MOVES_MAX: usize = 100;
@@ -35,7 +35,7 @@ pub const REQUEST_IDLE_MAX: Duration = Duration::from_secs(600);
 pub struct Rebalancer {
     /// Whether anything changed since the last evaluation.
     stale: bool,
-    looked_at: Timestamp,
+    evaluated_at: Timestamp,
     wake_at: Option<Timestamp>,
     /// The services in the last evaluation; `None` means all.
     watched: Option<BTreeSet<ServiceId>>,
@@ -95,14 +95,14 @@ impl Rebalancer {
         let mut plan = Plan::default();
         let due = self.wake_at.is_some_and(|at| at <= now);
         if self.stale || due {
-            let next = self.looked_at.plus(LOOK_INTERVAL);
-            if next > now && self.looked_at.is_set() {
+            let next = self.evaluated_at.plus(EVALUATION_INTERVAL);
+            if next > now && self.evaluated_at.is_set() {
                 plan.wake(next);
                 return plan;
             }
             self.stale = false;
             self.wake_at = None;
-            self.look(view, now, entropy, &mut plan);
+            self.evaluate(view, now, entropy, &mut plan);
         }
         if let Some(at) = self.wake_at {
             plan.wake(at);
@@ -110,7 +110,13 @@ impl Rebalancer {
         plan
     }
 
-    fn look(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy, plan: &mut Plan) {
+    fn evaluate(
+        &mut self,
+        view: &State,
+        now: Timestamp,
+        entropy: &mut dyn Entropy,
+        plan: &mut Plan,
+    ) {
         let work = Work::of(view, self.autos.clone());
         self.watched = match work.request {
             Some(_) => None,
@@ -119,18 +125,18 @@ impl Rebalancer {
         if work.request.is_none() && work.autos.is_empty() {
             return;
         }
-        self.looked_at = now;
+        self.evaluated_at = now;
         self.failures.expire(now);
-        let mut look = Look {
+        let mut evaluation = Evaluation {
             view,
             now,
             failures: &self.failures,
             entropy,
-            rooms: BTreeMap::new(),
+            budgets: BTreeMap::new(),
             wake_at: None,
         };
         if let Some((cluster, request)) = work.request {
-            plan.steps.extend(look.go_on(cluster, request));
+            plan.steps.extend(evaluation.advance(cluster, request));
         }
         // Skip the services that the request covers, so that no slot is moved twice.
         let asked = work.request.map(|(_, request)| request.service);
@@ -141,37 +147,37 @@ impl Rebalancer {
             moves_max: AUTO_MOVES_MAX,
         };
         for found in &planner::plan_knowing(view, &scope, &self.failures).moves {
-            plan.steps.extend(look.make(found));
+            plan.steps.extend(evaluation.plan_move(found));
         }
-        self.wake_at = look.wake_at;
+        self.wake_at = evaluation.wake_at;
     }
 }
 
 /// The context of one evaluation.
-struct Look<'a> {
+struct Evaluation<'a> {
     view: &'a State,
     now: Timestamp,
     failures: &'a Failures,
     entropy: &'a mut dyn Entropy,
-    rooms: BTreeMap<ServiceId, MoveBudget>,
+    budgets: BTreeMap<ServiceId, MoveBudget>,
     wake_at: Option<Timestamp>,
 }
 
-impl Look<'_> {
+impl Evaluation<'_> {
     /// Plans and counts the moves of a request that are allowed now, or ends the request.
-    fn go_on(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
-        let outlook = planner::plan_knowing(self.view, &scope_of(&request), self.failures);
+    fn advance(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
+        let proposal = planner::plan_knowing(self.view, &scope_of(&request), self.failures);
         let mut step = Step::default();
         let mut made = 0;
-        for found in &outlook.moves {
-            if let Some(replaced) = self.make(found) {
+        for found in &proposal.moves {
+            if let Some(replaced) = self.plan_move(found) {
                 step.guards.extend(replaced.guards);
                 step.actions.extend(replaced.actions);
                 made += 1;
             }
         }
         let idle_until = cluster.meta.updated_at.plus(REQUEST_IDLE_MAX);
-        let blocked = !outlook.moves.is_empty() && idle_until > self.now;
+        let blocked = !proposal.moves.is_empty() && idle_until > self.now;
         let settles_at = self.settling(&request);
         if made == 0 && (blocked || settles_at.is_some()) {
             self.wake(idle_until);
@@ -201,13 +207,13 @@ impl Look<'_> {
     }
 
     /// Returns the step for a move, if the service's budget allows it.
-    fn make(&mut self, found: &Move) -> Option<Step> {
+    fn plan_move(&mut self, found: &Move) -> Option<Step> {
         let service = self.view.services().get(found.service)?;
         let service_view = ServiceView::new(self.view, service, self.now);
-        let room = self.rooms.entry(service.id);
-        let room = room.or_insert_with(|| MoveBudget::of(&service_view));
-        if room.moves == 0 {
-            let settled_at = room.settled_at;
+        let remaining = self.budgets.entry(service.id);
+        let remaining = remaining.or_insert_with(|| MoveBudget::of(&service_view));
+        if remaining.moves == 0 {
+            let settled_at = remaining.settled_at;
             settled_at.into_iter().for_each(|at| self.wake(at));
             return None;
         }
@@ -216,7 +222,7 @@ impl Look<'_> {
         if newest.is_none_or(|t| t.id != found.task || service_view.is_outdated(t)) {
             return None;
         }
-        room.moves -= 1;
+        remaining.moves -= 1;
         Some(update::replace(&service_view, &slot, self.entropy))
     }
 

@@ -32,7 +32,7 @@ const LOOP_DELAY_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// A task that outlived its maximum delay by this much was not in a crash loop.
-const QUICK_DEATH: Duration = Duration::from_secs(10);
+const EARLY_EXIT: Duration = Duration::from_secs(10);
 
 /// How many consecutive rejections are retried on another node immediately. The default history
 /// holds one more, so a task that every node rejects is detected as a loop.
@@ -79,7 +79,7 @@ pub(crate) fn may_restart(task: &Task, slot: &Slot<'_>) -> bool {
     if !allowed || policy.max_attempts == 0 || !ended_by_itself(task) {
         return allowed;
     }
-    deaths(task, slot, policy.window) <= policy.max_attempts
+    exits(task, slot, policy.window) <= policy.max_attempts
 }
 
 /// Whether a task completed and its policy does not restart it.
@@ -90,7 +90,7 @@ pub(crate) fn is_done(task: &Task) -> bool {
 /// Counts the exits of this spec version in the window that ends with the latest exit. With
 /// start-first, that need not be the newest task's. The first exit is not an attempt, so `n` exits
 /// mean `n - 1` attempts.
-fn deaths(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
+fn exits(last: &Task, slot: &Slot<'_>, window: Option<Duration>) -> u64 {
     let window = window.filter(|w| !w.is_zero()).unwrap_or(Duration::MAX);
     let counts = |t: &&Arc<Task>| t.spec_version == last.spec_version && ended_by_itself(t);
     let ends = || slot.tasks().filter(counts).map(|t| reached_at(t));
@@ -121,14 +121,14 @@ pub(crate) fn delay(
     if let Some(delay) = on_another_node(service_view, candidate, rejected, base) {
         return delay;
     }
-    let patience = base.saturating_mul(BACKOFF_FACTOR_MAX) + QUICK_DEATH;
+    let timeout = base.saturating_mul(BACKOFF_FACTOR_MAX) + EARLY_EXIT;
     let ended_quickly = |t: &&Arc<Task>| {
         let lived = reached_at(t).since(t.meta.created_at);
-        ended_by_itself(t) && same(t) && lived <= patience
+        ended_by_itself(t) && same(t) && lived <= timeout
     };
     let failed = |t: &&Arc<Task>| t.status.has_failed();
     let earlier = || slot.tasks().filter(before).rev().take_while(ended_quickly);
-    grown(
+    backed_off(
         base,
         earlier().count(),
         earlier().take_while(failed).count(),
@@ -157,7 +157,7 @@ fn on_another_node<'t>(
 }
 
 /// Returns the delay after `ends` consecutive early exits, of which `failures` were failures.
-fn grown(base: Duration, ends: usize, failures: usize) -> Duration {
+fn backed_off(base: Duration, ends: usize, failures: usize) -> Duration {
     debug_assert!(failures <= ends, "failures are among the ends");
     if ends < CRASH_LOOP_MIN {
         return base;
@@ -223,18 +223,18 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_from_the_third_failure_in_a_row_up_to_eight_times() {
-        let secs = |n| grown(Duration::from_secs(5), n, n).as_secs();
+        let secs = |n| backed_off(Duration::from_secs(5), n, n).as_secs();
         assert_eq!([1, 2, 3, 4, 5, 6, 60].map(secs), [5, 5, 10, 20, 40, 40, 40]);
-        assert_eq!(grown(Duration::ZERO, 2, 2), Duration::ZERO);
-        assert_eq!(grown(Duration::ZERO, 3, 3), Duration::from_secs(2));
+        assert_eq!(backed_off(Duration::ZERO, 2, 2), Duration::ZERO);
+        assert_eq!(backed_off(Duration::ZERO, 3, 3), Duration::from_secs(2));
     }
 
     #[test]
     fn tasks_that_succeed_and_delays_used_as_a_schedule_are_not_slowed_down() {
         let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
-        assert_eq!(grown(Duration::ZERO, 9, 0), second);
-        assert_eq!(grown(5 * second, 9, 0), 5 * second);
-        assert_eq!(grown(hour, 9, 9), hour);
+        assert_eq!(backed_off(Duration::ZERO, 9, 0), second);
+        assert_eq!(backed_off(5 * second, 9, 0), 5 * second);
+        assert_eq!(backed_off(hour, 9, 9), hour);
     }
 
     #[test]

@@ -74,12 +74,12 @@ impl<'a> ServiceView<'a> {
     }
 
     /// Whether the selected run is the current one. Always true for other services than jobs.
-    pub(crate) fn is_present(&self) -> bool {
+    pub(crate) fn is_current_run(&self) -> bool {
         self.run == iteration(self.service)
     }
 
     /// Compares the spec versions of these tasks once, however many tasks share them.
-    pub(crate) fn learn<'t>(&mut self, tasks: impl Iterator<Item = &'t Arc<Task>>) {
+    pub(crate) fn cache_differences<'t>(&mut self, tasks: impl Iterator<Item = &'t Arc<Task>>) {
         for task in tasks {
             let Some(version) = task.spec_version else {
                 continue;
@@ -129,7 +129,7 @@ impl<'a> ServiceView<'a> {
     /// Whether the task's replacement uses the task's own spec, because only the update may move a
     /// slot to the new one. If only the placement differs, this holds until the update ends. After
     /// that, a misplaced task is the result of a node change.
-    pub(crate) fn is_followed_by_its_like(&self, task: &Task) -> bool {
+    pub(crate) fn restarts_with_own_spec(&self, task: &Task) -> bool {
         match self.difference(task) {
             Difference::Hard => true,
             soft => !self.is_over() && soft.misplaces(self.node_of(task), &self.service.spec),
@@ -138,28 +138,28 @@ impl<'a> ServiceView<'a> {
 
     /// Whether an update must visit the slot whose latest task this is. `is_final` means that the
     /// restart policy will not replace the task.
-    pub(crate) fn is_due(&self, task: &Task, for_good: bool) -> bool {
+    pub(crate) fn is_due(&self, task: &Task, is_final: bool) -> bool {
         if !task.status.state.is_terminal() {
             self.is_outdated(task)
-        } else if for_good {
+        } else if is_final {
             self.difference(task).revives(task) || self.is_tried_again(task)
         } else {
-            self.is_followed_by_its_like(task)
+            self.restarts_with_own_spec(task)
         }
     }
 
     /// Whether a task failed before its update was resumed.
     fn is_tried_again(&self, task: &Task) -> bool {
-        task.status.has_failed() && self.is_earlier(task) && is_resumed(self.service)
+        task.status.has_failed() && self.predates_update(task) && is_resumed(self.service)
     }
 
     /// Whether a task was created before the latest update started.
-    pub(crate) fn is_earlier(&self, task: &Task) -> bool {
-        !self.update().has_made(task)
+    pub(crate) fn predates_update(&self, task: &Task) -> bool {
+        !self.update().has_created(task)
     }
 
     /// Whether a task was stopped before the latest update started, and so does not count for it.
-    pub(crate) fn was_tried(&self, task: &Task) -> bool {
+    pub(crate) fn stopped_before_update(&self, task: &Task) -> bool {
         task.desired_state >= TaskState::Shutdown && !self.update().has_changed(task)
     }
 
@@ -198,7 +198,7 @@ impl<'a> ServiceView<'a> {
         self.node_of(task).is_some_and(drains)
     }
 
-    pub(crate) fn standing(&self, task: &Task) -> TaskCondition {
+    pub(crate) fn condition(&self, task: &Task) -> TaskCondition {
         if task.status.state.is_terminal() {
             return match task.status.state {
                 TaskState::Orphaned => TaskCondition::Lost,

@@ -25,7 +25,7 @@ impl<'a> Slot<'a> {
     fn new(service_view: &ServiceView<'a>, key: SlotKey, mut records: Vec<&'a Arc<Task>>) -> Self {
         if runs_overlap(service_view.service) {
             // Keep the tasks from an earlier policy that forbade overlap. They count as past.
-            let left = |t: &Task| service_view.is_present() && !runs_beside_others(t);
+            let left = |t: &Task| service_view.is_current_run() && !runs_beside_others(t);
             records.retain(|t| t.job_iteration == service_view.run || left(t));
         }
         debug_assert!(
@@ -145,7 +145,7 @@ pub(crate) fn reached_at(task: &Task) -> Timestamp {
 }
 
 /// Whether the allocator or scheduler has reported that the task cannot be placed.
-pub(crate) fn fits_nowhere(task: &Task) -> bool {
+pub(crate) fn is_unschedulable(task: &Task) -> bool {
     matches!(
         task.status.reason(),
         Some(TaskReason::Unallocated | TaskReason::Unplaceable)
@@ -161,9 +161,9 @@ pub(crate) fn ended_by_itself(task: &Task) -> bool {
 /// Returns the spec version for a task's replacement: its own or the current one. Returns `None` if
 /// its own applies but cannot start, because a dependency was removed.
 pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Option<u64> {
-    let like = service_view.is_followed_by_its_like(task)
-        && !(task.status.has_failed() && takes_corrections(service_view));
-    let own = task.spec_version.filter(|_| like);
+    let keeps_spec = service_view.restarts_with_own_spec(task)
+        && !(task.status.has_failed() && retries_with_current_spec(service_view));
+    let own = task.spec_version.filter(|_| keeps_spec);
     match own {
         Some(_) if dependencies::removed(service_view.view, &task.service_spec).is_some() => None,
         Some(own) => Some(own),
@@ -173,6 +173,6 @@ pub(crate) fn version_after(service_view: &ServiceView<'_>, task: &Task) -> Opti
 
 /// Whether the run's retries use the current spec. Updating a scheduled job does not start a run,
 /// so a failing run would otherwise never receive the fix.
-pub(crate) fn takes_corrections(service_view: &ServiceView<'_>) -> bool {
-    service_view.is_present() && schedule(service_view.service).is_some()
+pub(crate) fn retries_with_current_spec(service_view: &ServiceView<'_>) -> bool {
+    service_view.is_current_run() && schedule(service_view.service).is_some()
 }

@@ -18,9 +18,9 @@ pub(crate) struct SlotSummary {
     /// Set if the slot is waiting for the update.
     pub(crate) outdated: Option<Outdated>,
     /// The slot needs the update, but something else comes first, such as restarting its old task.
-    pub(crate) owed: bool,
+    pub(crate) deferred: bool,
     /// What the latest update did to the slot.
-    pub(crate) touch: Option<Touch>,
+    pub(crate) slot_update: Option<SlotUpdate>,
 }
 
 /// The priority of a slot in an update. Idle slots come first, because replacing them costs no
@@ -37,7 +37,7 @@ pub(crate) enum Outdated {
 
 /// What an update did to a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Touch {
+pub(crate) struct SlotUpdate {
     /// The update's first task that was not stopped before it ran.
     pub(crate) task: TaskId,
     /// Whether it belongs to the current update.
@@ -61,12 +61,12 @@ pub(crate) enum Progress {
 impl SlotSummary {
     /// Whether the current update has visited the slot or still has to.
     fn is_in_update(&self) -> bool {
-        self.owed || self.outdated.is_some() || self.touch.is_some_and(|t| t.present)
+        self.deferred || self.outdated.is_some() || self.slot_update.is_some_and(|t| t.present)
     }
 
     /// Postpones the slot's update until its other changes are done.
     pub(crate) fn defer(&mut self) {
-        self.owed |= self.outdated.take().is_some();
+        self.deferred |= self.outdated.take().is_some();
     }
 }
 
@@ -79,9 +79,9 @@ pub(crate) struct SlotIndex {
     failing: u64,
     /// Slots that have records and are not held.
     vacant: BTreeSet<SlotKey>,
-    owed: u64,
+    deferred: u64,
     /// The deferred slots that are occupied.
-    postponed: u64,
+    deferred_held: u64,
     outdated: BTreeSet<(Outdated, SlotKey)>,
     waiting: BTreeSet<(Timestamp, SlotKey)>,
     done: BTreeSet<(Timestamp, SlotKey)>,
@@ -98,45 +98,45 @@ impl SlotIndex {
     }
 
     /// Replaces the summary of a slot. `None` means that it has no records.
-    pub(crate) fn put(&mut self, key: SlotKey, facts: Option<SlotSummary>) {
+    pub(crate) fn put(&mut self, key: SlotKey, summary: Option<SlotSummary>) {
         if let Some(old) = self.slots.remove(&key) {
             self.held -= u64::from(old.held);
             self.busy -= u64::from(old.busy);
             self.failing -= u64::from(old.failing);
-            self.owed -= u64::from(old.owed);
-            self.postponed -= u64::from(old.owed && old.held);
+            self.deferred -= u64::from(old.deferred);
+            self.deferred_held -= u64::from(old.deferred && old.held);
             self.in_update -= u64::from(old.is_in_update());
             self.vacant.remove(&key);
             if let Some(outdated) = old.outdated {
                 self.outdated.remove(&(outdated, key));
             }
-            if let Some(touch) = old.touch {
-                self.untouch(key, touch);
+            if let Some(slot_update) = old.slot_update {
+                self.unindex_update(key, slot_update);
             }
         }
-        let Some(facts) = facts else {
+        let Some(summary) = summary else {
             return;
         };
         debug_assert!(
-            facts.outdated.is_none() || (facts.held && !facts.owed),
+            summary.outdated.is_none() || (summary.held && !summary.deferred),
             "a slot has its turn when it is taken and nothing else comes first"
         );
-        self.held += u64::from(facts.held);
-        self.busy += u64::from(facts.busy);
-        self.failing += u64::from(facts.failing);
-        self.owed += u64::from(facts.owed);
-        self.postponed += u64::from(facts.owed && facts.held);
-        self.in_update += u64::from(facts.is_in_update());
-        if !facts.held {
+        self.held += u64::from(summary.held);
+        self.busy += u64::from(summary.busy);
+        self.failing += u64::from(summary.failing);
+        self.deferred += u64::from(summary.deferred);
+        self.deferred_held += u64::from(summary.deferred && summary.held);
+        self.in_update += u64::from(summary.is_in_update());
+        if !summary.held {
             self.vacant.insert(key);
         }
-        if let Some(outdated) = facts.outdated {
+        if let Some(outdated) = summary.outdated {
             self.outdated.insert((outdated, key));
         }
-        if let Some(touch) = facts.touch {
-            self.touch(key, touch);
+        if let Some(slot_update) = summary.slot_update {
+            self.index_update(key, slot_update);
         }
-        self.slots.insert(key, facts);
+        self.slots.insert(key, summary);
         debug_assert_eq!(
             self.held + self.vacant.len() as u64,
             self.slots.len() as u64,
@@ -148,18 +148,18 @@ impl SlotIndex {
         );
     }
 
-    fn touch(&mut self, key: SlotKey, touch: Touch) {
-        match touch.progress {
+    fn index_update(&mut self, key: SlotKey, slot_update: SlotUpdate) {
+        match slot_update.progress {
             Progress::Waiting { deadline } => self.waiting.insert((deadline, key)),
             Progress::Done { at } => self.done.insert((at, key)),
         };
-        if touch.failed {
-            self.failed.insert(key, touch.task);
+        if slot_update.failed {
+            self.failed.insert(key, slot_update.task);
         }
     }
 
-    fn untouch(&mut self, key: SlotKey, touch: Touch) {
-        let was_listed = match touch.progress {
+    fn unindex_update(&mut self, key: SlotKey, slot_update: SlotUpdate) {
+        let was_listed = match slot_update.progress {
             Progress::Waiting { deadline } => self.waiting.remove(&(deadline, key)),
             Progress::Done { at } => self.done.remove(&(at, key)),
         };
@@ -174,7 +174,7 @@ impl SlotIndex {
 
     /// Counts the occupied slots that need no update.
     pub(crate) fn up_to_date(&self) -> u64 {
-        self.held - self.outdated.len() as u64 - self.postponed
+        self.held - self.outdated.len() as u64 - self.deferred_held
     }
 
     /// Whether a slot is occupied.
@@ -201,7 +201,7 @@ impl SlotIndex {
     pub(crate) fn free_numbers(&self, range: Range<u64>) -> impl Iterator<Item = SlotKey> + '_ {
         let numbers = SlotKey::Number(range.start)..SlotKey::Number(range.end);
         let vacant = self.vacant.range(numbers.clone()).copied();
-        let start = self.end_of_row(range.start).min(range.end);
+        let start = self.end_of_sequence(range.start).min(range.end);
         let known = self.slots.range(SlotKey::Number(start)..numbers.end);
         let mut known = known.map(|(key, _)| *key).peekable();
         let new = (start..range.end)
@@ -212,7 +212,7 @@ impl SlotIndex {
 
     /// Returns the number after the last slot if the slots are contiguous and include `start`,
     /// which is the usual case. Otherwise returns `start`.
-    fn end_of_row(&self, start: u64) -> u64 {
+    fn end_of_sequence(&self, start: u64) -> u64 {
         let mut keys = self.slots.keys();
         match (keys.next(), keys.next_back()) {
             (Some(&SlotKey::Number(first)), Some(&SlotKey::Number(last)))
@@ -230,7 +230,7 @@ impl SlotIndex {
     }
 
     /// Returns the schedulable outdated slots, in update order.
-    pub(crate) fn in_turn(&self) -> impl Iterator<Item = SlotKey> + '_ {
+    pub(crate) fn in_update_order(&self) -> impl Iterator<Item = SlotKey> + '_ {
         let outdated = self.outdated.iter();
         let placed = outdated.take_while(|(how, _)| *how != Outdated::Unplaced);
         placed.map(|(_, key)| *key)
@@ -245,13 +245,13 @@ impl SlotIndex {
     }
 
     /// Whether any slot needs an update. Empty slots do not, because they get the current spec.
-    pub(crate) fn asks_for_update(&self) -> bool {
-        self.is_outdated() || self.postponed > 0
+    pub(crate) fn needs_update(&self) -> bool {
+        self.is_outdated() || self.deferred_held > 0
     }
 
     /// Whether any slot's update is deferred, so that the update cannot finish yet.
-    pub(crate) fn owes(&self) -> bool {
-        self.owed > 0
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.deferred > 0
     }
 
     /// Returns the earliest progress deadline, and its slot.
@@ -316,15 +316,15 @@ mod tests {
         let mut slot_index = SlotIndex::default();
         let key = SlotKey::Number(1);
         let outdated = Some(Outdated::Running);
-        let facts = SlotSummary {
+        let summary = SlotSummary {
             held: true,
             busy: true,
             failing: false,
             outdated,
-            owed: false,
-            touch: None,
+            deferred: false,
+            slot_update: None,
         };
-        slot_index.put(key, Some(facts));
+        slot_index.put(key, Some(summary));
         assert_eq!(
             (
                 slot_index.held(),

@@ -12,7 +12,7 @@ use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::job_deadline::Deadline;
 use crate::job_schedule;
-use crate::mode::Want;
+use crate::mode::SlotIntent;
 use crate::policies::{PLACED_DEADLINE, monitored, schedule};
 use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
 use crate::service_view::{ServiceView, TaskCondition};
@@ -29,14 +29,14 @@ const OVERLAP_MAX: Duration = Duration::from_secs(30);
 
 /// The result of reconciling a slot.
 #[derive(Debug)]
-pub(crate) struct Settled {
+pub(crate) struct SlotPlan {
     /// What to change; empty when there is nothing to do now.
     pub(crate) step: Step,
     /// When to reconcile the slot again if nothing changes.
     pub(crate) wake_at: Option<Timestamp>,
 }
 
-impl Settled {
+impl SlotPlan {
     /// Whether there is nothing to do, now or later.
     pub(crate) fn is_settled(&self) -> bool {
         self.step.actions.is_empty() && self.wake_at.is_none()
@@ -45,69 +45,69 @@ impl Settled {
 
 /// The tasks of a slot that are meant to run, by condition. Each list is oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Reading<'a> {
+pub(crate) struct TasksByCondition<'a> {
     pub(crate) gone: Vec<&'a Arc<Task>>,
     pub(crate) leaving: Vec<&'a Arc<Task>>,
     pub(crate) outdated: Vec<&'a Arc<Task>>,
     pub(crate) current: Vec<&'a Arc<Task>>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> TasksByCondition<'a> {
     pub(crate) fn of(service_view: &ServiceView<'_>, slot: &Slot<'a>) -> Self {
-        let mut reading = Self::default();
+        let mut by_condition = Self::default();
         for task in slot.tasks().filter(|t| service_view.is_wanted(t)) {
-            match service_view.standing(task) {
-                TaskCondition::Ended | TaskCondition::Lost => reading.gone.push(task),
-                TaskCondition::Leaving => reading.leaving.push(task),
-                TaskCondition::Outdated => reading.outdated.push(task),
-                TaskCondition::Current => reading.current.push(task),
+            match service_view.condition(task) {
+                TaskCondition::Ended | TaskCondition::Lost => by_condition.gone.push(task),
+                TaskCondition::Leaving => by_condition.leaving.push(task),
+                TaskCondition::Outdated => by_condition.outdated.push(task),
+                TaskCondition::Current => by_condition.current.push(task),
             }
         }
-        reading
+        by_condition
     }
 }
 
 /// Plans the changes that a slot needs.
-pub(crate) fn settle<'a>(
+pub(crate) fn reconcile_slot<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
-    want: Want,
+    intent: SlotIntent,
     entropy: &mut dyn Entropy,
-) -> Settled {
-    let mut settler = Settler {
+) -> SlotPlan {
+    let mut reconciler = SlotReconciler {
         service_view,
         slot,
         step: SlotStep::new(service_view, slot, entropy),
         wake_at: None,
     };
-    settler.forget_past_runs();
-    match want {
-        Want::Keep => settler.keep(),
-        Want::Stop => settler.stop(),
-        Want::Forget => settler.step.give_up(),
+    reconciler.stop_past_runs();
+    match intent {
+        SlotIntent::Keep => reconciler.keep(),
+        SlotIntent::Stop => reconciler.stop(),
+        SlotIntent::Remove => reconciler.step.remove_slot(),
     }
-    Settled {
-        step: settler.step.finish(),
-        wake_at: settler.wake_at,
+    SlotPlan {
+        step: reconciler.step.finish(),
+        wake_at: reconciler.wake_at,
     }
 }
 
-struct Settler<'a, 'g> {
+struct SlotReconciler<'a, 'g> {
     service_view: &'g ServiceView<'a>,
     slot: &'g Slot<'a>,
     step: SlotStep<'a, 'g>,
     wake_at: Option<Timestamp>,
 }
 
-impl Settler<'_, '_> {
-    fn forget_past_runs(&mut self) {
+impl SlotReconciler<'_, '_> {
+    fn stop_past_runs(&mut self) {
         let scheduled = schedule(self.service_view.service).is_some();
         for task in self.slot.records.iter().filter(|t| self.slot.is_past(t)) {
             let ended = task.status.state.is_terminal();
             match scheduled {
                 // The runs of a schedule are kept as history.
                 true if !ended || job_schedule::is_of_open_run(task) => self.leave(task),
-                false if !ended => self.step.forget(task),
+                false if !ended => self.step.remove(task),
                 _ => {}
             }
         }
@@ -131,59 +131,61 @@ impl Settler<'_, '_> {
     }
 
     fn keep(&mut self) {
-        let reading = Reading::of(self.service_view, self.slot);
+        let by_condition = TasksByCondition::of(self.service_view, self.slot);
         if is_completed(self.service_view, self.slot) {
             return self.stop();
         }
         if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
             self.wake(deadline.at);
         }
-        let current = self.moved(&reading.current);
-        let current = current.or_else(|| self.single(&reading.current));
-        let outdated = self.single(&reading.outdated);
+        let current = self.reconcile_move(&by_condition.current);
+        let current = current.or_else(|| self.keep_one(&by_condition.current));
+        let outdated = self.keep_one(&by_condition.outdated);
         match (current, outdated) {
             (Some(current), Some(old)) if self.needs_another_node(current, old) => {
-                self.stop_all(&reading.leaving);
-                self.stop_all(&reading.gone);
+                self.stop_all(&by_condition.leaving);
+                self.stop_all(&by_condition.gone);
                 self.step.stop(current);
                 self.step.create_standby_on(old, None);
             }
             (Some(current), outdated) => {
-                let old = outdated.into_iter().chain(reading.leaving.iter().copied());
+                let old = outdated
+                    .into_iter()
+                    .chain(by_condition.leaving.iter().copied());
                 self.take_over(current, old);
-                self.stop_all(&reading.gone);
+                self.stop_all(&by_condition.gone);
                 self.start_when_due(current);
             }
             (None, Some(outdated)) if job_schedule::is_corrected(self.service_view, outdated) => {
-                self.stop_all(&reading.leaving);
-                self.stop_all(&reading.gone);
-                self.follow(outdated, Some(self.present()));
+                self.stop_all(&by_condition.leaving);
+                self.stop_all(&by_condition.gone);
+                self.stop_and_replace(outdated, Some(self.current_version()));
             }
             (None, Some(outdated)) => {
-                self.take_over(outdated, reading.leaving.iter().copied());
+                self.take_over(outdated, by_condition.leaving.iter().copied());
                 if is_moving(self.service_view, self.slot) {
-                    self.wake(moves_until(outdated));
+                    self.wake(move_deadline(outdated));
                 }
-                self.retry_beside(outdated, &reading.gone);
+                self.retry_beside(outdated, &by_condition.gone);
                 self.start_when_due(outdated);
             }
-            (None, None) if !reading.leaving.is_empty() => {
-                self.move_away(&reading.leaving, &reading.gone);
+            (None, None) if !by_condition.leaving.is_empty() => {
+                self.move_away(&by_condition.leaving, &by_condition.gone);
             }
-            (None, None) => self.replace(&reading.gone),
+            (None, None) => self.replace(&by_condition.gone),
         }
     }
 
     /// Whether a standby does not fit on the node of its predecessor.
     fn needs_another_node(&self, standby: &Task, old: &Task) -> bool {
         let predecessor = self.service_view.view.predecessor(standby);
-        standby::is_misdirected(standby) && predecessor.is_some_and(|t| t.id == old.id)
+        standby::misfits_preassigned_node(standby) && predecessor.is_some_and(|t| t.id == old.id)
     }
 
     /// Handles a start-first move, in which a slot has two current tasks, and returns the new one.
     /// Both run until the new one has passed monitoring. It is abandoned if it does not start in
     /// time.
-    fn moved<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+    fn reconcile_move<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
         let [old, new] = tasks else {
             return None;
         };
@@ -194,7 +196,7 @@ impl Settler<'_, '_> {
             self.take_over(new, [*old].into_iter());
             return Some(new);
         }
-        let until = moves_until(new);
+        let until = move_deadline(new);
         if until <= self.service_view.now {
             return None;
         }
@@ -203,7 +205,7 @@ impl Settler<'_, '_> {
     }
 
     /// Keeps one of several equivalent tasks, a running one or else the oldest, and stops the rest.
-    fn single<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+    fn keep_one<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
         let running = |t: &&&Arc<Task>| t.status.state == TaskState::Running;
         let keeper = *tasks.iter().find(running).or(tasks.first())?;
         for task in tasks.iter().filter(|t| t.id != keeper.id) {
@@ -226,14 +228,16 @@ impl Settler<'_, '_> {
             }
             return;
         }
-        let proved_at = match self.service_view.starts_first() {
-            true => proved_at(self.service_view, new),
+        let monitored_until = match self.service_view.starts_first() {
+            true => monitored_until(self.service_view, new),
             false => Some(Timestamp::ZERO),
         };
-        let Some(proved_at) = proved_at else { return };
+        let Some(monitored_until) = monitored_until else {
+            return;
+        };
         for task in old {
-            if task.status.state == TaskState::Running && proved_at > self.service_view.now {
-                self.wake(proved_at);
+            if task.status.state == TaskState::Running && monitored_until > self.service_view.now {
+                self.wake(monitored_until);
             } else {
                 self.step.stop_beside(task, new);
             }
@@ -248,8 +252,8 @@ impl Settler<'_, '_> {
         if self.service_view.view.predecessor(task).is_some() {
             return;
         }
-        if standby::is_misdirected(task) {
-            return self.follow(task, version_after(self.service_view, task));
+        if standby::misfits_preassigned_node(task) {
+            return self.stop_and_replace(task, version_after(self.service_view, task));
         }
         if task.desired_state >= self.service_view.goal() {
             return;
@@ -263,7 +267,7 @@ impl Settler<'_, '_> {
 
     /// Replaces the tasks of a node that is being drained.
     fn move_away(&mut self, leaving: &[&Arc<Task>], gone: &[&Arc<Task>]) {
-        let Some(task) = self.single(leaving) else {
+        let Some(task) = self.keep_one(leaving) else {
             return;
         };
         if !may_restart(task, self.slot) {
@@ -275,9 +279,13 @@ impl Settler<'_, '_> {
         let starts_first = self.service_view.starts_first() && !self.service_view.is_pinned(task);
         if !starts_first || task.status.state != TaskState::Running {
             self.stop_all(gone);
-            return self.follow(task, version);
+            return self.stop_and_replace(task, version);
         }
-        let present = || self.service_view.is_paused().then_some(self.present());
+        let present = || {
+            self.service_view
+                .is_paused()
+                .then_some(self.current_version())
+        };
         let Some(version) = version.or_else(present) else {
             // The task keeps running until the update reaches its slot.
             return self.stop_all(gone);
@@ -324,18 +332,18 @@ impl Settler<'_, '_> {
         }
         // A task that ends while it is still held back must not shorten the delay.
         let held = last.desired_state < self.service_view.goal()
-            && self.service_view.standing(last) == TaskCondition::Ended;
+            && self.service_view.condition(last) == TaskCondition::Ended;
         let pause = delay(self.service_view, &Candidate::task(last), self.slot);
         let due = last.meta.created_at.plus(pause);
         if held && due > self.service_view.now {
             return self.wake(due);
         }
-        self.follow(last, version_after(self.service_view, last));
+        self.stop_and_replace(last, version_after(self.service_view, last));
     }
 
     /// Stops a task and creates its successor. Without a version, the slot is left empty, and is
     /// later filled from the current spec.
-    fn follow(&mut self, task: &Task, version: Option<u64>) {
+    fn stop_and_replace(&mut self, task: &Task, version: Option<u64>) {
         self.step.stop(task);
         if let Some(version) = version {
             self.step.create(version);
@@ -361,7 +369,7 @@ impl Settler<'_, '_> {
         if !replaces || !(starts_first || stands_by()) || !may_restart(last, self.slot) {
             return self.step.stop(last);
         }
-        let version = self.present();
+        let version = self.current_version();
         let due = self.retry_at(last, version);
         if due > self.service_view.now {
             return self.wake(due);
@@ -373,7 +381,7 @@ impl Settler<'_, '_> {
         }
     }
 
-    fn present(&self) -> u64 {
+    fn current_version(&self) -> u64 {
         self.service_view.service.spec_version
     }
 
@@ -383,19 +391,19 @@ impl Settler<'_, '_> {
 }
 
 /// Returns when a running task has run long enough to replace its predecessor.
-fn proved_at(service_view: &ServiceView<'_>, task: &Task) -> Option<Timestamp> {
+fn monitored_until(service_view: &ServiceView<'_>, task: &Task) -> Option<Timestamp> {
     let overlap = monitored(&service_view.update_config()).min(OVERLAP_MAX);
     (task.status.state == TaskState::Running).then(|| reached_at(task).plus(overlap))
 }
 
 /// Returns the time by which the new task of a move must be running.
-fn moves_until(new: &Task) -> Timestamp {
-    let patience = if new.status.state >= TaskState::Assigned {
+fn move_deadline(new: &Task) -> Timestamp {
+    let timeout = if new.status.state >= TaskState::Assigned {
         PLACED_DEADLINE
     } else {
         MOVE_UNPLACED_MAX
     };
-    new.meta.created_at.plus(patience)
+    new.meta.created_at.plus(timeout)
 }
 
 /// Whether an outdated task is moving to another node with start-first. An update must wait,
@@ -403,11 +411,11 @@ fn moves_until(new: &Task) -> Timestamp {
 pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let runs = |t: &Task| t.status.state == TaskState::Running;
     let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
-    wanted().next_back().is_some_and(|like| {
-        proved_at(service_view, like).is_none_or(|at| at > service_view.now)
-            && service_view.standing(like) == TaskCondition::Outdated
-            && moves_until(like) > service_view.now
-            && wanted().any(|t| runs(t) && service_view.standing(t) == TaskCondition::Leaving)
+    wanted().next_back().is_some_and(|replacement| {
+        monitored_until(service_view, replacement).is_none_or(|at| at > service_view.now)
+            && service_view.condition(replacement) == TaskCondition::Outdated
+            && move_deadline(replacement) > service_view.now
+            && wanted().any(|t| runs(t) && service_view.condition(t) == TaskCondition::Leaving)
     })
 }
 

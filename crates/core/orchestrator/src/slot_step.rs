@@ -72,7 +72,7 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     /// Stops a task and marks its record for deletion.
-    pub(crate) fn forget(&mut self, task: &Task) {
+    pub(crate) fn remove(&mut self, task: &Task) {
         if task.desired_state < TaskState::Remove {
             self.guard(task);
             self.desire(task, TaskState::Remove);
@@ -87,9 +87,9 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     /// Marks all records of the slot for deletion.
-    pub(crate) fn give_up(&mut self) {
+    pub(crate) fn remove_slot(&mut self) {
         let slot = self.slot;
-        slot.records.iter().for_each(|t| self.forget(t));
+        slot.records.iter().for_each(|t| self.remove(t));
     }
 
     /// Starts a task that was held at `Ready`.
@@ -171,10 +171,10 @@ impl<'a, 'g> SlotStep<'a, 'g> {
     }
 
     fn desire(&mut self, task: &Task, state: TaskState) {
-        debug_assert!(state > task.desired_state, "wishes only rise");
+        debug_assert!(state > task.desired_state, "desired states only increase");
         debug_assert!(
             self.step.guards.contains(&Guard::task(task)),
-            "a wish is for the task as it was seen"
+            "a change of the desired state is guarded by its task"
         );
         self.step.actions.push(Action::Desire {
             task: task.id,

@@ -6,12 +6,12 @@ use types::defaults::UPDATE_MONITOR;
 use types::{Task, TaskState, Timestamp};
 
 use crate::job_schedule::keeps_failing;
-use crate::mode::{Want, takes_updates};
+use crate::mode::{SlotIntent, takes_updates};
 use crate::policies::{monitored, was_stopped};
 use crate::restart::{is_done, may_restart};
 use crate::service_view::{ServiceView, TaskCondition};
-use crate::slot::{Slot, ended_by_itself, fits_nowhere, reached_at};
-use crate::slot_index::{Outdated, Progress, SlotSummary, Touch};
+use crate::slot::{Slot, ended_by_itself, is_unschedulable, reached_at};
+use crate::slot_index::{Outdated, Progress, SlotSummary, SlotUpdate};
 use crate::slot_reconciler::{is_completed, is_moving};
 use crate::spec_change::is_resumed;
 use crate::update;
@@ -19,13 +19,13 @@ use crate::update;
 impl SlotSummary {
     /// The fast path for the common slot whose only record is a current task. Returns `None` if
     /// [`Self::of`] is needed.
-    pub(crate) fn of_quiet(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Option<Self> {
+    pub(crate) fn of_steady(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Option<Self> {
         let [task] = slot.records[..] else {
             return None;
         };
         let quiet = task.desired_state == service_view.goal()
             && !slot.is_past(task)
-            && service_view.standing(task) == TaskCondition::Current;
+            && service_view.condition(task) == TaskCondition::Current;
         quiet.then(|| Self {
             held: true,
             busy: true,
@@ -37,18 +37,18 @@ impl SlotSummary {
     pub(crate) fn of(
         service_view: &ServiceView<'_>,
         slot: &Slot<'_>,
-        want: Want,
+        intent: SlotIntent,
         before: Option<&Self>,
     ) -> Self {
-        let touch_before = before.and_then(|f| f.touch);
+        let previous_update = before.and_then(|f| f.slot_update);
         let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
         // An unwanted or completed slot stays busy until its tasks are asked to stop. That step may
         // be dropped while a step that fills another slot succeeds.
         let stops = || slot.tasks().any(|t| t.is_runnable());
-        let Some(newest) = slot.newest().filter(|_| want == Want::Keep) else {
+        let Some(newest) = slot.newest().filter(|_| intent == SlotIntent::Keep) else {
             return Self {
                 busy: stops(),
-                touch: Touch::of_unwanted(service_view, slot, touch_before),
+                slot_update: SlotUpdate::of_unwanted(service_view, slot, previous_update),
                 ..Self::default()
             };
         };
@@ -56,11 +56,12 @@ impl SlotSummary {
         let completed = is_completed(service_view, slot);
         let over = || !may_restart(slot.displaced(service_view).unwrap_or(newest), slot);
         let held = live || completed || over();
-        let current = wanted().any(|t| service_view.standing(t) == TaskCondition::Current);
+        let current = wanted().any(|t| service_view.condition(t) == TaskCondition::Current);
         // While an older task keeps running, ignore newer ones that were stopped or that belong to
         // an earlier update.
         let undone = |t: &Arc<Task>| {
-            live && !service_view.is_wanted(t) && (service_view.is_earlier(t) || was_stopped(t))
+            live && !service_view.is_wanted(t)
+                && (service_view.predates_update(t) || was_stopped(t))
         };
         let latest = slot.tasks().rfind(|t| !undone(t)).unwrap_or(newest);
         let old = !current && service_view.is_due(latest, held && !live);
@@ -68,17 +69,24 @@ impl SlotSummary {
         let takes_part = old && takes_updates(service_view, slot.key);
         // The restart policy or a paused node may forbid another task.
         let is_over = !live && (held || !takes_updates(service_view, slot.key));
-        let has_turn = held && !(takes_part && is_moving(service_view, slot));
+        let is_updatable = held && !(takes_part && is_moving(service_view, slot));
         Self {
             held,
             busy: live && (!completed || stops()),
             failing: live && !completed && keeps_failing(service_view, slot),
-            outdated: (takes_part && has_turn).then(|| Outdated::of(service_view, slot, newest)),
-            owed: takes_part && !has_turn,
-            touch: (!waits)
-                .then(|| Touch::of(service_view, slot, touch_before))
+            outdated: (takes_part && is_updatable)
+                .then(|| Outdated::of(service_view, slot, newest)),
+            deferred: takes_part && !is_updatable,
+            slot_update: (!waits)
+                .then(|| SlotUpdate::of(service_view, slot, previous_update))
                 .flatten()
-                .map(|touch| if is_over { touch.over(newest) } else { touch }),
+                .map(|slot_update| {
+                    if is_over {
+                        slot_update.over(newest)
+                    } else {
+                        slot_update
+                    }
+                }),
         }
     }
 }
@@ -87,7 +95,9 @@ impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
         let wanted: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
         // Such a slot is emptied and refilled, which its restart policy may forbid.
-        if !wanted.is_empty() && wanted.iter().all(|t| fits_nowhere(t)) && may_restart(newest, slot)
+        if !wanted.is_empty()
+            && wanted.iter().all(|t| is_unschedulable(t))
+            && may_restart(newest, slot)
         {
             Self::Unplaced
         } else if wanted.iter().any(|t| t.status.state == TaskState::Running) {
@@ -108,7 +118,7 @@ fn fills_a_gap(old: &[&Arc<Task>], made: &[&Arc<Task>]) -> bool {
     new.status.state < TaskState::Assigned && old.iter().all(gone)
 }
 
-impl Touch {
+impl SlotUpdate {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, before: Option<Self>) -> Option<Self> {
         if service_view.service.spec.mode.is_job() {
             return None;
@@ -116,7 +126,10 @@ impl Touch {
         let tasks: Vec<_> = slot.tasks().collect();
         let old = tasks.iter().rposition(|t| service_view.is_outdated(t))?;
         let (old, new) = tasks.split_at(old + 1);
-        let made = new.iter().copied().filter(|t| !service_view.was_tried(t));
+        let made = new
+            .iter()
+            .copied()
+            .filter(|t| !service_view.stopped_before_update(t));
         let made: Vec<_> = made.collect();
         if fills_a_gap(old, &made) {
             return None;
@@ -132,7 +145,7 @@ impl Touch {
             .and_then(|b| b.ran_at)
             .or_else(|| runs.then(|| reached_at(first)));
         // A resumed update also counts its earlier tasks, if they exit after it resumed.
-        let present = !service_view.is_earlier(first) || is_resumed(service_view.service);
+        let present = !service_view.predates_update(first) || is_resumed(service_view.service);
         let ended = ended_by_itself(first) && reached_at(first) >= service_view.update().0;
         let monitor = service_view
             .update_config()
@@ -164,8 +177,8 @@ impl Touch {
         before: Option<Self>,
     ) -> Option<Self> {
         let live = slot.tasks().any(|t| service_view.is_wanted(t));
-        let touch = live.then(|| Self::of(service_view, slot, before)).flatten();
-        touch.filter(|t| matches!(t.progress, Progress::Waiting { .. }))
+        let slot_update = live.then(|| Self::of(service_view, slot, before)).flatten();
+        slot_update.filter(|t| matches!(t.progress, Progress::Waiting { .. }))
     }
 
     /// Marks a slot as done because it will run no further task, however its last one ended.
@@ -205,11 +218,11 @@ impl Progress {
             .or(made.last().as_ref())
             .map(|t| t.meta.created_at);
         let trial: Vec<_> = trial.collect();
-        let patience = update::patience(service_view, trial.iter().any(placed), old);
+        let timeout = update::progress_timeout(service_view, trial.iter().any(placed), old);
         let since = trial.last().map(|t| t.meta.created_at).or(newest);
         // A repeated or resumed update gets the full timeout again.
         let began = service_view.update().0;
-        let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(patience));
+        let deadline = since.map_or(Timestamp::MAX, |at| at.max(began).plus(timeout));
         Self::Waiting { deadline }
     }
 }

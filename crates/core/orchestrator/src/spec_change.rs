@@ -9,7 +9,7 @@ use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 use crate::policies::canary_limit;
 use crate::spec_diff::Difference;
 
-enum Course {
+enum UpdateEffect {
     /// A new update starts, and the current spec becomes the rollback target.
     New,
     /// The update continues or stays paused, with the same rollback target, because scaling does
@@ -25,7 +25,7 @@ enum Course {
     Superseded,
 }
 
-impl Course {
+impl UpdateEffect {
     fn of(service: &Service, spec: &ServiceSpec) -> Self {
         let old = &service.spec;
         let state = service.update_status.as_ref().map(|u| u.state);
@@ -67,14 +67,14 @@ impl Course {
 /// Sets a new spec and adjusts the service's update status and rollback target. `now` is the
 /// transaction's time, which identifies a resumed update.
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
-    let course = Course::of(service, &spec);
-    if let Course::New = course {
+    let effect = UpdateEffect::of(service, &spec);
+    if let UpdateEffect::New = effect {
         service.previous_spec = Some(service.spec.clone());
         service.previous_spec_version = Some(service.spec_version);
     } else if let Some(previous) = &mut service.previous_spec {
-        keep_wishes(Arc::make_mut(previous), &service.spec, &spec);
+        carry_over_settings(Arc::make_mut(previous), &service.spec, &spec);
     }
-    if let Course::New | Course::Scaled | Course::Superseded = course {
+    if let UpdateEffect::New | UpdateEffect::Scaled | UpdateEffect::Superseded = effect {
         service.update_status = None;
     }
     if let Some(status) = &mut service.update_status
@@ -84,7 +84,7 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
         status.canary = CanaryPhase::Starting;
         "update in progress".clone_into(&mut status.message);
     }
-    if let Course::Resumed = course {
+    if let UpdateEffect::Resumed = effect {
         service
             .update_status
             .iter_mut()
@@ -109,7 +109,7 @@ pub fn rescale(service: &mut Service, replicas: u64) {
 
 /// Copies changed settings that do not affect tasks to the previous spec, so they survive a
 /// rollback.
-fn keep_wishes(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec) {
+fn carry_over_settings(previous: &mut ServiceSpec, old: &ServiceSpec, new: &ServiceSpec) {
     fn keep<T: Clone + PartialEq>(previous: &mut T, old: &T, new: &T) {
         if old != new {
             previous.clone_from(new);

@@ -16,7 +16,7 @@ pub(crate) enum Difference {
         /// The pull credentials differ, which matters only until the image is pulled.
         credentials: bool,
         /// The affinities, strategy or priority differ, which matters only until assignment.
-        wishes: bool,
+        preferences: bool,
     },
     /// A difference in what the task runs.
     Hard,
@@ -27,7 +27,7 @@ impl Difference {
     pub(crate) const NONE: Self = Self::Soft {
         placement: false,
         credentials: false,
-        wishes: false,
+        preferences: false,
     };
 
     /// Compares two specs of a service.
@@ -37,7 +37,7 @@ impl Difference {
             return Self::Hard;
         }
         let (had, has) = (&old.options, &new.options);
-        let wishes = had.affinities != has.affinities
+        let preferences = had.affinities != has.affinities
             || had.strategy != has.strategy
             || had.priority != has.priority;
         let TaskSpec {
@@ -58,13 +58,15 @@ impl Difference {
             && *force_update == new.force_update
             && *resource_references == new.resource_references;
         let credentials = *runtime != new.runtime;
-        if !same || (credentials && anonymous(runtime) != anonymous(&new.runtime)) {
+        if !same
+            || (credentials && without_credentials(runtime) != without_credentials(&new.runtime))
+        {
             return Self::Hard;
         }
         Self::Soft {
             placement: *placement != new.placement,
             credentials,
-            wishes,
+            preferences,
         }
     }
 
@@ -73,14 +75,14 @@ impl Difference {
         let Self::Soft {
             placement,
             credentials,
-            wishes,
+            preferences,
         } = self
         else {
             return true;
         };
         let has_image = (TaskState::Ready..=TaskState::Complete).contains(&task.status.state);
         let waits = task.status.state < TaskState::Assigned;
-        misplaced || (credentials && !has_image) || ((placement || wishes) && waits)
+        misplaced || (credentials && !has_image) || ((placement || preferences) && waits)
     }
 
     /// Whether this difference justifies recreating a task that would not restart: the new task
@@ -106,7 +108,7 @@ impl Difference {
 }
 
 /// The runtime without pull credentials.
-fn anonymous(runtime: &Runtime) -> Runtime {
+fn without_credentials(runtime: &Runtime) -> Runtime {
     let mut copy = runtime.clone();
     if let Runtime::Container(container) = &mut copy {
         container.pull_options = None::<PullOptions>;

@@ -48,9 +48,9 @@ pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
         slot.tasks()
             .any(|t| !t.assigned_generic_resources.is_empty())
     };
-    let needs_room =
+    let needs_capacity =
         is_unplaceable(standby) && (competes(&standby.service_spec) || holds_devices());
-    standby.status.state < TaskState::Ready && (!needs_room || was_rejected())
+    standby.status.state < TaskState::Ready && (!needs_capacity || was_rejected())
 }
 
 /// Whether other tasks on a node can prevent a task of this spec from being placed there.
@@ -68,7 +68,7 @@ fn competes(spec: &ServiceSpec) -> bool {
 }
 
 /// Whether a replica does not fit its preassigned node. A new task may fit elsewhere.
-pub(crate) fn is_misdirected(task: &Task) -> bool {
+pub(crate) fn misfits_preassigned_node(task: &Task) -> bool {
     is_unplaceable(task) && task.node_id.is_some() && !task.service_spec.mode.is_global()
 }
 

@@ -17,11 +17,11 @@ use crate::job_schedule::{self, RunState};
 use crate::policies::{PLACED_DEADLINE, canary_limit, monitored};
 use crate::restart::wait_max;
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, fits_nowhere};
+use crate::slot::{Slot, is_unschedulable};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
 use crate::standby;
-use crate::update_plan::Turn;
+use crate::update_plan::UpdatePlan;
 
 /// How long a new task of an update may wait for a node. SwarmKit waits for ever; ten minutes
 /// are what Kubernetes gives a rollout.
@@ -30,7 +30,7 @@ pub const UNPLACED_DEADLINE: Duration = Duration::from_secs(600);
 /// Returns how long an update's new task may take to start, unless the service overrides it. `old`
 /// are its predecessors, oldest first. It may need the resources of the last one, so at least half
 /// of the default remains after that one must have stopped.
-pub(crate) fn patience(
+pub(crate) fn progress_timeout(
     service_view: &ServiceView<'_>,
     placed: bool,
     old: &[&Arc<Task>],
@@ -53,29 +53,31 @@ pub(crate) fn patience(
 }
 
 /// Plans the next changes of a service's update.
-pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     match service_view.update_state() {
-        UpdateState::Updating | UpdateState::RollbackStarted => go_on(service_view, slot_index),
+        UpdateState::Updating | UpdateState::RollbackStarted => advance(service_view, slot_index),
         UpdateState::Completed | UpdateState::RollbackCompleted => {
             catch_up(service_view, slot_index)
         }
-        UpdateState::Unknown if slot_index.asks_for_update() => {
+        UpdateState::Unknown if slot_index.needs_update() => {
             begin(service_view, UpdateState::Updating, "update in progress")
         }
-        UpdateState::Unknown | UpdateState::Paused | UpdateState::RollbackPaused => Turn::default(),
+        UpdateState::Unknown | UpdateState::Paused | UpdateState::RollbackPaused => {
+            UpdatePlan::default()
+        }
     }
 }
 
 /// Like [`next`], for a job, whose update is only a new run. The update must still be marked as
 /// complete, or clients that watch a rollback would wait forever.
-pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Turn {
+pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
         _ => job_schedule::next(service_view, run),
     }
 }
 
-fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> Turn {
+fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     service.update_status = Some(UpdateStatus {
         state,
@@ -85,10 +87,10 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
         stated_origin: Some(UpdateOrigin::Asked),
         canary: CanaryPhase::Starting,
     });
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
-fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     let status = service_view.service.update_status.as_ref();
     if let Some(status) = status.filter(|s| !s.started_at.is_set()) {
         // A requested rollback has no start time yet, which is needed to identify its tasks.
@@ -99,7 +101,7 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
         return fail(service_view, config.failure_action, &reason);
     }
     let limit = canary_limit(service_view.service);
-    if limit.is_none() && !slot_index.is_outdated() && !slot_index.owes() {
+    if limit.is_none() && !slot_index.is_outdated() && !slot_index.has_deferred() {
         return finish(service_view, slot_index, &config);
     }
     let pause = config.delay.max(monitored(&config));
@@ -111,9 +113,9 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     let next_delay_over = cooling.last().map(|at| at.plus(pause));
     let deadline = slot_index.waiting().map(|(deadline, _)| deadline);
     let wakes = [next_delay_over, deadline].into_iter().flatten();
-    let turn = Turn {
+    let update_plan = UpdatePlan {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
-        ..turns(
+        ..select_slots(
             slot_index,
             &config,
             slot_index.waiting_count(),
@@ -122,32 +124,39 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     };
     let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
     match limit {
-        Some(limit) => canary::restrain(service_view, slot_index, (limit, is_settled), turn),
-        None => turn,
+        Some(limit) => {
+            canary::limit_to_canaries(service_view, slot_index, (limit, is_settled), update_plan)
+        }
+        None => update_plan,
     }
 }
 
 /// Updates the slots that the last update skipped, such as that of a paused node. This is not a new
 /// update: it has no status, monitoring or rollback, and failures follow the restart policy.
-fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     if !slot_index.is_outdated() {
-        return Turn::default();
+        return UpdatePlan::default();
     }
     // A stuck task is not reported here, so it must not block the others.
     let may_run = |(deadline, key): &(Timestamp, SlotKey)| {
         let slot = Slot::read(service_view, *key);
-        *deadline > service_view.now && !slot.newest().is_some_and(|t| fits_nowhere(t))
+        *deadline > service_view.now && !slot.newest().is_some_and(|t| is_unschedulable(t))
     };
     let waiting: Vec<_> = slot_index.all_waiting().filter(may_run).collect();
-    Turn {
+    UpdatePlan {
         wake_at: waiting.first().map(|(deadline, _)| *deadline),
-        ..turns(slot_index, &service_view.update_config(), waiting.len(), 0)
+        ..select_slots(slot_index, &service_view.update_config(), waiting.len(), 0)
     }
 }
 
 /// Selects the next slots to update. `waiting` slots have a new task that has not run yet, and
 /// `cooling` slots are in their monitor period or delay.
-fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling: usize) -> Turn {
+fn select_slots(
+    slot_index: &SlotIndex,
+    config: &UpdateConfig,
+    waiting: usize,
+    cooling: usize,
+) -> UpdatePlan {
     let parallelism = match config.parallelism {
         0 => usize::MAX,
         n => usize::try_from(n).unwrap_or(usize::MAX),
@@ -156,15 +165,15 @@ fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling:
         .unplaced()
         .take(crate::budget::ACTIONS_PER_PLAN_MAX);
     // Any earlier, unschedulable slots would compete for capacity with the slots in flight.
-    let is_last = slot_index.in_turn().next().is_none() && waiting == 0;
-    Turn {
+    let is_last = slot_index.in_update_order().next().is_none() && waiting == 0;
+    UpdatePlan {
         unplaced: unplaced.filter(|_| is_last).collect(),
         slots: slot_index
-            .in_turn()
+            .in_update_order()
             .take(parallelism.saturating_sub(waiting + cooling))
             .take(crate::budget::ACTIONS_PER_PLAN_MAX)
             .collect(),
-        ..Turn::default()
+        ..UpdatePlan::default()
     }
 }
 
@@ -188,8 +197,8 @@ fn failure(
         let ratio = failed.len() as f32 / slot_index.update_total().max(1) as f32;
         if ratio > config.max_failure_ratio {
             let ended = service_view.view.tasks().get(*task);
-            let how = ended.map_or_else(String::new, |t| format!(": {}", stands(t)));
-            let name = named(service_view, *key, *task);
+            let how = ended.map_or_else(String::new, |t| format!(": {}", describe_status(t)));
+            let name = task_name(service_view, *key, *task);
             return Some(format!(
                 "due to failure or early termination of task {name}{how}"
             ));
@@ -201,22 +210,22 @@ fn failure(
     }
     let slot = Slot::read(service_view, key);
     let task = slot.newest()?;
-    let waited = span(service_view.now.since(task.meta.created_at));
-    let (name, how) = (named(service_view, key, task.id), stands(task));
+    let waited = format_duration(service_view.now.since(task.meta.created_at));
+    let (name, how) = (task_name(service_view, key, task.id), describe_status(task));
     Some(format!(
         "because task {name} did not run within {waited}, {how}"
     ))
 }
 
 /// Formats a task's ID and slot name.
-fn named(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
+fn task_name(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
     format!(
         "{task} ({}.{key})",
         service_view.service.spec.annotations.name
     )
 }
 
-fn stands(task: &Task) -> String {
+fn describe_status(task: &Task) -> String {
     let (state, why) = (task.status.state, &task.status.err);
     if why.is_empty() {
         format!("it is {state}")
@@ -226,7 +235,7 @@ fn stands(task: &Task) -> String {
 }
 
 /// Formats a duration in seconds up to two minutes, and in minutes above that.
-fn span(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         secs @ ..120 => format!("{secs} seconds"),
         secs => format!("{} minutes", secs / 60),
@@ -242,7 +251,7 @@ pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str)
 }
 
 /// Carries out the failure action.
-fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> Turn {
+fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     let back = service_view.update_state() == UpdateState::RollbackStarted;
     let previous = service.previous_spec.clone();
@@ -279,29 +288,33 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
         }
     }
     service.update_status = Some(status);
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
 /// Completes the update once the last new task has passed its monitor period.
-fn finish(service_view: &ServiceView<'_>, slot_index: &SlotIndex, config: &UpdateConfig) -> Turn {
+fn finish(
+    service_view: &ServiceView<'_>,
+    slot_index: &SlotIndex,
+    config: &UpdateConfig,
+) -> UpdatePlan {
     debug_assert!(
-        !slot_index.is_outdated() && !slot_index.owes(),
+        !slot_index.is_outdated() && !slot_index.has_deferred(),
         "an update ends when no slot is left to it"
     );
     if let Some((deadline, _)) = slot_index.waiting() {
-        return Turn::wait(Some(deadline).filter(|d| *d > service_view.now));
+        return UpdatePlan::wait(Some(deadline).filter(|d| *d > service_view.now));
     }
     let until = slot_index
         .done()
         .next()
         .map(|at| at.plus(monitored(config)));
     if let Some(until) = until.filter(|at| *at > service_view.now) {
-        return Turn::wait(Some(until));
+        return UpdatePlan::wait(Some(until));
     }
     end(service_view)
 }
 
-fn end(service_view: &ServiceView<'_>) -> Turn {
+fn end(service_view: &ServiceView<'_>) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     debug_assert!(
         !service_view.update_state().is_over(),
@@ -321,7 +334,7 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
         _ => (UpdateState::Completed, "update completed".to_owned()),
     };
     status.completed_at = service_view.now;
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
 /// Returns the step that empties a slot whose task is unschedulable. The slot is then filled from

@@ -23,7 +23,7 @@ impl UpdateNumber {
     }
 
     /// Whether a task was created in this update or later.
-    pub(crate) fn has_made(self, task: &Task) -> bool {
+    pub(crate) fn has_created(self, task: &Task) -> bool {
         task.meta.created_at >= self.0
     }
 

@@ -5,7 +5,7 @@ use types::{Service, SlotKey, Timestamp};
 
 /// The next changes of an update.
 #[derive(Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct UpdatePlan {
     /// The service with its new update status (and, for a rollback, its previous spec).
     pub(crate) status: Option<Step>,
     /// Slots to empty, because their tasks are unschedulable.
@@ -16,7 +16,7 @@ pub(crate) struct Turn {
     pub(crate) wake_at: Option<Timestamp>,
 }
 
-impl Turn {
+impl UpdatePlan {
     /// Writes the service.
     pub(crate) fn status(service: Service) -> Self {
         Self {

@@ -1052,6 +1052,6 @@ fn an_update_tells_its_tasks_from_earlier_ones_although_the_clock_is_behind_the_
     assert!(c.tasks().len() > earlier.len());
     let update = crate::update_number::UpdateNumber::of(c.get());
     for task in c.tasks() {
-        assert_eq!(update.has_made(task), !earlier.contains(&task.id));
+        assert_eq!(update.has_created(task), !earlier.contains(&task.id));
     }
 }

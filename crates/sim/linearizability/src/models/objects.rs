@@ -12,11 +12,13 @@ use crate::{Model, Operation};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Objects {
     /// Who raises versions.
+    // RENAME: version_writers
     pub touch: Touch,
 }
 
 /// Who raises the versions of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+// RENAME: VersionWriters
 pub enum Touch {
     /// Only the operations of the history.
     OnlyClients,
@@ -84,6 +86,7 @@ pub enum ObjectsOutput {
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ObservedObject
 pub struct Seen {
     /// Id.
     pub id: String,
