@@ -7,5 +7,7 @@ mod shrink;
 
 pub use batch::{Batch, cores, run_batch};
 pub use coverage::{MARKS, unreached};
-pub use planted::{CAUGHT_MIN_PERCENT, Catch, SHOWN, catch_all, is_enough, not_shown, table};
-pub use shrink::{Effort, Shrunk, shrink};
+pub use planted::{
+    CAUGHT_MIN_PERCENT, Catch, EXPECTED_RULES, catch_all, is_enough, table, unviolated_rules,
+};
+pub use shrink::{ShrinkLimits, Shrunk, shrink};

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use sim::{BUGS, Bug, Failure, Options, Scenario, Show, run_scenario};
 use swarm_sim::{
-    Batch, Effort, catch_all, cores, is_enough, not_shown, run_batch, shrink, table, unreached,
+    Batch, ShrinkLimits, catch_all, cores, is_enough, run_batch, shrink, table, unreached,
+    unviolated_rules,
 };
 
 /// The C library's allocator spends an eighth of the run time on its free lists.
@@ -17,7 +18,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The batch size from which every coverage mark must be reached.
 const LARGE_BATCH: u64 = 200;
 
-const SHRINK_EFFORT: Effort = Effort {
+const SHRINK_LIMITS: ShrinkLimits = ShrinkLimits {
     runs: 2_000,
     time: Duration::from_secs(180),
 };
@@ -149,7 +150,7 @@ fn one(args: &Args) -> Result<bool, String> {
         Err(failure) => {
             match &args.scenario {
                 Some(_) => println!("{}", heading(&failure)),
-                None => tell(args, &failure),
+                None => print_failure(args, &failure),
             }
             return Ok(false);
         }
@@ -165,7 +166,7 @@ fn heading(failure: &Failure) -> String {
 }
 
 /// Prints a failure, with the commands to reproduce and shrink it.
-fn tell(args: &Args, failure: &Failure) {
+fn print_failure(args: &Args, failure: &Failure) {
     let ticks = failure.ticks.map(|t| format!(" --ticks {t}"));
     let bug = args.bug.map(|b| format!(" --bug {b:?}"));
     let (seed, ticks, bug) = (
@@ -186,7 +187,7 @@ fn batch(args: &Args) -> bool {
     for (name, count) in &batch.marks {
         println!("{count:>10}  {name}");
     }
-    batch.failures.iter().for_each(|f| tell(args, f));
+    batch.failures.iter().for_each(|f| print_failure(args, f));
     let missed = unreached(&batch.marks);
     let complete = missed.is_empty() || batch.seeds < LARGE_BATCH;
     if !complete {
@@ -234,7 +235,7 @@ fn bugs(args: &Args) -> Result<bool, String> {
         let text = replaced(&text, &table).ok_or("the file has no place for the table")?;
         std::fs::write(path, text).map_err(|e| e.to_string())?;
     }
-    let hidden = not_shown(&caught);
+    let hidden = unviolated_rules(&caught);
     if !hidden.is_empty() && only.is_empty() {
         println!("no bug was seen by {hidden:?}");
     }
@@ -264,7 +265,7 @@ fn replaced(text: &str, table: &str) -> Option<String> {
 /// Shrinks a failing run and prints it as a scenario.
 fn shrunk(args: &Args) -> Result<bool, String> {
     std::panic::set_hook(Box::new(|_| {}));
-    let Some(found) = shrink(&args.scenario()?, args.bug, SHRINK_EFFORT) else {
+    let Some(found) = shrink(&args.scenario()?, args.bug, SHRINK_LIMITS) else {
         println!("# It does not fail.");
         return Ok(false);
     };

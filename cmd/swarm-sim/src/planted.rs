@@ -12,7 +12,7 @@ pub const CAUGHT_MIN_PERCENT: usize = 95;
 
 /// The invariants that some planted bug is expected to violate. R9 cannot be broken from outside
 /// the raft core, and has a unit test in `invariants`.
-pub const SHOWN: &[&str] = &[
+pub const EXPECTED_RULES: &[&str] = &[
     "R1", "R2", "R3", "R4", "R5", "R6", "R7", "R8", "R10", "R11", "O1", "O2", "O3", "O4", "O5",
     "O6", "O7", "O8", "O9", "O10", "O11", "O12", "L1", "L2", "L3", "U1", "W2", "W4", "X1", "X4",
     "X5", "X6", "B1", "B2", "V1", "V2",
@@ -94,10 +94,10 @@ pub fn catch_all(bugs: &[Bug], seeds: Range<u64>, options: &Options, threads: us
 }
 
 /// Returns the expected invariants that caught no bug.
-pub fn not_shown(caught: &[Catch]) -> Vec<&'static str> {
+pub fn unviolated_rules(caught: &[Catch]) -> Vec<&'static str> {
     let seen = caught.iter().filter_map(|c| c.caught.as_ref());
     let seen: BTreeSet<_> = seen.map(|(_, failure)| short_rule(failure)).collect();
-    let all = SHOWN.iter().copied();
+    let all = EXPECTED_RULES.iter().copied();
     all.filter(|rule| !seen.contains(*rule)).collect()
 }
 

@@ -7,7 +7,7 @@ use sim::{Bug, Failure, Options, SEC, Scenario, run_scenario};
 
 /// The limits of shrinking. It returns its best result when either is reached.
 #[derive(Debug, Clone, Copy)]
-pub struct Effort {
+pub struct ShrinkLimits {
     /// The maximum number of runs.
     pub runs: usize,
     /// The maximum duration.
@@ -36,8 +36,8 @@ struct Shrinker {
 }
 
 /// Shrinks a failing scenario. Returns `None` if it passes.
-pub fn shrink(scenario: &Scenario, bug: Option<Bug>, effort: Effort) -> Option<Shrunk> {
-    let until = Instant::now() + effort.time;
+pub fn shrink(scenario: &Scenario, bug: Option<Bug>, limits: ShrinkLimits) -> Option<Shrunk> {
+    let until = Instant::now() + limits.time;
     let options = Options {
         bug,
         ..Options::default()
@@ -49,7 +49,7 @@ pub fn shrink(scenario: &Scenario, bug: Option<Bug>, effort: Effort) -> Option<S
         best: scenario.clone(),
         failure,
         runs: 1,
-        runs_max: effort.runs,
+        runs_max: limits.runs,
         until,
     };
     shrinker.end_early();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use sim::{Bug, Options, Scenario, run_scenario};
-use swarm_sim::{Effort, shrink};
+use swarm_sim::{ShrinkLimits, shrink};
 
-const EFFORT: Effort = Effort {
+const LIMITS: ShrinkLimits = ShrinkLimits {
     runs: 400,
     time: Duration::from_secs(120),
 };
@@ -29,7 +29,7 @@ set chaos 60000000
 fn a_run_with_a_planted_bug_shrinks_to_a_few_steps_that_break_the_same_rule() {
     let bug = Bug::SecretEarly;
     let whole: Scenario = WHOLE.parse().expect("it reads");
-    let found = shrink(&whole, Some(bug), EFFORT).expect("the bug is seen");
+    let found = shrink(&whole, Some(bug), LIMITS).expect("the bug is seen");
     let steps = found.scenario.steps.len();
     assert!((1..=3).contains(&steps), "{}", found.scenario);
 
@@ -48,13 +48,13 @@ fn a_run_with_a_planted_bug_shrinks_to_a_few_steps_that_break_the_same_rule() {
 #[test]
 fn a_run_that_holds_has_nothing_to_shrink() {
     let quiet: Scenario = "seed 1\nset chaos 1000000".parse().expect("it reads");
-    assert!(shrink(&quiet, None, EFFORT).is_none());
+    assert!(shrink(&quiet, None, LIMITS).is_none());
 }
 
 #[test]
 fn shrinking_ends_when_its_effort_is_used_up() {
     let whole: Scenario = WHOLE.parse().expect("it reads");
-    let little = Effort { runs: 3, ..EFFORT };
+    let little = ShrinkLimits { runs: 3, ..LIMITS };
     let found = shrink(&whole, Some(Bug::SecretEarly), little).expect("the bug is seen");
     assert_eq!(found.runs, 3);
 }

@@ -61,8 +61,8 @@ fn count(size: u64) -> anyhow::Result<Vec<(String, u64)>> {
         .args([COUNTED, &size.to_string()])
         .output()
         .context("cannot run valgrind")?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "at size {size}: {said}");
+    let errors = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "at size {size}: {errors}");
     let case = |(at, line): (usize, &str)| {
         let (units, name) = line.split_once(' ').context("a case has no name")?;
         let dump = std::fs::read_to_string(out.with_extension((at + 1).to_string()));

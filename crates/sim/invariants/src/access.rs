@@ -34,7 +34,7 @@ pub struct Certificates(BTreeMap<u64, Certificate>);
 
 impl Certificates {
     /// Records a certificate that was issued before the cluster state existed.
-    pub fn founded(&mut self, certificate: Certificate) {
+    pub fn record_initial(&mut self, certificate: Certificate) {
         self.0.insert(certificate.serial, certificate);
     }
 
@@ -44,18 +44,18 @@ impl Certificates {
     /// Fails if the credential is invalid, or does not entitle the node to this role.
     pub fn issued(
         &mut self,
-        tables: &State,
+        cluster_state: &State,
         (new, proof): (Certificate, Proof<'_>),
         now: Timestamp,
     ) -> Verdict {
         let Subject { node_id, role, .. } = new.subject;
         let due = match proof {
             Proof::Token(token) => {
-                let known = tables.nodes().contains(node_id);
+                let known = cluster_state.nodes().contains(node_id);
                 must!(!known, "X2", "a token gives the identity of node {node_id}");
-                token_role(tables, token)
+                token_role(cluster_state, token)
             }
-            Proof::Certificate(serial) => self.renewed(tables, serial, node_id, now)?,
+            Proof::Certificate(serial) => self.renewed(cluster_state, serial, node_id, now)?,
         };
         must!(
             due == Some(role),
@@ -70,7 +70,7 @@ impl Certificates {
 
     fn renewed(
         &self,
-        tables: &State,
+        cluster_state: &State,
         serial: u64,
         node: NodeId,
         now: Timestamp,
@@ -86,13 +86,17 @@ impl Certificates {
             old.subject.node_id,
             old.not_after
         );
-        must!(!is_removed(tables, node), "X2", "node {node} was removed");
-        Ok(tables.nodes().get(node).map(|n| n.role))
+        must!(
+            !is_removed(cluster_state, node),
+            "X2",
+            "node {node} was removed"
+        );
+        Ok(cluster_state.nodes().get(node).map(|n| n.role))
     }
 }
 
-fn token_role(tables: &State, token: &str) -> Option<NodeRole> {
-    let tokens = &tables.cluster()?.root_ca.join_tokens;
+fn token_role(cluster_state: &State, token: &str) -> Option<NodeRole> {
+    let tokens = &cluster_state.cluster()?.root_ca.join_tokens;
     let known = [
         (&tokens.worker, NodeRole::Worker),
         (&tokens.manager, NodeRole::Manager),
@@ -101,14 +105,14 @@ fn token_role(tables: &State, token: &str) -> Option<NodeRole> {
     fits.map(|(_, role)| role)
 }
 
-fn is_removed(tables: &State, node: NodeId) -> bool {
-    tables
+fn is_removed(cluster_state: &State, node: NodeId) -> bool {
+    cluster_state
         .cluster()
         .is_some_and(|c| c.blacklisted_certificates.contains_key(&node.to_string()))
 }
 
 /// X2: a node's role changes only to its desired role.
-pub(crate) fn role_follows(diff: &Diff<Node>) -> Verdict {
+pub(crate) fn check_role_change(diff: &Diff<Node>) -> Verdict {
     if let (Some(old), Some(new)) = (&diff.old, &diff.new) {
         must!(
             old.role == new.role || new.role == new.spec.desired_role,
@@ -128,50 +132,50 @@ pub(crate) fn role_follows(diff: &Diff<Node>) -> Verdict {
 /// # Errors
 /// Fails if the caller was removed, has more rights than its certificate and the cluster state
 /// allow, or was forwarded by a node that is not a manager.
-pub fn admitted(tables: &State, call: &Call<'_>, decision: &Decision) -> Verdict {
+pub fn admitted(cluster_state: &State, call: &Call<'_>, decision: &Decision) -> Verdict {
     let (caller, here) = (&decision.caller, decision.route == Route::Here);
     let speaker = call.peer.subject().copied();
-    let own_word = caller.forwarded_by.is_none() && caller.subject == speaker;
-    if !own_word {
-        let messenger = speaker.filter(|s| matches!(call.peer, Peer::Node(_)) && is_manager(s));
-        let Some(messenger) = messenger else {
+    let is_direct = caller.forwarded_by.is_none() && caller.subject == speaker;
+    if !is_direct {
+        let forwarder = speaker.filter(|s| matches!(call.peer, Peer::Node(_)) && is_manager(s));
+        let Some(forwarder) = forwarder else {
             let text = format!("{:?} passes on a call of {:?}", call.peer, caller.subject);
             return Err(Violation::new("X7", text));
         };
-        let said = match call.forwarded {
+        let claimed_subject = match call.forwarded {
             Some(Forwarded::Node(subject)) => Some(subject),
             _ => None,
         };
         must!(
-            said == caller.subject && caller.forwarded_by == Some(messenger.node_id),
+            claimed_subject == caller.subject && caller.forwarded_by == Some(forwarder.node_id),
             "X7",
-            "a call passed on for {said:?} counts as one of {:?}",
+            "a call passed on for {claimed_subject:?} counts as one of {:?}",
             caller.subject
         );
-        let now = tables.nodes().get(messenger.node_id).map(|n| n.role);
-        let stands =
-            !is_removed(tables, messenger.node_id) && (!here || now == Some(NodeRole::Manager));
+        let now = cluster_state.nodes().get(forwarder.node_id).map(|n| n.role);
+        let may_forward = !is_removed(cluster_state, forwarder.node_id)
+            && (!here || now == Some(NodeRole::Manager));
         must!(
-            stands,
+            may_forward,
             "X7",
             "node {} is {now:?} and passes a call on",
-            messenger.node_id
+            forwarder.node_id
         );
     }
     let local = matches!(call.peer, Peer::LocalSocket(_));
-    if local && own_word {
+    if local && is_direct {
         return Ok(());
     }
     let most = match &caller.subject {
         None => CallerKind::Anonymous,
-        Some(subject) => most_of(tables, subject, decision)?,
+        Some(subject) => highest_role(cluster_state, subject, decision)?,
     };
     if caller.kind > most {
         let text = format!(
             "{:?} calls {} as a {}, and is a {most} at most",
             caller.subject, call.method, caller.kind
         );
-        return Err(Violation::new(if own_word { "X3" } else { "X7" }, text));
+        return Err(Violation::new(if is_direct { "X3" } else { "X7" }, text));
     }
     Ok(())
 }
@@ -181,13 +185,13 @@ fn is_manager(subject: &Subject) -> bool {
 }
 
 /// Returns a node's highest allowed role: the lower of its certificate's and its node object's.
-fn most_of(
-    tables: &State,
+fn highest_role(
+    cluster_state: &State,
     subject: &Subject,
     decision: &Decision,
 ) -> Result<CallerKind, Violation> {
     let (node, here) = (subject.node_id, decision.route == Route::Here);
-    let cluster = tables.cluster().map(|c| c.id);
+    let cluster = cluster_state.cluster().map(|c| c.id);
     must!(
         cluster.is_none_or(|c| c == subject.cluster_id),
         "X3",
@@ -195,11 +199,11 @@ fn most_of(
         subject.cluster_id
     );
     must!(
-        !is_removed(tables, node),
+        !is_removed(cluster_state, node),
         "X3",
         "node {node} was removed and is let in"
     );
-    let known = tables.nodes().get(node).map(|n| n.role);
+    let known = cluster_state.nodes().get(node).map(|n| n.role);
     let newest = here && matches!(decision.row.serve, Serve::Leader | Serve::Read);
     must!(
         known.is_some() || !newest,
@@ -215,14 +219,19 @@ fn most_of(
 
 /// The status reports that nodes sent about other nodes' tasks.
 #[derive(Debug, Clone, Default)]
-pub struct Hearsay(BTreeSet<(TaskId, String)>);
+pub struct ForeignReports(BTreeSet<(TaskId, String)>);
 
-impl Hearsay {
+impl ForeignReports {
     /// Records a node's foreign reports, identified by their messages. Unassigned tasks do not
     /// count, because a deposed leader may not have seen the assignment.
-    pub fn said(&mut self, tables: &State, node: NodeId, reports: &[(TaskId, TaskStatus)]) {
+    pub fn record(
+        &mut self,
+        cluster_state: &State,
+        node: NodeId,
+        reports: &[(TaskId, TaskStatus)],
+    ) {
         let foreign = |id: &TaskId| {
-            let task = tables.tasks().get(*id);
+            let task = cluster_state.tasks().get(*id);
             task.is_some_and(|t| t.node_id.is_some_and(|of| of != node))
         };
         let all = reports.iter().filter(|(id, _)| foreign(id));
@@ -234,7 +243,7 @@ impl Hearsay {
     ///
     /// # Errors
     /// Returns the first foreign report in the plan.
-    pub fn written(&self, plan: &Plan) -> Verdict {
+    pub fn check_plan(&self, plan: &Plan) -> Verdict {
         for action in plan.steps.iter().flat_map(|s| &s.actions) {
             if let Action::Report { task, status } = action {
                 must!(

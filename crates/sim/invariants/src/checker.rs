@@ -31,11 +31,11 @@ type Creation = (Timestamp, Option<u64>);
 #[derive(Debug, Clone, Default)]
 pub struct Checker {
     /// Every task ever created, with the state version and a sequence number.
-    pub(crate) born: BTreeMap<TaskId, (u64, u64)>,
+    pub(crate) created: BTreeMap<TaskId, (u64, u64)>,
     /// Tasks that took over from one of another version.
     pub(crate) steps: BTreeSet<TaskId>,
     /// Tasks that were asked to stop before they ended.
-    pub(crate) told_to_stop: BTreeSet<TaskId>,
+    pub(crate) asked_to_stop: BTreeSet<TaskId>,
     /// Services that have used start-first, and when they stopped using it.
     starts_first: BTreeMap<ServiceId, Option<Timestamp>>,
     /// The start time and state version of each service's latest update.
@@ -75,16 +75,16 @@ impl Checker {
                     tasks::check(before, after, diff)?;
                     stops::check(around, diff)?;
                     volumes::check_task(around, diff)?;
-                    self.note_orders(diff);
+                    self.record_stop(diff);
                     if let (None, Some(task)) = (&diff.old, &diff.new) {
                         if slots::is_step(self, before, task) {
                             self.steps.insert(task.id);
                         }
-                        self.birth(after, task, now)?;
+                        self.record_creation(after, task, now)?;
                     }
                 }
                 Change::Claim(diff) => volumes::check_claim(around, diff)?,
-                Change::Node(diff) => access::role_follows(diff)?,
+                Change::Node(diff) => access::check_role_change(diff)?,
                 _ => {}
             }
         }
@@ -96,11 +96,11 @@ impl Checker {
         Ok(())
     }
 
-    fn note_orders(&mut self, diff: &Diff<Task>) {
-        let told =
+    fn record_stop(&mut self, diff: &Diff<Task>) {
+        let is_stopping =
             |t: &Task| t.desired_state > TaskState::Complete && !t.status.state.is_terminal();
-        if let Some(task) = diff.new.as_ref().filter(|t| told(t)) {
-            self.told_to_stop.insert(task.id);
+        if let Some(task) = diff.new.as_ref().filter(|t| is_stopping(t)) {
+            self.asked_to_stop.insert(task.id);
         }
     }
 
@@ -117,10 +117,10 @@ impl Checker {
         }
     }
 
-    fn birth(&mut self, after: &State, task: &Task, now: Timestamp) -> Verdict {
-        let serial = self.born.len() as u64;
+    fn record_creation(&mut self, after: &State, task: &Task, now: Timestamp) -> Verdict {
+        let serial = self.created.len() as u64;
         must!(
-            self.born
+            self.created
                 .insert(task.id, (after.version(), serial))
                 .is_none(),
             "O2",

@@ -11,7 +11,7 @@ use types::{
     Availability, Node, NodeId, NodeState, Service, ServiceMode, SlotKey, Task, TaskId, TaskState,
 };
 
-use crate::slots::{is_standby, may_start_first, runs_another};
+use crate::slots::{is_standby, may_start_first, workload_differs};
 use crate::stops::may_displace;
 use crate::{Verdict, must};
 
@@ -44,7 +44,7 @@ pub fn as_desired(state: &State) -> Verdict {
             task.id,
             task.status.state
         );
-        fits_where_it_is(state, task)?;
+        check_placement(state, task)?;
     }
     state.services().iter().try_for_each(|s| service(state, s))
 }
@@ -52,7 +52,7 @@ pub fn as_desired(state: &State) -> Verdict {
 /// Checks that a running task's node is not drained, and satisfies the task's or the service's
 /// constraints. Paused nodes are exempt. With start-first, a task may stay on a drained node while
 /// its replacement waits for capacity, or has used up its attempts.
-fn fits_where_it_is(state: &State, task: &Task) -> Verdict {
+fn check_placement(state: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     let Some(node) = node.filter(|n| n.status.state == NodeState::Ready) else {
         return Ok(());
@@ -63,8 +63,8 @@ fn fits_where_it_is(state: &State, task: &Task) -> Verdict {
     let kept = |s: &Arc<Service>| {
         let slot: Vec<_> = state.tasks().of_service(s.id).filter(beside).collect();
         let tried = |t: &Task| {
-            let like = !runs_another(&t.service_spec, &task.service_spec);
-            like && t.meta.created_at >= task.meta.created_at && ended_for_good(t, &slot)
+            let like = !workload_differs(&t.service_spec, &task.service_spec);
+            like && t.meta.created_at >= task.meta.created_at && ended_permanently(t, &slot)
         };
         may_start_first(s) && slot.iter().any(|t| t.is_runnable() || tried(t))
     };
@@ -206,8 +206,8 @@ fn updates(service: &Service) -> bool {
 ///
 /// # Errors
 /// The first update that should be over.
-pub fn updates_gave_up(state: &State) -> Verdict {
-    let patient = |s: &Service| {
+pub fn updates_timed_out(state: &State) -> Verdict {
+    let has_no_deadline = |s: &Service| {
         let rolls_back =
             s.update_status.as_ref().map(|u| u.state) == Some(UpdateState::RollbackStarted);
         let config = if rolls_back {
@@ -217,7 +217,7 @@ pub fn updates_gave_up(state: &State) -> Verdict {
         };
         config.unwrap_or_default().failure_action == FailureAction::Continue
     };
-    let mut over = state.services().iter().filter(|s| !patient(s));
+    let mut over = state.services().iter().filter(|s| !has_no_deadline(s));
     let stuck = over.find(|s| updates(s));
     stuck.map_or(Ok(()), |s| settled(state, s))
 }
@@ -288,7 +288,7 @@ fn satisfied(
     let Some(task) = wanted.first() else {
         let done = tasks
             .iter()
-            .any(|t| ended_for_good(t, tasks) || lost_for_good(state, t));
+            .any(|t| ended_permanently(t, tasks) || lost_permanently(state, t));
         return Ok(if done {
             SlotCondition::Taken
         } else {
@@ -346,7 +346,7 @@ fn satisfied(
 
 /// Whether the restart policy leaves an ended task unreplaced. With a restart window, the records
 /// of earlier attempts may have been deleted, so one exit is accepted.
-fn ended_for_good(task: &Task, slot: &[&Arc<Task>]) -> bool {
+fn ended_permanently(task: &Task, slot: &[&Arc<Task>]) -> bool {
     let policy = task.spec().restart.clone().unwrap_or_default();
     let by_itself = |t: &Task| {
         let ended = [TaskState::Complete, TaskState::Failed, TaskState::Rejected];
@@ -365,7 +365,7 @@ fn ended_for_good(task: &Task, slot: &[&Arc<Task>]) -> bool {
 }
 
 /// Whether a task that was lost with its node may not be replaced.
-fn lost_for_good(state: &State, task: &Task) -> bool {
+fn lost_permanently(state: &State, task: &Task) -> bool {
     let policy = task.spec().restart.clone().unwrap_or_default();
     is_lost(state, task) && policy.condition == RestartCondition::None
 }
@@ -389,11 +389,11 @@ fn a_node_fits(state: &State, task: &Task) -> bool {
     state.nodes().iter().any(|node| {
         let bound = task.node_id.is_none_or(|n| n == node.id);
         let open = node.accepts_tasks() && scheduler::constraint::check_all(&constraints, node);
-        bound && open && crate::volumes::allow(state, task, node) && has_room(state, node, task)
+        bound && open && crate::volumes::allow(state, task, node) && has_capacity(state, node, task)
     })
 }
 
-fn has_room(state: &State, node: &Node, task: &Task) -> bool {
+fn has_capacity(state: &State, node: &Node, task: &Task) -> bool {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return true;
     };

@@ -12,32 +12,35 @@ pub(crate) fn check(after: &State, change: &Change) -> Verdict {
         Change::Task(diff) => {
             let had = diff.old.as_ref().map_or(0, |old| old.networks.len());
             let new = diff.new.iter().filter(|new| new.networks.len() != had);
-            are_its_own(after, new.flat_map(|new| new.networks.iter()))
+            addresses_are_unique(after, new.flat_map(|new| new.networks.iter()))
         }
         Change::Node(diff) => {
             let changed = |new: &&_| diff.old.as_ref().map(|old| &old.attachments) != Some(*new);
             let new = diff.new.iter().map(|new| &new.attachments).filter(changed);
-            are_its_own(after, new.flatten())
+            addresses_are_unique(after, new.flatten())
         }
         Change::Service(diff) => {
             let ips = diff.new.iter().flat_map(|new| &new.endpoint);
             for ip in ips.flat_map(|endpoint| &endpoint.virtual_ips) {
-                is_its_own(after, ip.network_id, &ip.addr)?;
+                address_is_unique(after, ip.network_id, &ip.addr)?;
             }
             Ok(())
         }
-        Change::Network(diff) => diff.new.as_ref().map_or(Ok(()), |new| is_apart(after, new)),
+        Change::Network(diff) => diff
+            .new
+            .as_ref()
+            .map_or(Ok(()), |new| network_is_disjoint(after, new)),
         _ => Ok(()),
     }
 }
 
-fn are_its_own<'a>(
+fn addresses_are_unique<'a>(
     after: &State,
     attached: impl Iterator<Item = &'a NetworkAttachment>,
 ) -> Verdict {
     for attached in attached {
         for address in &attached.addresses {
-            is_its_own(after, attached.network.id, address)?;
+            address_is_unique(after, attached.network.id, address)?;
         }
     }
     Ok(())
@@ -45,7 +48,7 @@ fn are_its_own<'a>(
 
 /// W1: an address belongs to one unfinished task, service or node. A task may share it with a
 /// stopping predecessor or a standby in its slot.
-fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
+fn address_is_unique(after: &State, network: NetworkId, address: &str) -> Verdict {
     let has = |attached: &NetworkAttachment| {
         attached.network.id == network && attached.addresses.iter().any(|a| a == address)
     };
@@ -64,7 +67,7 @@ fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
     });
     let mut tasks: Vec<_> = tasks.collect();
     tasks.sort_by_key(|t| t.desired_state);
-    tasks.dedup_by(|other, first| has_passed_on(other, first));
+    tasks.dedup_by(|other, first| may_share_address(other, first));
     let mut holders: Vec<String> = tasks.iter().map(|t| format!("task {}", t.id)).collect();
     holders.extend(nodes.map(|n| format!("node {}", n.id)));
     holders.extend(services.map(|s| format!("service {}", s.id)));
@@ -77,7 +80,7 @@ fn is_its_own(after: &State, network: NetworkId, address: &str) -> Verdict {
     Ok(())
 }
 
-fn has_passed_on(old: &Task, next: &Task) -> bool {
+fn may_share_address(old: &Task, next: &Task) -> bool {
     let slot = |task: &Task| Some((task.service_id?, SlotKey::of(task)));
     let is_one_held = old.desired_state >= TaskState::Shutdown
         || (next.desired_state == TaskState::Ready && old.status.state == TaskState::Running);
@@ -85,7 +88,7 @@ fn has_passed_on(old: &Task, next: &Task) -> bool {
 }
 
 /// W3: networks have distinct VNIs and disjoint subnets.
-fn is_apart(after: &State, network: &Network) -> Verdict {
+fn network_is_disjoint(after: &State, network: &Network) -> Verdict {
     let subnet = |n: &Network| n.subnet().and_then(|s| s.subnet.parse::<Subnet>().ok());
     let own = subnet(network);
     for other in after.networks().iter().filter(|n| n.id != network.id) {

@@ -25,13 +25,13 @@ pub struct Replication {
     leaders: BTreeMap<u64, RaftId>,
     votes: BTreeMap<(RaftId, u64), RaftId>,
     /// Every entry that was applied anywhere.
-    history: BTreeMap<u64, Fact>,
+    history: BTreeMap<u64, CommittedEntry>,
     positions: BTreeMap<RaftId, Position>,
 }
 
 /// A committed entry.
 #[derive(Debug, Clone, Copy)]
-struct Fact {
+struct CommittedEntry {
     /// The term it was proposed in.
     term: u64,
     /// Hash of its content.
@@ -52,12 +52,12 @@ impl Replication {
         (index, term): (u64, u64),
         hash: u64,
     ) -> Verdict {
-        let fact = Fact {
+        let committed_entry = CommittedEntry {
             term,
             hash,
             known_in,
         };
-        let known = *self.history.entry(index).or_insert(fact);
+        let known = *self.history.entry(index).or_insert(committed_entry);
         must!(
             (known.term, known.hash) == (term, hash),
             "R3",
@@ -88,7 +88,7 @@ impl Replication {
         let removed = membership.removed.contains(&id);
         must!(!removed, "R9", "member {id} leads after its removal");
         let mut history = self.history.iter().rev();
-        let earlier = history.find(|(_, fact)| fact.known_in < term);
+        let earlier = history.find(|(_, committed_entry)| committed_entry.known_in < term);
         let committed = earlier.map_or(0, |(index, _)| *index);
         must!(
             last >= committed,
@@ -153,7 +153,7 @@ impl Replication {
     ///
     /// # Errors
     /// Fails if its indexes are inconsistent or have decreased.
-    pub fn stands(&mut self, id: RaftId, now: Position) -> Verdict {
+    pub fn check_position(&mut self, id: RaftId, now: Position) -> Verdict {
         must!(
             now.applied <= now.commit && now.commit <= now.last,
             "R4",
@@ -172,7 +172,7 @@ impl Replication {
     }
 
     /// Records a restart, after which a member's position may be lower.
-    pub fn starts(&mut self, id: RaftId) {
+    pub fn restarted(&mut self, id: RaftId) {
         self.positions.remove(&id);
     }
 }

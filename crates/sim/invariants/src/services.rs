@@ -13,10 +13,10 @@ pub(crate) fn check(after: &State, diff: &Diff<Service>) -> Verdict {
     let Some(new) = &diff.new else {
         return Ok(());
     };
-    ports_are_its_own(after, new)?;
+    ports_are_unique(after, new)?;
     if let Some(old) = &diff.old {
-        goes_back_exactly(old, new)?;
-        numbers_rise(after, old, new)?;
+        rollback_restores_spec(old, new)?;
+        start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }
     Ok(())
@@ -29,7 +29,7 @@ fn rolls_back(service: &Service) -> bool {
 
 /// O7: a rollback restores exactly the previous spec. Resuming it, or changing settings that do not
 /// affect tasks, does not start a new rollback.
-fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
+fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
     let asks_the_same = || {
         let adjusted = ServiceSpec {
             annotations: new.spec.annotations.clone(),
@@ -43,8 +43,8 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
     };
     let paused = old.update_status.as_ref().map(|u| u.state) == Some(UpdateState::RollbackPaused);
     let is_other = old.spec_version != new.spec_version;
-    let goes_on = (rolls_back(old) || paused) && (!is_other || asks_the_same());
-    let begins = rolls_back(new) && !goes_on;
+    let continues = (rolls_back(old) || paused) && (!is_other || asks_the_same());
+    let begins = rolls_back(new) && !continues;
     if !begins {
         return Ok(());
     }
@@ -67,7 +67,7 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
 
 /// O13: an update's start time is after the service's previous write, and not after the current
 /// transaction. It therefore separates the update's tasks from earlier ones.
-fn numbers_rise(after: &State, old: &Service, new: &Service) -> Verdict {
+fn start_times_increase(after: &State, old: &Service, new: &Service) -> Verdict {
     let number = |s: &Service| s.update_status.as_ref().map(|u| u.started_at);
     let Some(begun) = number(new).filter(|at| at.is_set() && Some(*at) != number(old)) else {
         return Ok(());
@@ -89,7 +89,7 @@ fn mesh(service: &Service) -> impl Iterator<Item = &PortConfig> {
 }
 
 /// W2: a port of the routing mesh belongs to one service.
-fn ports_are_its_own(after: &State, service: &Arc<Service>) -> Verdict {
+fn ports_are_unique(after: &State, service: &Arc<Service>) -> Verdict {
     for port in mesh(service) {
         let same =
             |p: &PortConfig| (p.protocol, p.published_port) == (port.protocol, port.published_port);

@@ -26,33 +26,33 @@ pub(crate) fn check(
     };
     let slot = records(after, service.id, SlotKey::of(task));
     let goal = goal(service);
-    let born = diff.old.is_none();
+    let created = diff.old.is_none();
     let held = diff.old.as_ref().is_some_and(|t| t.desired_state < goal);
     // The policy in effect depends on the update state, which a later step of this transaction may
     // have changed.
     let known = before.services().get(service.id);
-    let beside = born
+    let beside = created
         && known
             .into_iter()
             .chain([service])
             .any(|s| may_start_first(s));
-    if task.desired_state == goal && (born || held) && !beside {
+    if task.desired_state == goal && (created || held) && !beside {
         slot_is_free(after, task, &slot, commit)?;
     }
-    if born {
+    if created {
         one_runnable(service, task, &slot, beside || is_standby(task, &slot))?;
         not_done_yet(service, task, &slot)?;
-        if !tries_anew(checker, before, service, task) {
-            let gives_way = |t: &&Arc<Task>| {
+        if !retries_earlier_version(checker, before, service, task) {
+            let is_replaced = |t: &&Arc<Task>| {
                 let old = before.tasks().get(t.id);
                 old.is_some_and(|old| old.is_runnable()) && !t.is_runnable()
             };
             // Replacing a runnable task is not a restart attempt, whatever failed alongside it.
-            if !slot.iter().any(gives_way) {
+            if !slot.iter().any(is_replaced) {
                 may_be_replaced(checker, task, &slot)?;
             }
         }
-        in_its_turn(checker, after, service, task)?;
+        respects_parallelism(checker, after, service, task)?;
     }
     Ok(())
 }
@@ -166,16 +166,21 @@ fn not_done_yet(service: &Service, task: &Task, slot: &[&Arc<Task>]) -> Verdict 
 
 /// Whether an update retries a version that only earlier updates tried in this slot. Returning to a
 /// version resets its attempts.
-fn tries_anew(checker: &Checker, before: &State, service: &Service, task: &Task) -> bool {
+fn retries_earlier_version(
+    checker: &Checker,
+    before: &State,
+    service: &Service,
+    task: &Task,
+) -> bool {
     let slot = records(before, service.id, SlotKey::of(task));
     let outdated = |t: &&&Arc<Task>| t.is_runnable() && t.spec_version != task.spec_version;
     let tried = |t: &&&Arc<Task>| t.spec_version == task.spec_version;
     let newest = slot
         .iter()
         .filter(tried)
-        .filter_map(|t| checker.born.get(&t.id));
+        .filter_map(|t| checker.created.get(&t.id));
     let began = checker.updates.get(&service.id).map_or(0, |u| u.1);
-    slot.iter().any(|t| outdated(&t)) && newest.max().is_some_and(|born| born.0 < began)
+    slot.iter().any(|t| outdated(&t)) && newest.max().is_some_and(|created| created.0 < began)
 }
 
 /// O8: a task that exited is replaced only as its restart policy allows. This applies if the slot's
@@ -183,7 +188,7 @@ fn tries_anew(checker: &Checker, before: &State, service: &Service, task: &Task)
 /// old attempts may be deleted, so only the limit on creations per minute applies.
 fn may_be_replaced(checker: &Checker, task: &Task, slot: &[&Arc<Task>]) -> Verdict {
     let mut earlier: Vec<_> = slot.iter().filter(|t| t.id != task.id).collect();
-    earlier.sort_by_key(|t| checker.born.get(&t.id));
+    earlier.sort_by_key(|t| checker.created.get(&t.id));
     let same =
         |t: &Task| t.spec_version == task.spec_version && t.job_iteration == task.job_iteration;
     let Some(last) = earlier.last().filter(|t| same(t)) else {
@@ -192,7 +197,7 @@ fn may_be_replaced(checker: &Checker, task: &Task, slot: &[&Arc<Task>]) -> Verdi
     let by_itself = |t: &Task| {
         let ended = [TaskState::Complete, TaskState::Failed, TaskState::Rejected];
         let given_up = t.desired_state == TaskState::Remove;
-        ended.contains(&t.status.state) && !given_up && !checker.told_to_stop.contains(&t.id)
+        ended.contains(&t.status.state) && !given_up && !checker.asked_to_stop.contains(&t.id)
     };
     if !by_itself(last) {
         return Ok(());
@@ -226,7 +231,12 @@ fn may_be_replaced(checker: &Checker, task: &Task, slot: &[&Arc<Task>]) -> Verdi
 
 /// O7: an update respects its parallelism. O9: a job respects its concurrency. Both are checked
 /// when a task is created. The orchestrator's tests cover the update `delay`.
-fn in_its_turn(checker: &Checker, after: &State, service: &Service, task: &Task) -> Verdict {
+fn respects_parallelism(
+    checker: &Checker,
+    after: &State,
+    service: &Service,
+    task: &Task,
+) -> Verdict {
     if let ServiceMode::ReplicatedJob { max_concurrent, .. } = service.spec.mode {
         let run = service.job_status.map_or(0, |j| j.iteration);
         let busy = after.tasks().of_service(service.id);
@@ -247,14 +257,14 @@ fn in_its_turn(checker: &Checker, after: &State, service: &Service, task: &Task)
         _ => return Ok(()),
     };
     let parallelism = config.unwrap_or_default().parallelism;
-    if parallelism == 0 || !steps_forward(checker, service, task) {
+    if parallelism == 0 || !is_step_of_current_update(checker, service, task) {
         return Ok(());
     }
     let tasks = after.tasks().of_service(service.id);
     let in_flight = tasks.filter(|t| {
         t.status.state < TaskState::Running
             && t.desired_state < TaskState::Shutdown
-            && steps_forward(checker, service, t)
+            && is_step_of_current_update(checker, service, t)
     });
     let in_flight = in_flight.count() as u64;
     must!(
@@ -274,15 +284,15 @@ pub(crate) fn is_step(checker: &Checker, before: &State, task: &Task) -> bool {
         return false;
     };
     let slot = records(before, service, SlotKey::of(task));
-    let other = |t: &Task| runs_another(&t.service_spec, &task.service_spec);
-    let last = slot.iter().max_by_key(|t| checker.born.get(&t.id));
+    let other = |t: &Task| workload_differs(&t.service_spec, &task.service_spec);
+    let last = slot.iter().max_by_key(|t| checker.created.get(&t.id));
     let takes_over = last.is_some_and(|t| t.desired_state <= TaskState::Running && other(t));
     takes_over && !slot.iter().any(|t| t.is_runnable() && !other(t))
 }
 
 /// Whether two specs differ in what they run, ignoring placement, replicas and pull credentials. If
 /// only the placement differs, the enforcer may evict tasks independently of the update.
-pub(crate) fn runs_another(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+pub(crate) fn workload_differs(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let bare = |s: &ServiceSpec| {
         let mut task = TaskSpec {
             placement: None,
@@ -298,10 +308,10 @@ pub(crate) fn runs_another(a: &ServiceSpec, b: &ServiceSpec) -> bool {
 
 /// Whether this task is a step of the current update. Specs are compared by content, because
 /// scaling during an update creates a new version.
-fn steps_forward(checker: &Checker, service: &Service, task: &Task) -> bool {
+fn is_step_of_current_update(checker: &Checker, service: &Service, task: &Task) -> bool {
     let began = checker.updates.get(&service.id).map_or(0, |u| u.1);
-    let is_new = checker.born.get(&task.id).is_some_and(|b| b.0 >= began);
-    let is_current = || !runs_another(&task.service_spec, &service.spec);
+    let is_new = checker.created.get(&task.id).is_some_and(|b| b.0 >= began);
+    let is_current = || !workload_differs(&task.service_spec, &service.spec);
     is_new && checker.steps.contains(&task.id) && is_current()
 }
 

@@ -25,11 +25,12 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     }
     let reason = |state: &State| {
         let service = task.service_id.and_then(|s| state.services().get(s));
-        service.is_none_or(|s| service_lets_go(state, s, task)) || node_lets_go(state, task)
+        service.is_none_or(|s| service_justifies_stop(state, s, task))
+            || node_justifies_stop(state, task)
     };
     must!(
         crate::volumes::is_held(before, task)
-            || makes_room(before, task)
+            || is_preempted(before, task)
             || reason(before)
             || reason(after)
             || has_successor(after, task),
@@ -42,7 +43,7 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
 }
 
 /// Whether a pending task validly preempts this one.
-fn makes_room(state: &State, task: &Task) -> bool {
+fn is_preempted(state: &State, task: &Task) -> bool {
     let Some(Eviction::PreemptedBy(urgent)) = state.eviction(task) else {
         return false;
     };
@@ -65,7 +66,7 @@ pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
         && policy.condition != RestartCondition::None
 }
 
-fn node_lets_go(state: &State, task: &Task) -> bool {
+fn node_justifies_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     node.is_none_or(|n| {
         n.status.state == NodeState::Down
@@ -111,7 +112,7 @@ fn has_successor(state: &State, task: &Task) -> bool {
 }
 
 /// Whether the service no longer needs the task: it is outdated, surplus or past its deadline.
-fn service_lets_go(state: &State, service: &Service, task: &Task) -> bool {
+fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool {
     let run = service.job_status.map(|j| j.iteration);
     let outdated = task.spec_version != Some(service.spec_version)
         && (task.service_spec.task != service.spec.task
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
     use crate::testing::{applied, report, service, task, want};
 
-    fn born(n: u128, slot: u64) -> Action {
+    fn created(n: u128, slot: u64) -> Action {
         Action::NewTask(NewTask {
             id: task(n),
             service: service(),
@@ -211,7 +212,7 @@ mod tests {
         };
         let service = Service::new(service(), spec);
         let objects = [Object::from(node), Object::from(service)].map(Action::Create);
-        let tasks = [born(1, 1), born(2, 2), runs(1), runs(2)];
+        let tasks = [created(1, 1), created(2, 2), runs(1), runs(2)];
         let all = objects.into_iter().chain(tasks).collect();
         assert_eq!(apply(&mut state, all), Ok(()));
         state
@@ -244,7 +245,7 @@ mod tests {
         let scaled =
             |s: &State| edit_service(s, |s| s.mode = ServiceMode::Replicated { replicas: 1 });
         let updated = |s: &State| edit_service(s, |s| s.task.force_update = 1);
-        let followed = |_: &State| born(3, 1);
+        let followed = |_: &State| created(3, 1);
         let reasons: [&dyn Fn(&State) -> Action; 5] =
             [&drained, &down, &scaled, &updated, &followed];
         for reason in reasons {

@@ -35,8 +35,8 @@ pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict
             );
         }
         (Some(old), Some(new)) => {
-            moves_along_the_table(after, old, new)?;
-            stays_itself(old, new)?;
+            transition_is_valid(after, old, new)?;
+            identity_is_stable(old, new)?;
             has_a_node(new)?;
             if old.status.state < TaskState::Assigned && new.status.state == TaskState::Assigned {
                 fits(before, after, new)?;
@@ -57,7 +57,7 @@ pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict
     Ok(())
 }
 
-fn moves_along_the_table(after: &State, old: &Task, new: &Task) -> Verdict {
+fn transition_is_valid(after: &State, old: &Task, new: &Task) -> Verdict {
     let (from, to) = (old.status.state, new.status.state);
     let node_removed = || old.node_id.is_some_and(|n| !after.nodes().contains(n));
     let given_up = to == TaskState::Orphaned && from < to && node_removed();
@@ -78,7 +78,7 @@ fn moves_along_the_table(after: &State, old: &Task, new: &Task) -> Verdict {
     Ok(())
 }
 
-fn stays_itself(old: &Task, new: &Task) -> Verdict {
+fn identity_is_stable(old: &Task, new: &Task) -> Verdict {
     let facts = |t: &Task| (t.id, t.service_id, t.slot, t.spec_version, t.job_iteration);
     must!(
         facts(old) == facts(new),

@@ -66,24 +66,24 @@ pub(crate) fn violation<M: Model>(
     configurations_max: usize,
 ) -> Violation {
     let all: Vec<_> = calls.iter().cloned().collect();
-    let judge = Judge {
+    let minimizer = Minimizer {
         model,
         configurations_max,
     };
-    let beginning = judge.shortest_beginning(&all);
-    let shortest = judge.without_reads(beginning);
-    let (_, longest) = judge.search(&shortest);
-    words(model, key, &shortest, &longest)
+    let prefix = minimizer.shortest_prefix(&all);
+    let shortest = minimizer.without_reads(prefix);
+    let (_, longest) = minimizer.search(&shortest);
+    describe_violation(model, key, &shortest, &longest)
 }
 
 type Operations<M> = Vec<Operation<<M as Model>::Input, <M as Model>::Output>>;
 
-struct Judge<'a, M: Model> {
+struct Minimizer<'a, M: Model> {
     model: &'a M,
     configurations_max: usize,
 }
 
-impl<M: Model> Judge<'_, M> {
+impl<M: Model> Minimizer<'_, M> {
     fn search(&self, operations: &Operations<M>) -> (Verdict, Longest<M::State>) {
         let calls = Calls::of(operations.iter());
         let search = Search::new(self.model, &calls, self.configurations_max);
@@ -98,7 +98,7 @@ impl<M: Model> Judge<'_, M> {
 
     /// Finds the shortest non-linearizable prefix by binary search. Every prefix of a linearizable
     /// history is linearizable.
-    fn shortest_beginning(&self, all: &Operations<M>) -> Operations<M> {
+    fn shortest_prefix(&self, all: &Operations<M>) -> Operations<M> {
         let mut times: Vec<u64> = all.iter().filter_map(Operation::returned).collect();
         times.sort_unstable();
         times.dedup();
@@ -111,12 +111,12 @@ impl<M: Model> Judge<'_, M> {
     }
 
     /// Returns the history as it was known at the given time.
-    fn until(&self, all: &Operations<M>, moment: u64) -> Operations<M> {
+    fn until(&self, all: &Operations<M>, time: u64) -> Operations<M> {
         let known = |operation: &Operation<M::Input, M::Output>| {
-            if operation.invoked > moment {
+            if operation.invoked > time {
                 return None;
             }
-            let answered = operation.returned().is_some_and(|at| at <= moment);
+            let answered = operation.returned().is_some_and(|at| at <= time);
             if answered {
                 return Some(operation.clone());
             }
@@ -169,7 +169,7 @@ fn leave_out<I: Clone, O: Clone>(
     kept.cloned().collect()
 }
 
-fn words<M: Model>(
+fn describe_violation<M: Model>(
     model: &M,
     key: &M::Key,
     operations: &Operations<M>,
@@ -198,6 +198,6 @@ fn line<M: Model>(model: &M, operation: &Operation<M::Input, M::Output>) -> Stri
         Some(at) => format!("{}..{at}", operation.invoked),
         None => format!("{}..", operation.invoked),
     };
-    let said = model.describe(operation);
-    format!("client {} {times}: {said}", operation.client)
+    let description = model.describe(operation);
+    format!("client {} {times}: {description}", operation.client)
 }

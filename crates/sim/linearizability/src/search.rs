@@ -73,7 +73,7 @@ struct Frame<S> {
     /// The next operation to try: of those with an answer, then of those without.
     next: Next,
     /// If the last operation has an unknown outcome: its index and the state before it.
-    doubtful: Option<(usize, S)>,
+    last_unknown: Option<(usize, S)>,
 }
 
 #[derive(Clone, Copy)]
@@ -128,7 +128,7 @@ impl<'a, M: Model> Search<'a, M> {
             state: self.model.initial(),
             answers: 0,
             next: Next::Answered(0),
-            doubtful: None,
+            last_unknown: None,
         }];
         let mut order: Vec<usize> = Vec::new();
         let verdict = loop {
@@ -196,7 +196,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let operation = self.calls.get(self.answered[at]);
         let state = self.step(&frame.state, operation)?;
-        if self.needs_not(frame, operation, &state, false) {
+        if self.is_redundant(frame, operation, &state, false) {
             return None;
         }
         let placed = Configuration {
@@ -214,7 +214,7 @@ impl<'a, M: Model> Search<'a, M> {
             next: Next::Answered(placed.answered.first_missing()),
             placed,
             state,
-            doubtful: None,
+            last_unknown: None,
         })
     }
 
@@ -224,8 +224,11 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let operation = self.calls.get(self.unknown[at]);
         let state = self.step(&frame.state, operation)?;
-        let in_turn = frame.doubtful.as_ref().is_some_and(|(last, _)| *last < at);
-        if state == frame.state || self.needs_not(frame, operation, &state, in_turn) {
+        let in_turn = frame
+            .last_unknown
+            .as_ref()
+            .is_some_and(|(last, _)| *last < at);
+        if state == frame.state || self.is_redundant(frame, operation, &state, in_turn) {
             return None;
         }
         self.configurations += 1;
@@ -238,7 +241,7 @@ impl<'a, M: Model> Search<'a, M> {
                 unknown: frame.placed.unknown.with(at),
             },
             state,
-            doubtful: Some((at, frame.state.clone())),
+            last_unknown: Some((at, frame.state.clone())),
         })
     }
 
@@ -252,14 +255,14 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Whether the preceding unknown operation is unnecessary here: omitting or postponing it also
     /// leads to `after`. Two unknown operations that commute are kept in call order (`in_turn`).
-    fn needs_not(
+    fn is_redundant(
         &self,
         frame: &Frame<M::State>,
         operation: &Operation<M::Input, M::Output>,
         after: &M::State,
         in_turn: bool,
     ) -> bool {
-        let Some((doubtful, before)) = &frame.doubtful else {
+        let Some((last_unknown, before)) = &frame.last_unknown else {
             return false;
         };
         let Some(without) = self.step(before, operation) else {
@@ -268,8 +271,8 @@ impl<'a, M: Model> Search<'a, M> {
         if without == *after {
             return true;
         }
-        let doubtful = self.calls.get(self.unknown[*doubtful]);
-        !in_turn && self.step(&without, doubtful).as_ref() == Some(after)
+        let last_unknown = self.calls.get(self.unknown[*last_unknown]);
+        !in_turn && self.step(&without, last_unknown).as_ref() == Some(after)
     }
 
     fn note(&mut self, frame: &Frame<M::State>, order: &[usize]) {

@@ -72,14 +72,14 @@ fn agrees<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> Re
     }
 }
 
-fn moments() -> impl Strategy<Value = (u64, u64)> {
+fn intervals() -> impl Strategy<Value = (u64, u64)> {
     (0..12_u64, 0..6_u64).prop_map(|(from, length)| (from, from + length))
 }
 
 fn operation<I: std::fmt::Debug, O: std::fmt::Debug>(
     what: impl Strategy<Value = (I, Option<O>)>,
 ) -> impl Strategy<Value = Operation<I, O>> {
-    (what, moments(), 0..4_u64).prop_map(|((input, output), (from, to), client)| Operation {
+    (what, intervals(), 0..4_u64).prop_map(|((input, output), (from, to), client)| Operation {
         client,
         invoked: from,
         input,
@@ -198,7 +198,7 @@ proptest! {
     /// Takes responses from a real execution, then optionally corrupts one.
     #[test]
     fn histories_of_a_real_register_are_good_and_bent_ones_are_judged_as_by_trying_everything(
-        asked in proptest::collection::vec((of_register(), moments(), any::<bool>()), 1..7),
+        asked in proptest::collection::vec((of_register(), intervals(), any::<bool>()), 1..7),
         bend in proptest::option::of((0..7_usize, 0..3_u64)),
     ) {
         let mut history = played(asked);
@@ -220,14 +220,14 @@ type Asked = (RegisterInput, Option<RegisterOutput>);
 
 /// Executes each operation on a register within its time interval, and records the response.
 fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput, RegisterOutput>> {
-    let mut at_moment: Vec<_> = asked
+    let mut by_time: Vec<_> = asked
         .into_iter()
         .enumerate()
         .map(|(n, ((input, _), (from, to), late))| {
             (if late { to } else { from }, n, input, from, to)
         })
         .collect();
-    at_moment.sort_by_key(|(moment, n, ..)| (*moment, *n));
+    by_time.sort_by_key(|(time, n, ..)| (*time, *n));
     let mut state = None;
     let play = |(_, n, input, from, to): (u64, usize, RegisterInput, u64, u64)| {
         let answers = [
@@ -247,5 +247,5 @@ fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput,
             outcome: Outcome::Returned { at: to, output },
         }
     };
-    at_moment.into_iter().map(play).collect()
+    by_time.into_iter().map(play).collect()
 }

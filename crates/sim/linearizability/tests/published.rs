@@ -35,10 +35,10 @@ fn read(text: &str) -> Vec<Operation<RegisterInput, RegisterOutput>> {
     let mut open: BTreeMap<u64, Operation<RegisterInput, RegisterOutput>> = BTreeMap::new();
     let mut all = Vec::new();
     for (at, line) in text.lines().enumerate() {
-        let Some((_, said)) = line.split_once(" - ") else {
+        let Some((_, description)) = line.split_once(" - ") else {
             continue;
         };
-        let fields: Vec<&str> = said.split('\t').collect();
+        let fields: Vec<&str> = description.split('\t').collect();
         let [client, kind, what, value] = fields[..] else {
             continue;
         };

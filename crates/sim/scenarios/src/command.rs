@@ -14,8 +14,8 @@ use types::{
     Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskState,
 };
 
-use crate::parse::{number, pair, span, split};
-use crate::spec_builder::Declared;
+use crate::parse::{duration, number, pair, split};
+use crate::spec_builder::SpecBuilder;
 use crate::{World, show};
 
 /// The default move limit of `rebalance`.
@@ -39,7 +39,7 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "volume" => crate::volumes::run(world, rest),
         "must-exist" => crate::volumes::must_exist(world, one(rest)?),
         "kill" => kill(world, one(rest)?),
-        "wait" => wait(world, span(one(rest)?)?),
+        "wait" => wait(world, duration(one(rest)?)?),
         "leader-change" => {
             world.leader.restart(world.now);
             settled(world)
@@ -182,12 +182,14 @@ fn image(world: &mut World, words: &[String]) -> Outcome {
     let (mut behaviour, mut timing) = (Behaviour::Runs, world.agents.timing);
     for word in words {
         match pair(word) {
-            ("pull", time) => timing.pull = span(time)?,
-            ("start", time) => timing.start = span(time)?,
-            ("stop", time) => timing.stop = span(time)?,
+            ("pull", time) => timing.pull = duration(time)?,
+            ("start", time) => timing.start = duration(time)?,
+            ("stop", time) => timing.stop = duration(time)?,
             ("missing", _) => behaviour = Behaviour::Missing,
-            ("fails", time) => (behaviour, timing.run) = (Behaviour::Crashes, span(time)?),
-            ("completes", time) => (behaviour, timing.run) = (Behaviour::Completes, span(time)?),
+            ("fails", time) => (behaviour, timing.run) = (Behaviour::Crashes, duration(time)?),
+            ("completes", time) => {
+                (behaviour, timing.run) = (Behaviour::Completes, duration(time)?)
+            }
             (other, _) => return Err(format!("{other} is nothing an image does")),
         }
     }
@@ -204,9 +206,9 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
     };
     match verb.as_str() {
         "create" => {
-            let mut declared = Declared::new(name);
-            declared.apply(words)?;
-            create(world, declared.spec)?;
+            let mut builder = SpecBuilder::new(name);
+            builder.apply(words)?;
+            create(world, builder.spec)?;
         }
         "update" => {
             let spec = changed(world, name, words)?;
@@ -229,9 +231,9 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
 
 fn changed(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, String> {
     let spec = ServiceSpec::clone(&world.service(name)?.spec);
-    let mut declared = Declared { spec };
-    declared.apply(words)?;
-    Ok(declared.spec)
+    let mut builder = SpecBuilder { spec };
+    builder.apply(words)?;
+    Ok(builder.spec)
 }
 
 /// Applies a change through the control API.
@@ -261,10 +263,10 @@ fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
         let to = Update::to(known, changed(world, name, words)?);
         service::update(&mut draft, to, world.now)
     } else {
-        let mut declared = Declared::new(name);
-        declared.apply(words)?;
+        let mut builder = SpecBuilder::new(name);
+        builder.apply(words)?;
         let mut entropy = world.entropy.clone();
-        service::create(&mut draft, declared.spec, world.now, &mut entropy)
+        service::create(&mut draft, builder.spec, world.now, &mut entropy)
     };
     let planned = drafted.map_err(|e| e.to_string())?;
     Ok(show::simulation(world, &planned.spec))

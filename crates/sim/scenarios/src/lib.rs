@@ -17,4 +17,4 @@ mod volumes;
 pub use command::run as command;
 pub use leader::{ScriptLeader, World, new_world};
 pub use script::{Mismatch, rewrite, run};
-pub use spec_builder::Declared;
+pub use spec_builder::SpecBuilder;

@@ -42,7 +42,7 @@ pub(crate) fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
 }
 
 /// Parses a duration such as `500ms`, `10s`, `5m` or `2h`.
-pub(crate) fn span(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let refuse = || format!("{text:?} is not a span such as 500ms, 10s, 5m or 2h");
     let end = text
         .find(|c: char| !c.is_ascii_digit())
@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn spans_have_a_unit() {
-        assert_eq!(span("90s"), Ok(Duration::from_secs(90)));
-        assert_eq!(span("2h"), Ok(Duration::from_secs(7_200)));
-        assert!(span("90").is_err() && span("x").is_err());
+        assert_eq!(duration("90s"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration("2h"), Ok(Duration::from_secs(7_200)));
+        assert!(duration("90").is_err() && duration("x").is_err());
     }
 }

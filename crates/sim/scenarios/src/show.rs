@@ -90,7 +90,7 @@ fn line(world: &World, task: &Task) -> String {
         }
         _ => String::new(),
     };
-    let told = match task.desired_state {
+    let suffix = match task.desired_state {
         TaskState::Ready if !task.status.state.is_terminal() => " (held back)",
         state if state > TaskState::Complete && !task.status.state.is_terminal() => " (stopping)",
         _ => "",
@@ -102,7 +102,7 @@ fn line(world: &World, task: &Task) -> String {
     };
     let state = task.status.state;
     format!(
-        "{} {} {state}{at}{told}{why}\n",
+        "{} {} {state}{at}{suffix}{why}\n",
         name(world, task),
         image(task)
     )
@@ -135,12 +135,12 @@ pub(crate) fn update(world: &World, service: &str) -> Outcome {
     let status = world.service(service)?.update_status.as_ref();
     Ok(match status {
         None => "none".to_owned(),
-        Some(status) => format!("{:?}: {}", status.state, hidden(&status.message)),
+        Some(status) => format!("{:?}: {}", status.state, without_ids(&status.message)),
     })
 }
 
 /// Replaces the random IDs in a text with `ID`.
-fn hidden(text: &str) -> String {
+fn without_ids(text: &str) -> String {
     let is_id = |w: &str| w.len() == 25 && w.chars().all(|c| c.is_ascii_alphanumeric());
     let words = text.split(' ').map(|w| if is_id(w) { "ID" } else { w });
     words.collect::<Vec<_>>().join(" ")

@@ -9,29 +9,29 @@ use types::service::{
 use types::task::{Placement, PlacementPreference, RestartCondition, RestartPolicy};
 use types::{Annotations, Resources, ServiceMode, ServiceSpec};
 
-use crate::parse::{number, pair, span};
+use crate::parse::{duration, number, pair};
 
 /// A service under construction.
 #[derive(Debug, Clone)]
-pub struct Declared {
+pub struct SpecBuilder {
     /// Its spec.
     pub spec: ServiceSpec,
 }
 
 type Result<T = ()> = std::result::Result<T, String>;
 
-impl Declared {
+impl SpecBuilder {
     /// A replicated service with one task of the image `v1`.
     pub fn new(name: &str) -> Self {
-        let mut declared = Self {
+        let mut builder = Self {
             spec: ServiceSpec {
                 annotations: Annotations::named(name),
                 mode: ServiceMode::Replicated { replicas: 1 },
                 ..ServiceSpec::default()
             },
         };
-        declared.image("v1");
-        declared
+        builder.image("v1");
+        builder
     }
 
     /// Applies `key=value` settings.
@@ -48,8 +48,8 @@ impl Declared {
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result {
-        let known = self.set_what(key, value)?
-            || self.set_where(key, value)?
+        let known = self.set_workload(key, value)?
+            || self.set_placement(key, value)?
             || self.set_update(key, value)?
             || self.set_restart(key, value)?
             || set_option(&mut self.spec.options, key, value)?
@@ -67,7 +67,7 @@ impl Declared {
         }
     }
 
-    fn set_what(&mut self, key: &str, value: &str) -> Result<bool> {
+    fn set_workload(&mut self, key: &str, value: &str) -> Result<bool> {
         let mode = &mut self.spec.mode;
         match (key, value) {
             ("image", image) => self.image(image),
@@ -112,7 +112,7 @@ impl Declared {
         self.spec.task.placement.get_or_insert_default()
     }
 
-    fn set_where(&mut self, key: &str, value: &str) -> Result<bool> {
+    fn set_placement(&mut self, key: &str, value: &str) -> Result<bool> {
         match key {
             "cpu" => self.reserve().nano_cpus = number::<i64>(value)? * 1_000_000_000,
             "memory" => self.reserve().memory_bytes = number::<i64>(value)? << 20,
@@ -140,8 +140,8 @@ impl Declared {
         let mut config = self.spec.update.unwrap_or_default();
         match key {
             "parallelism" => config.parallelism = number(value)?,
-            "delay" => config.delay = span(value)?,
-            "monitor" => config.monitor = Some(span(value)?),
+            "delay" => config.delay = duration(value)?,
+            "monitor" => config.monitor = Some(duration(value)?),
             "order" => {
                 config.order = match value {
                     "start-first" => UpdateOrder::StartFirst,
@@ -157,7 +157,7 @@ impl Declared {
                     _ => return Err("is pause, continue or rollback".to_owned()),
                 }
             }
-            "deadline" => self.spec.options.progress_deadline = Some(span(value)?),
+            "deadline" => self.spec.options.progress_deadline = Some(duration(value)?),
             _ => return Ok(false),
         }
         self.spec.update = Some(config);
@@ -187,7 +187,7 @@ impl Declared {
                     _ => return Err("is any, on-failure or none".to_owned()),
                 }
             }
-            "restart-delay" => policy.delay = Some(span(value)?),
+            "restart-delay" => policy.delay = Some(duration(value)?),
             "attempts" => policy.max_attempts = number(value)?,
             _ => return Ok(false),
         }
@@ -224,7 +224,7 @@ fn set_option(options: &mut ServiceOptions, key: &str, value: &str) -> Result<bo
         "priority" => options.priority = number(value)?,
         "affinity" => options.affinities.push(value.to_owned()),
         "depends-on" => options.depends_on.push(value.parse()?),
-        "job-deadline" => options.job_deadline = Some(span(value)?),
+        "job-deadline" => options.job_deadline = Some(duration(value)?),
         "rebalance" => options.rebalance = value.parse()?,
         _ => return Ok(false),
     }

@@ -47,7 +47,7 @@ fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
     world
 }
 
-fn is_level(world: &World, shapes: &[Shape], overall: bool) -> bool {
+fn is_balanced(world: &World, shapes: &[Shape], overall: bool) -> bool {
     let all = || world.state.services().iter();
     let auto = |name: &str| shapes[name[1..].parse::<usize>().unwrap()].3;
     let services = all().filter(|s| overall || auto(&s.spec.annotations.name));
@@ -80,9 +80,9 @@ fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
     let there = world.state.tasks().on_node(nodes[0]);
     let there = there.filter(|t| t.is_runnable()).count();
     assert_eq!(there, 0, "the scheduler leaves the node alone");
-    let tables = world.state.version();
+    let version = world.state.version();
     world.run(Duration::from_secs(60)).unwrap();
-    assert_eq!(world.state.version(), tables, "and so do moves");
+    assert_eq!(world.state.version(), version, "and so do moves");
 }
 
 proptest! {
@@ -109,10 +109,10 @@ proptest! {
             let allowed = if *first { *replicas } else { replicas.saturating_sub(*parallelism) };
             prop_assert!(least >= allowed, "s{at} had {least} of {replicas} tasks");
         }
-        prop_assert!(is_level(&world, &shapes, asked), "a second plan proposes nothing");
-        let tables = world.state.version();
+        prop_assert!(is_balanced(&world, &shapes, asked), "a second plan proposes nothing");
+        let version = world.state.version();
         world.leader.restart(world.now);
         world.run(Duration::from_secs(600)).unwrap();
-        prop_assert_eq!(world.state.version(), tables, "nothing moves to and fro");
+        prop_assert_eq!(world.state.version(), version, "nothing moves to and fro");
     }
 }

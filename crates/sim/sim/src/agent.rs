@@ -13,7 +13,7 @@ use types::node::{EngineDescription, NodeDescription, Platform, PluginDescriptio
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
 use worker::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 
-use crate::agent::engine::Thing;
+use crate::agent::engine::Container;
 use crate::bugs::Bug;
 use crate::script::params::{MS, SEC};
 use crate::security::Identity;
@@ -66,21 +66,21 @@ pub(crate) struct Link {
     /// The number of the current assignments stream.
     pub(crate) generation: u64,
     /// Calls that wait for an answer.
-    open_calls: BTreeMap<u64, Waits>,
+    open_calls: BTreeMap<u64, PendingCall>,
     /// The latest arrival time in each direction, which keeps messages in order.
     pub(crate) arrives: u64,
     arrives_there: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Waits {
+pub(crate) enum PendingCall {
     Session,
     Heartbeat,
     Report(u64),
 }
 
 /// An executor command in progress.
-pub(crate) struct Doing {
+pub(crate) struct PendingCommand {
     pub(crate) attempt: Attempt,
     pub(crate) command: Command,
 }
@@ -91,8 +91,8 @@ pub(crate) struct Agent {
     pub(crate) worker: Option<Worker>,
     pub(crate) boot: u64,
     pub(crate) link: Option<Link>,
-    pub(crate) things: BTreeMap<TaskId, Thing>,
-    pub(crate) doing: BTreeMap<TaskId, Doing>,
+    pub(crate) containers: BTreeMap<TaskId, Container>,
+    pub(crate) pending: BTreeMap<TaskId, PendingCommand>,
     pub(crate) paused_until: u64,
     /// The container engine does not answer until then.
     pub(crate) engine_down_until: u64,
@@ -111,7 +111,7 @@ pub(crate) struct Agent {
     /// The ID of the last applied message. `None` until the connection delivers a complete set.
     chain: Option<String>,
     /// The cluster state version of its latest assignments.
-    pub(crate) told: u64,
+    pub(crate) assignments_version: u64,
     /// Its latest status report.
     reported: Vec<(TaskId, TaskStatus)>,
     db: BTreeMap<TaskId, StoredTask>,
@@ -147,7 +147,7 @@ impl Agent {
 impl World {
     pub(crate) fn new_agent(&mut self, node: NodeId) -> usize {
         let at = self.agents.len();
-        let renew_at = self.renewal_moment(node);
+        let renew_at = self.renewal_time(node);
         let resources = Resources {
             nano_cpus: 4_000_000_000,
             memory_bytes: 8 << 30,
@@ -160,7 +160,7 @@ impl World {
                 os: "linux".into(),
             },
             resources,
-            engine: own_engine(self.traffic_keys.is_played),
+            engine: own_engine(self.traffic_keys.is_enabled),
             tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
             ..NodeDescription::default()
         };
@@ -169,8 +169,8 @@ impl World {
             worker: None,
             boot: 0,
             link: None,
-            things: BTreeMap::new(),
-            doing: BTreeMap::new(),
+            containers: BTreeMap::new(),
+            pending: BTreeMap::new(),
             paused_until: 0,
             engine_down_until: 0,
             removed: false,
@@ -180,7 +180,7 @@ impl World {
             files: BTreeSet::new(),
             idle_files: BTreeMap::new(),
             chain: None,
-            told: 0,
+            assignments_version: 0,
             reported: Vec::new(),
             db: BTreeMap::new(),
             unsynced: Vec::new(),
@@ -195,12 +195,12 @@ impl World {
     pub(crate) fn boot_agent(&mut self, at: usize) {
         if self
             .host_on(at)
-            .is_some_and(|h| self.hosts[h].safe.is_locked())
+            .is_some_and(|h| self.hosts[h].keyring.is_locked())
         {
             return;
         }
         let agent = &mut self.agents[at];
-        if agent.worker.is_some() || agent.removed || (agent.lost && self.calm) {
+        if agent.worker.is_some() || agent.removed || (agent.lost && self.healed) {
             return;
         }
         agent.boot += 1;
@@ -210,7 +210,7 @@ impl World {
         agent.worker = Some(Worker::new(agent.db.values().cloned()));
         let count = agent.db.len();
         self.note(("a", at), 11, || format!("starts with {count} tasks"));
-        self.work(at, Input::Tick);
+        self.feed_worker(at, Input::Tick);
         let lag = self.rng.between(0, 500 * MS);
         self.agent_later(at, lag, AgentEvent::Found);
         self.agent_later(at, 10 * MS, AgentEvent::Connect);
@@ -225,11 +225,11 @@ impl World {
         let agent = &mut self.agents[at];
         agent.worker = None;
         agent.unsynced.clear();
-        let doing = std::mem::take(&mut agent.doing);
+        let pending = std::mem::take(&mut agent.pending);
         if half {
             // The commands in progress take effect, but their results are lost.
-            for (task, doing) in doing {
-                self.execute(at, task, &doing.command);
+            for (task, pending) in pending {
+                self.execute(at, task, &pending.command);
             }
         }
         self.note(("a", at), 12, || "is killed".into());
@@ -261,10 +261,10 @@ impl World {
             AgentEvent::Wake => {
                 if self.agents[at].wake.is_some_and(|w| w <= self.now) {
                     self.agents[at].wake = None;
-                    self.work(at, Input::Tick);
+                    self.feed_worker(at, Input::Tick);
                 }
             }
-            AgentEvent::Found => self.found(at),
+            AgentEvent::Found => self.report_containers(at),
             AgentEvent::Flush => {
                 let mut writes = std::mem::take(&mut self.agents[at].unsynced);
                 if self.bug == Some(Bug::StartAgain) {
@@ -281,24 +281,24 @@ impl World {
                 }
             }
             AgentEvent::Done(task, attempt) => self.done(at, task, attempt),
-            AgentEvent::Certificate => self.look_at_certificate(at),
+            AgentEvent::Certificate => self.renew_certificate_if_due(at),
         }
     }
 
     /// Reports the existing containers to an agent that has started.
-    fn found(&mut self, at: usize) {
+    fn report_containers(&mut self, at: usize) {
         if self.agents[at].engine_down_until > self.now {
             return self.agent_later(at, SEC, AgentEvent::Found);
         }
         if self.bug == Some(Bug::ForgetRemains) && self.agents[at].db.is_empty() {
-            return self.work(at, Input::Found(Vec::new()));
+            return self.feed_worker(at, Input::Found(Vec::new()));
         }
-        let found = self.agents[at].things.keys().copied().collect();
-        self.work(at, Input::Found(found));
+        let found = self.agents[at].containers.keys().copied().collect();
+        self.feed_worker(at, Input::Found(found));
     }
 
     /// Passes an input to the task lifecycle and performs its effects.
-    pub(crate) fn work(&mut self, at: usize, input: Input) {
+    pub(crate) fn feed_worker(&mut self, at: usize, input: Input) {
         let now = self.time();
         let Some(worker) = self.agents[at].worker.as_mut() else {
             return;
@@ -309,7 +309,7 @@ impl World {
                     task,
                     attempt,
                     command,
-                } => self.launch(at, task, Doing { attempt, command }),
+                } => self.launch(at, task, PendingCommand { attempt, command }),
                 Effect::Persist(write) => {
                     let agent = &mut self.agents[at];
                     agent.unsynced.push(write);
@@ -366,11 +366,15 @@ impl World {
             arrives_there: 0,
         });
         let description = self.agents[at].description.clone();
-        self.call(at, Some(Waits::Session), ToManager::Open(at, description));
+        self.call(
+            at,
+            Some(PendingCall::Session),
+            ToManager::Open(at, description),
+        );
     }
 
     /// Sends a call to the manager of the link, and waits for its answer if there is one.
-    pub(crate) fn call(&mut self, at: usize, waits: Option<Waits>, call: ToManager) {
+    pub(crate) fn call(&mut self, at: usize, waits: Option<PendingCall>, call: ToManager) {
         let number = self.number();
         let delay = self.agent_delay();
         let now = self.now;
@@ -393,7 +397,7 @@ impl World {
     /// Draws a message delay. After the faults end, it is too short to miss heartbeats.
     fn agent_delay(&mut self) -> u64 {
         let delay = self.rng.between(50, self.params.agent_delay_max);
-        match self.rng.chance(50) && !self.calm {
+        match self.rng.chance(50) && !self.healed {
             true => delay * 10,
             false => delay,
         }
@@ -423,11 +427,11 @@ impl World {
 
     /// Ends the session. With `again`, the agent reconnects after a backoff.
     pub(crate) fn drop_link(&mut self, at: usize, again: bool) {
-        let told = self.rng.chance(7_000);
+        let notifies = self.rng.chance(7_000);
         if self.agents[at].link.is_none() {
             return;
         }
-        if told {
+        if notifies {
             self.call(at, None, ToManager::Closed);
         }
         let Some(link) = self.agents[at].link.take() else {
@@ -438,7 +442,7 @@ impl World {
             self.note(("a", at), 14, || {
                 format!("lost its session with m{}", link.manager)
             });
-            self.work(at, Input::Disconnected);
+            self.feed_worker(at, Input::Disconnected);
             if self.bug == Some(Bug::StopWhenAlone) {
                 self.forget_everything(at);
             }
@@ -458,7 +462,7 @@ impl World {
             results_in: "1".into(),
             ..worker::Assignments::default()
         };
-        self.work(at, Input::Assignments(message));
+        self.feed_worker(at, Input::Assignments(message));
     }
 
     pub(crate) fn at_agent(&mut self, at: usize, link: u64, answer: ToAgent) {
@@ -488,20 +492,21 @@ impl World {
                     Some(_) => {}
                     None => self.session_opens(at, name),
                 }
-                self.hear_of_root(at, &root);
-                self.hear_of_itself(at, &record);
+                self.on_root_certificate(at, &root);
+                self.on_node_object(at, &record);
             }
             ToAgent::Certificate(new) => self.new_certificate(at, new),
             ToAgent::Assignments { .. } => {}
             ToAgent::Heartbeat(period) => {
-                side.open_calls.retain(|_, w| *w != Waits::Heartbeat);
+                side.open_calls.retain(|_, w| *w != PendingCall::Heartbeat);
                 let us = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
                 self.agent_later(at, us, AgentEvent::Heartbeat(link));
             }
             ToAgent::Reported(report, _) if report > u64::MAX / 2 => {}
             ToAgent::Reported(report, accepted) => {
-                side.open_calls.retain(|_, w| *w != Waits::Report(report));
-                self.work(at, Input::Reported { report, accepted });
+                side.open_calls
+                    .retain(|_, w| *w != PendingCall::Report(report));
+                self.feed_worker(at, Input::Reported { report, accepted });
             }
             ToAgent::Refused(why) => {
                 self.note(("a", at), 15, || format!("is refused: {why}"));
@@ -538,7 +543,7 @@ impl World {
         if fits {
             self.check_generation(at, version);
         }
-        self.work(at, Input::Assignments(message));
+        self.feed_worker(at, Input::Assignments(message));
     }
 
     fn session_opens(&mut self, at: usize, name: String) {
@@ -546,14 +551,14 @@ impl World {
         let Some(link) = self.agents[at].link.as_mut() else {
             return;
         };
-        link.open_calls.retain(|_, w| *w != Waits::Session);
+        link.open_calls.retain(|_, w| *w != PendingCall::Session);
         link.session = Some(name);
         link.since = now;
         let (id, manager) = (link.id, link.manager);
         self.agents[at].chain = None;
         self.note(("a", at), 16, || format!("has a session with m{manager}"));
         self.mark("session");
-        self.work(at, Input::Connected);
+        self.feed_worker(at, Input::Connected);
         self.open_assignments_stream(at);
         self.heartbeat(at, id);
     }
@@ -577,7 +582,11 @@ impl World {
     fn heartbeat(&mut self, at: usize, link: u64) {
         let current = self.agents[at].link.as_ref().is_some_and(|l| l.id == link);
         if let Some(session) = self.session_name(at).filter(|_| current) {
-            self.call(at, Some(Waits::Heartbeat), ToManager::Heartbeat(session));
+            self.call(
+                at,
+                Some(PendingCall::Heartbeat),
+                ToManager::Heartbeat(session),
+            );
         }
     }
 
@@ -591,10 +600,10 @@ impl World {
             format!("reports {}", all.join(", "))
         });
         self.agents[at].reported = statuses.clone();
-        let waits = Waits::Report(report);
+        let waits = PendingCall::Report(report);
         if self.bug == Some(Bug::ForgetReports) && report.is_multiple_of(7) {
             let accepted = true;
-            return self.work(at, Input::Reported { report, accepted });
+            return self.feed_worker(at, Input::Reported { report, accepted });
         }
         self.call(
             at,

@@ -8,7 +8,7 @@ pub(crate) mod planted;
 
 use std::cell::Cell;
 
-pub(crate) use plans::spoil;
+pub(crate) use plans::corrupt_plan;
 
 thread_local! {
     /// Thread-local, because a run has one thread and the product's functions take no bug

@@ -48,7 +48,7 @@ impl World {
 
     /// Reads from every manager that believes it is the leader.
     pub(crate) fn client_reads(&mut self) {
-        if !self.calm {
+        if !self.healed {
             let pause = self.rng.between(MS, self.params.read_max);
             self.after(pause, Event::Read);
         }
@@ -144,7 +144,7 @@ impl World {
                 let mut seen = watcher.seen;
                 for commit in commits.iter().skip(skip) {
                     let verdict = self.oracle.watched(seen, commit);
-                    self.judge(verdict);
+                    self.record_verdict(verdict);
                     seen = commit.version;
                 }
                 self.clients.watchers[at].seen = seen;

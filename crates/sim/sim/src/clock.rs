@@ -66,8 +66,8 @@ impl Clock {
     }
 
     /// Returns the true time until this clock reaches a timestamp, rounded up.
-    pub(crate) fn until(&self, moment: Timestamp, now: u64) -> u64 {
-        let ns = moment.0.saturating_sub(self.at(now).0);
+    pub(crate) fn until(&self, target: Timestamp, now: u64) -> u64 {
+        let ns = target.0.saturating_sub(self.at(now).0);
         let us = self.stretch(ns.div_ceil(1_000));
         if ns > 0 { us.max(1) } else { 0 }
     }
@@ -93,13 +93,13 @@ mod tests {
     fn waiting_for_a_moment_reaches_it_however_fast_the_clock_is() {
         for drift in [-1_000, 0, 1_000] {
             let clock = Clock::new(77, drift);
-            let moment = Timestamp(clock.at(5 * SEC).0 + 1_234_567_891);
+            let target = Timestamp(clock.at(5 * SEC).0 + 1_234_567_891);
             let mut now = 5 * SEC;
             for _ in 0..5 {
-                now += clock.until(moment, now);
+                now += clock.until(target, now);
             }
             assert!(
-                clock.at(now) >= moment && clock.at(now - 5) < moment,
+                clock.at(now) >= target && clock.at(now - 5) < target,
                 "{drift}"
             );
         }

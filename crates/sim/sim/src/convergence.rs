@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use invariants::{
     Verdict, Violation, as_desired, history_is_bounded, is_updating, must_run, nothing_misplaced,
-    state_hash, updates_gave_up,
+    state_hash, updates_timed_out,
 };
 use types::defaults::UPDATE_MONITOR;
 use types::node::IssuanceState;
 use types::options::Rebalance;
 use types::{NodeState, ServiceId, Task, TaskState, Timestamp};
 
-use crate::agent::engine::Stage;
+use crate::agent::engine::ContainerState;
 use crate::manager::host::{Host, index, raft_id};
 use crate::script::params::SEC;
 use crate::world::World;
@@ -33,13 +33,13 @@ pub const CONVERGED_WITHIN: u64 = 1_500 * SEC;
 const AWAKE: u64 = 60 * SEC;
 
 /// The time for an unschedulable update and its rollback to time out, plus the slots in between.
-const GIVES_UP: u64 = 1_900 * SEC;
+const UPDATE_TIMEOUT: u64 = 1_900 * SEC;
 
 /// How long an update waits for a task that has a node, such as a pinned one whose node is lost.
-const GIVES_UP_ON_PLACED: u64 = 3_600 * SEC;
+const PLACED_UPDATE_TIMEOUT: u64 = 3_600 * SEC;
 
 /// How often to compare the managers' states before failing. A rebalance may still be writing.
-const LOOKS_MAX: usize = 6;
+const COMPARISONS_MAX: usize = 6;
 
 /// How long a converged cluster must stay idle.
 pub const QUIET: u64 = 90 * SEC;
@@ -60,12 +60,12 @@ impl World {
         let clock = self.clock(at);
         let head = self.leading(at).and_then(|l| l.at_rest(clock)).cloned();
         if let Some(head) = head {
-            self.judge(nothing_misplaced(&head));
+            self.record_verdict(nothing_misplaced(&head));
         }
     }
 
     /// O6: connected nodes run at most one container per slot, or two with start-first.
-    pub(crate) fn look(&mut self) -> Verdict {
+    pub(crate) fn check_containers(&mut self) -> Verdict {
         let Some(leader) = self.leader() else {
             return Ok(());
         };
@@ -90,11 +90,11 @@ impl World {
                 continue;
             }
             let wanted = must_run(self.oracle.state(), agent.node);
-            for (task, thing) in &agent.things {
+            for (task, instance) in &agent.containers {
                 // With start-first, ignore containers that are stopping. Each of several
                 // consecutive updates may have left one.
                 let counts = |slot: (ServiceId, _)| !two_may_run(slot.0) || wanted.contains(task);
-                if let (Stage::Running, Some(slot)) = (thing.stage, thing.slot)
+                if let (ContainerState::Running, Some(slot)) = (instance.lifecycle, instance.slot)
                     && counts(slot)
                 {
                     running
@@ -115,7 +115,7 @@ impl World {
     }
 
     /// Checks that the healed cluster converges, becomes idle, accepts writes and has lost nothing.
-    pub(crate) fn prove_alive(&mut self) -> Verdict {
+    pub(crate) fn check_liveness(&mut self) -> Verdict {
         let end = self.now + CONVERGED_WITHIN;
         self.run_until(self.now + AWAKE)?;
         loop {
@@ -130,18 +130,18 @@ impl World {
         self.mark_if(took > 120 * SEC, "convergence takes more than two minutes");
         if is_updating(self.oracle.state()) {
             // The update waits for capacity until it times out, or forever with `continue`.
-            self.run_until(self.now + GIVES_UP)?;
+            self.run_until(self.now + UPDATE_TIMEOUT)?;
             if keeps_unstarted_task(self.oracle.state()) {
-                self.run_until(self.now + GIVES_UP_ON_PLACED)?;
+                self.run_until(self.now + PLACED_UPDATE_TIMEOUT)?;
             }
-            updates_gave_up(self.oracle.state())?;
+            updates_timed_out(self.oracle.state())?;
         }
-        self.rests()?;
+        self.check_idle()?;
         history_is_bounded(self.oracle.state())?;
         self.writes()?;
         self.oracle.check_answers()?;
-        self.nobody_else_is_let_in()?;
-        self.same_everywhere()
+        self.check_removed_nodes_rejected()?;
+        self.await_equal_states()
     }
 
     /// Checks that both the cluster state and the containers match the desired state.
@@ -171,7 +171,7 @@ impl World {
             ));
         }
         as_desired(state)?;
-        self.is_level(self.clock(leader))?;
+        self.check_rebalanced(self.clock(leader))?;
         self.members_settled()?;
         self.roots_settled()?;
         self.keys_settled()?;
@@ -201,15 +201,16 @@ impl World {
                 return Err(Violation::new("X2", text));
             }
             let wanted = must_run(state, agent.node);
-            let running = |t: &&crate::agent::engine::Thing| t.stage == Stage::Running;
-            let things = agent.things.iter().filter(|(_, t)| running(t));
-            let there: BTreeSet<_> = things.map(|(id, _)| *id).collect();
+            let running =
+                |t: &&crate::agent::engine::Container| t.lifecycle == ContainerState::Running;
+            let containers = agent.containers.iter().filter(|(_, t)| running(t));
+            let there: BTreeSet<_> = containers.map(|(id, _)| *id).collect();
             if wanted != there {
                 let text = format!("a{at} runs {there:?} and should run {wanted:?}");
                 return Err(Violation::new("O11", text));
             }
             let known = |id| state.tasks().get(id).is_some();
-            if let Some(left) = agent.things.keys().find(|id| !known(**id)) {
+            if let Some(left) = agent.containers.keys().find(|id| !known(**id)) {
                 let text = format!("a{at} keeps what is left of task {left}, which is deleted");
                 return Err(Violation::new("O11", text));
             }
@@ -220,7 +221,7 @@ impl World {
     /// L1: no rebalance is pending. An automatic move can follow once the previous task has passed
     /// its monitor period. This uses the leader's clock, because true time may be behind stored
     /// times.
-    fn is_level(&self, now: Timestamp) -> Verdict {
+    fn check_rebalanced(&self, now: Timestamp) -> Verdict {
         let state = self.oracle.state();
         let request = state.cluster().and_then(|c| c.spec.options.rebalancing);
         if let Some(request) = request {
@@ -283,7 +284,7 @@ impl World {
     }
 
     /// L3: a converged cluster is idle. The check repeats if a job task completes meanwhile.
-    fn rests(&mut self) -> Verdict {
+    fn check_idle(&mut self) -> Verdict {
         self.run_until(self.now + 70 * SEC)?;
         for _ in 0..JOB_STEPS_MAX {
             let (version, passes) = (self.oracle.state().version(), self.passes);
@@ -322,8 +323,8 @@ impl World {
     fn writes(&mut self) -> Verdict {
         let before = self.oracle.acknowledged_count();
         for _ in 0..3 {
-            let told = self.fresh_write();
-            if told.is_none() {
+            let assignments_version = self.fresh_write();
+            if assignments_version.is_none() {
                 return Err(Violation::new("L2", "nobody takes writes"));
             }
         }
@@ -337,11 +338,11 @@ impl World {
     }
 
     /// R7: all managers have the same cluster state once replication has caught up.
-    fn same_everywhere(&mut self) -> Verdict {
+    fn await_equal_states(&mut self) -> Verdict {
         let mut verdict = Ok(());
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..COMPARISONS_MAX {
             self.run_until(self.now + 10 * SEC)?;
-            verdict = self.holds_the_same();
+            verdict = self.check_equal_states();
             if verdict.is_ok() {
                 break;
             }
@@ -349,7 +350,7 @@ impl World {
         verdict
     }
 
-    fn holds_the_same(&self) -> Verdict {
+    fn check_equal_states(&self) -> Verdict {
         let truth = self.oracle.state();
         let (version, hash) = (truth.version(), state_hash(truth));
         for (at, host) in self.hosts.iter().enumerate() {

@@ -11,7 +11,7 @@ impl World {
         if !step.act.is_fault() {
             return self.operate(step);
         }
-        if self.calm {
+        if self.healed {
             return;
         }
         let us = step.ms * MS;
@@ -88,7 +88,7 @@ impl World {
             Act::Reorder => self.reorder_until = self.now + us,
             Act::SlowSnapshots => self.slow_down_snapshots(us),
             Act::ResetManager => self.reset_manager(at),
-            Act::Mend => self.mend(),
+            Act::Heal => self.heal_partitions(),
             Act::Transfer => {
                 if let Some(at) = self.leader() {
                     self.transfer(at);
@@ -203,7 +203,7 @@ impl World {
         host.paused_until = host.paused_until.max(self.now + us);
     }
 
-    fn mend(&mut self) {
+    fn heal_partitions(&mut self) {
         self.cut.clear();
         self.agent_cut.clear();
         self.note(("net", 0), 36, || "is whole again".into());
@@ -245,8 +245,8 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
         self.agent_cut.clear();
-        self.lose_for_good();
-        self.calm = true;
+        self.lose_permanently();
+        self.healed = true;
         for at in 0..self.hosts.len() {
             let host = &mut self.hosts[at];
             (host.slow_until, host.full_until) = (0, 0);
@@ -263,7 +263,7 @@ impl World {
         self.note(("net", 0), 39, || "everything is healed".into());
     }
 
-    fn lose_for_good(&mut self) {
+    fn lose_permanently(&mut self) {
         if self.params.lost_managers > 0 {
             let some = self.rng.under(self.hosts.len() as u64);
             if let Some(at) = self.manager(some).filter(|at| self.may_lose(*at)) {

@@ -16,7 +16,7 @@ use crate::script::params::MS;
 use crate::script::rng::Rng;
 use crate::script::schedule::{Act, Step};
 use crate::script::spec_text;
-use crate::security::node_certificates::signs_as_before;
+use crate::security::node_certificates::check_signer_unchanged;
 use crate::world::World;
 
 /// The state of the simulated operator.
@@ -27,19 +27,19 @@ pub(crate) struct Operator {
     /// Replicas of services before they were scaled to zero.
     before: Vec<(types::ServiceId, u64)>,
     /// The number of temporary changes still to revert. The cluster has not converged until then.
-    to_take_back: usize,
+    pending_reverts: usize,
 }
 
 impl Operator {
     /// Whether all temporary changes are reverted.
     pub(crate) fn is_done(&self) -> bool {
-        self.to_take_back == 0
+        self.pending_reverts == 0
     }
 }
 
 impl World {
     /// Creates the cluster object and the initial nodes, unless they exist.
-    pub(crate) fn plant(&mut self, at: usize) {
+    pub(crate) fn create_initial_objects(&mut self, at: usize) {
         let (clock, mut rng) = (self.clock(at), self.rng.clone());
         let (params, cluster) = (self.params.clone(), self.identities.cluster);
         let managers = self.hosts.iter().map(|h| h.node);
@@ -53,7 +53,7 @@ impl World {
         let mut draft = Draft::new(&head, clock);
         let mut cluster = edits::cluster(&mut rng, cluster, &params);
         if let Some(trust) = &self.identities.trust {
-            trust.found(&mut cluster);
+            trust.install_first_root(&mut cluster);
         }
         let mut actions = vec![Action::Create(Object::from(cluster))];
         let create =
@@ -77,7 +77,7 @@ impl World {
             let known = process.and_then(|p| p.waiters.values().next_back().copied());
             if let Some((_, Waiter::Api { serial, hash })) = known {
                 let verdict = self.oracle.acknowledged(serial, hash);
-                self.judge(verdict);
+                self.record_verdict(verdict);
             }
         }
         self.wake_pipeline(at, 0);
@@ -86,10 +86,10 @@ impl World {
 
     /// Performs an operator action, if there is a leader.
     pub(crate) fn operate(&mut self, step: &Step) {
-        let takes_back = matches!(step.act, Act::ScaleToZero | Act::DrainAll) && step.ms == 0;
-        if takes_back {
-            self.operator.to_take_back = self.operator.to_take_back.saturating_sub(1);
-        } else if self.calm {
+        let reverts = matches!(step.act, Act::ScaleToZero | Act::DrainAll) && step.ms == 0;
+        if reverts {
+            self.operator.pending_reverts = self.operator.pending_reverts.saturating_sub(1);
+        } else if self.healed {
             return;
         }
         match step.act {
@@ -106,8 +106,8 @@ impl World {
             _ => Rng::new(step.how),
         };
         match step.act {
-            Act::ScaleToZero => self.scale_there_and_back(at, step),
-            Act::DrainAll => self.drain_there_and_back(at, step),
+            Act::ScaleToZero => self.scale_to_zero_and_back(at, step),
+            Act::DrainAll => self.drain_and_reactivate(at, step),
             Act::SetAvailability => self.set_availability(at, &mut rng),
             Act::Relabel => self.relabel(at, &mut rng),
             Act::Rebalance => self.rebalance(at),
@@ -187,7 +187,7 @@ impl World {
     }
 
     /// Scales all services to zero, and back later.
-    fn scale_there_and_back(&mut self, at: usize, step: &Step) {
+    fn scale_to_zero_and_back(&mut self, at: usize, step: &Step) {
         let (clock, head) = (self.clock(at), self.head(at));
         let back = step.ms == 0;
         let counts: Vec<_> = if back {
@@ -204,7 +204,7 @@ impl World {
         };
         self.mark_if(!back, "every service scaled to zero");
         if !back {
-            self.take_back_later(step);
+            self.revert_later(step);
         }
         for (id, count) in counts {
             if let Some(service) = head.services().get(id) {
@@ -214,11 +214,11 @@ impl World {
     }
 
     /// Drains all nodes, and reactivates them later.
-    fn drain_there_and_back(&mut self, at: usize, step: &Step) {
+    fn drain_and_reactivate(&mut self, at: usize, step: &Step) {
         let back = step.ms == 0;
         self.mark_if(!back, "every node drained");
         if !back {
-            self.take_back_later(step);
+            self.revert_later(step);
         }
         let to = match back {
             true => Availability::Active,
@@ -229,8 +229,8 @@ impl World {
         }
     }
 
-    fn take_back_later(&mut self, step: &Step) {
-        self.operator.to_take_back += 1;
+    fn revert_later(&mut self, step: &Step) {
+        self.operator.pending_reverts += 1;
         self.act_later(step.ms.max(1) * MS, step.act, 0);
     }
 
@@ -284,7 +284,7 @@ impl World {
 
     fn join(&mut self, at: usize, role: NodeRole, rng: &mut Rng) {
         let machines = self.agents.iter().filter(|a| !a.removed).count();
-        let full = role == NodeRole::Manager && self.room_for_managers() == 0;
+        let full = role == NodeRole::Manager && self.free_manager_seats() == 0;
         if machines > 24 || full {
             return;
         }
@@ -302,9 +302,9 @@ impl World {
         if self.identities.trust.is_some() {
             new.certificate = self.identities.record(given);
         }
-        let tables = self.process(at).map(|p| p.state.clone());
+        let cluster_state = self.process(at).map(|p| p.state.clone());
         self.edit(at, |draft| {
-            signs_as_before(draft, &tables.unwrap_or_default())?;
+            check_signer_unchanged(draft, &cluster_state.unwrap_or_default())?;
             crud::create(draft, new, State::nodes).map(drop)
         });
         self.new_agent(id);
@@ -319,8 +319,8 @@ impl World {
     }
 
     fn join_token(&self, at: usize, role: NodeRole) -> Option<String> {
-        let tables = &self.hosts[at].process.as_ref()?.state;
-        let tokens = &tables.cluster()?.root_ca.join_tokens;
+        let cluster_state = &self.hosts[at].process.as_ref()?.state;
+        let tokens = &cluster_state.cluster()?.root_ca.join_tokens;
         Some(match role {
             NodeRole::Worker => tokens.worker.clone(),
             NodeRole::Manager => tokens.manager.clone(),
@@ -341,7 +341,7 @@ impl World {
         let ready =
             |n: &&Arc<Node>| n.spec.desired_role == NodeRole::Worker && n.description.is_some();
         let workers: Vec<_> = head.nodes().iter().filter(ready).cloned().collect();
-        if let Some(worker) = rng.pick(&workers).filter(|_| self.room_for_managers() > 0) {
+        if let Some(worker) = rng.pick(&workers).filter(|_| self.free_manager_seats() > 0) {
             self.edit_node(at, &worker, |spec| spec.desired_role = NodeRole::Manager);
             self.mark("a worker is to be a manager");
         }
@@ -442,7 +442,7 @@ impl World {
         if let Some(at) = self.agents.iter().position(|a| a.node == node) {
             self.agents[at].removed = true;
             self.kill_agent(at);
-            self.agents[at].things.clear();
+            self.agents[at].containers.clear();
             self.identities.hold(node, None);
             self.mark("node removed");
         }

@@ -19,7 +19,7 @@ pub(crate) use state_backup::Backup;
 const FULL_COMPARISON_EVERY: u64 = 128;
 
 /// One committed transaction.
-struct Fact {
+struct CommitRecord {
     /// Hash of its encoded form.
     hash: u64,
     /// The resulting cluster state.
@@ -33,7 +33,7 @@ struct Fact {
 /// The cached result of applying an entry, shared by all managers that had an equal state.
 struct Replayed {
     /// Managers of one lineage have equal states at equal versions.
-    line: u64,
+    lineage: u64,
     state: State,
     /// The transaction's changes, or `None` if the lineage starts here.
     commit: Option<Arc<Commit>>,
@@ -52,12 +52,12 @@ enum Answer {
 #[derive(Default)]
 pub(crate) struct Oracle {
     checker: Checker,
-    facts: Vec<Fact>,
+    records: Vec<CommitRecord>,
     empty: State,
     answers: BTreeMap<u64, (u64, Answer)>,
     by_hash: BTreeMap<u64, u64>,
     /// The number of lineages.
-    lines: u64,
+    lineages: u64,
     /// The checker for the raft invariants.
     pub(crate) members: Replication,
     /// Tasks whose assignments changed after the backup that was restored.
@@ -78,57 +78,57 @@ pub(crate) fn hash_of(data: &Bytes) -> u64 {
 impl Oracle {
     /// Returns the latest committed state.
     pub(crate) fn state(&self) -> &State {
-        self.facts.last().map_or(&self.empty, |f| &f.state)
+        self.records.last().map_or(&self.empty, |f| &f.state)
     }
 
     pub(crate) fn checker(&self) -> &Checker {
         &self.checker
     }
 
-    fn fact(&self, version: u64) -> Option<&Fact> {
-        self.facts.get(place(version)?)
+    fn record(&self, version: u64) -> Option<&CommitRecord> {
+        self.records.get(index_of(version)?)
     }
 
     /// Returns the lineage of a state. If the state equals a cached one, including its indexes, it
     /// is replaced by that one. Otherwise it starts a new lineage.
-    pub(crate) fn line(&mut self, state: &mut State) -> u64 {
-        let fact = place(state.version()).and_then(|v| self.facts.get_mut(v));
-        let Some(fact) = fact else { return 0 };
-        match &fact.replayed {
+    pub(crate) fn lineage(&mut self, state: &mut State) -> u64 {
+        let record = index_of(state.version()).and_then(|v| self.records.get_mut(v));
+        let Some(record) = record else { return 0 };
+        match &record.replayed {
             Some(known) if known.state == *state => {
                 *state = known.state.clone();
-                return known.line;
+                return known.lineage;
             }
-            _ => self.lines += 1,
+            _ => self.lineages += 1,
         }
-        let line = self.lines;
-        fact.replayed.get_or_insert_with(|| Replayed {
-            line,
+        let lineage = self.lineages;
+        record.replayed.get_or_insert_with(|| Replayed {
+            lineage,
             state: state.clone(),
             commit: None,
             compared: false,
         });
-        line
+        lineage
     }
 
     /// Returns the cached result of applying a transaction in this lineage.
     pub(crate) fn replayed(
         &self,
-        line: u64,
+        lineage: u64,
         version: u64,
         hash: u64,
     ) -> Option<(State, Arc<Commit>)> {
-        let fact = self.fact(version).filter(|f| f.hash == hash)?;
-        let known = fact.replayed.as_ref().filter(|r| r.line == line)?;
+        let record = self.record(version).filter(|f| f.hash == hash)?;
+        let known = record.replayed.as_ref().filter(|r| r.lineage == lineage)?;
         Some((known.state.clone(), known.commit.clone()?))
     }
 
     /// Caches the result of applying a transaction in this lineage.
-    pub(crate) fn remember(&mut self, line: u64, state: &State, commit: &Arc<Commit>) {
-        let fact = place(commit.version).and_then(|v| self.facts.get_mut(v));
-        if let Some(fact) = fact.filter(|f| f.replayed.is_none()) {
-            fact.replayed = Some(Replayed {
-                line,
+    pub(crate) fn remember(&mut self, lineage: u64, state: &State, commit: &Arc<Commit>) {
+        let record = index_of(commit.version).and_then(|v| self.records.get_mut(v));
+        if let Some(record) = record.filter(|f| f.replayed.is_none()) {
+            record.replayed = Some(Replayed {
+                lineage,
                 state: state.clone(),
                 commit: Some(commit.clone()),
                 compared: commit.version.is_multiple_of(FULL_COMPARISON_EVERY),
@@ -147,14 +147,14 @@ impl Oracle {
         now: Timestamp,
     ) -> Verdict {
         let version = commit.version;
-        let known = self.facts.len() as u64;
+        let known = self.records.len() as u64;
         if version == known + 1 {
             if let Some(earlier) = self.by_hash.insert(hash, version) {
                 let text = format!("transaction {earlier} is applied again as {version}");
                 return Err(Violation::new("R6", text));
             }
             let before = self.state().clone();
-            self.facts.push(Fact {
+            self.records.push(CommitRecord {
                 hash,
                 state: state.clone(),
                 seen: seen_of(commit),
@@ -162,15 +162,15 @@ impl Oracle {
             });
             return self.checker.check((&before, state), commit, now);
         }
-        let Some(fact) = self.fact(version) else {
+        let Some(record) = self.record(version) else {
             let text = format!("version {version} is applied, {known} is the newest");
             return Err(Violation::new("R3", text));
         };
-        if fact.hash != hash {
+        if record.hash != hash {
             let text = format!("version {version} is another transaction on two managers");
             return Err(Violation::new("R3", text));
         }
-        let differs = rows_differ(commit, state, &fact.state);
+        let differs = rows_differ(commit, state, &record.state);
         if let Some(what) = differs {
             return Err(Violation::new(
                 "R7",
@@ -178,7 +178,7 @@ impl Oracle {
             ));
         }
         if version.is_multiple_of(FULL_COMPARISON_EVERY) {
-            same("R7", state, &fact.state)?;
+            same("R7", state, &record.state)?;
         }
         Ok(())
     }
@@ -186,8 +186,8 @@ impl Oracle {
     /// R8: checks that a state loaded from a snapshot is one that was committed.
     pub(crate) fn restored(&mut self, state: &State) -> Verdict {
         let version = state.version();
-        let fact = place(version).and_then(|v| self.facts.get_mut(v));
-        let Some(fact) = fact else {
+        let record = index_of(version).and_then(|v| self.records.get_mut(v));
+        let Some(record) = record else {
             let text = format!("version {version} never was");
             return if version == 0 {
                 Ok(())
@@ -195,9 +195,9 @@ impl Oracle {
                 Err(Violation::new("R8", text))
             };
         };
-        let known = fact.replayed.as_mut().filter(|r| r.state == *state);
+        let known = record.replayed.as_mut().filter(|r| r.state == *state);
         if known.as_ref().is_none_or(|r| !r.compared) {
-            same("R8", state, &fact.state)?;
+            same("R8", state, &record.state)?;
         }
         if let Some(known) = known {
             known.compared = true;
@@ -207,12 +207,12 @@ impl Oracle {
 
     /// Returns the committed state at a version.
     pub(crate) fn at(&self, version: u64) -> Option<&State> {
-        self.fact(version).map(|fact| &fact.state)
+        self.record(version).map(|record| &record.state)
     }
 
     /// Discards the history after a backup, and continues from the restored state.
     pub(crate) fn rewind(&mut self, backup: &Backup, restored: &State) {
-        let (version, lost) = (backup.tables.version(), self.state().clone());
+        let (version, lost) = (backup.cluster_state.version(), self.state().clone());
         assert_eq!(
             restored.version(),
             version + 1,
@@ -220,18 +220,19 @@ impl Oracle {
         );
         let orders = |task: &Task| {
             // A global service's task has a node before it is assigned.
-            let is_told = task.status.state >= TaskState::Assigned;
-            (task.node_id, is_told, task.desired_state)
+            let is_assigned = task.status.state >= TaskState::Assigned;
+            (task.node_id, is_assigned, task.desired_state)
         };
         let is_overtaken = |task: &&Arc<Task>| {
             let newest = lost.tasks().get(task.id);
             newest.is_none_or(|newest| orders(newest) != orders(task))
         };
-        let tasks = backup.tables.tasks().iter();
+        let tasks = backup.cluster_state.tasks().iter();
         self.overtaken
             .extend(tasks.filter(is_overtaken).map(|t| t.id));
-        self.facts.truncate(place(version).map_or(0, |at| at + 1));
-        self.facts.push(Fact {
+        self.records
+            .truncate(index_of(version).map_or(0, |at| at + 1));
+        self.records.push(CommitRecord {
             hash: 0,
             state: restored.clone(),
             seen: 0,
@@ -257,7 +258,10 @@ impl Oracle {
             let text = format!("a watch that has seen {seen} is shown {version}");
             return Err(Violation::new("R11", text));
         }
-        if self.fact(version).is_none_or(|f| f.seen != seen_of(commit)) {
+        if self
+            .record(version)
+            .is_none_or(|f| f.seen != seen_of(commit))
+        {
             let text = format!("a watch is shown something else than version {version}");
             return Err(Violation::new("R11", text));
         }
@@ -284,8 +288,8 @@ impl Oracle {
     }
 
     pub(crate) fn acknowledged_count(&self) -> usize {
-        let told = self.answers.values();
-        told.filter(|a| a.1 == Answer::Acknowledged).count()
+        let answers = self.answers.values();
+        answers.filter(|a| a.1 == Answer::Acknowledged).count()
     }
 
     fn check_answer(&self, serial: u64) -> Verdict {
@@ -308,7 +312,7 @@ impl Oracle {
 }
 
 /// Returns a version's index in the history. Version 0 has none.
-fn place(version: u64) -> Option<usize> {
+fn index_of(version: u64) -> Option<usize> {
     usize::try_from(version.checked_sub(1)?).ok()
 }
 

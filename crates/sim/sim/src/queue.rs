@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 pub(crate) struct Queue<T> {
     /// The time, sequence number and index of each item.
     order: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    things: Vec<Option<T>>,
+    items: Vec<Option<T>>,
     free: Vec<usize>,
     count: u64,
 }
@@ -16,7 +16,7 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         Self {
             order: BinaryHeap::new(),
-            things: Vec::new(),
+            items: Vec::new(),
             free: Vec::new(),
             count: 0,
         }
@@ -29,12 +29,12 @@ impl<T> Queue<T> {
         self.count
     }
 
-    pub(crate) fn push(&mut self, at: u64, thing: T) {
+    pub(crate) fn push(&mut self, at: u64, item: T) {
         self.count += 1;
-        let place = self.free.pop().unwrap_or(self.things.len());
-        match self.things.get_mut(place) {
-            Some(free) => *free = Some(thing),
-            None => self.things.push(Some(thing)),
+        let place = self.free.pop().unwrap_or(self.items.len());
+        match self.items.get_mut(place) {
+            Some(free) => *free = Some(item),
+            None => self.items.push(Some(item)),
         }
         self.order.push(Reverse((at, self.count, place)));
     }
@@ -47,7 +47,7 @@ impl<T> Queue<T> {
         }
         self.order.pop();
         self.free.push(place);
-        self.things[place].take().map(|thing| (at, thing))
+        self.items[place].take().map(|item| (at, item))
     }
 }
 
@@ -58,8 +58,8 @@ mod tests {
     #[test]
     fn things_come_by_their_moment_and_then_in_the_order_they_were_put_in() {
         let mut queue = Queue::default();
-        for (at, thing) in [(5, 'd'), (3, 'a'), (5, 'e'), (3, 'b'), (4, 'c'), (9, 'f')] {
-            queue.push(at, thing);
+        for (at, item) in [(5, 'd'), (3, 'a'), (5, 'e'), (3, 'b'), (4, 'c'), (9, 'f')] {
+            queue.push(at, item);
         }
         let next = |queue: &mut Queue<char>| queue.pop_until(5);
         assert_eq!(next(&mut queue), Some((3, 'a')));

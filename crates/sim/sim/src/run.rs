@@ -104,7 +104,7 @@ pub fn run_scenario(
         }
         world.run_until(world.params.chaos)?;
         world.heal();
-        world.prove_alive()
+        world.check_liveness()
     }));
     let now = world.as_ref().map_or(0, |w| w.now);
     let what = match (went, world) {

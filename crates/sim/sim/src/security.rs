@@ -10,5 +10,5 @@ pub(crate) mod traffic_keys;
 mod trust;
 
 pub(crate) use identities::{Identities, Identity};
-pub(crate) use keyring::Safe;
+pub(crate) use keyring::Keyring;
 pub(crate) use trust::Trust;

@@ -71,7 +71,7 @@ pub(crate) enum Event {
     /// A watcher polls for commits.
     Watch(usize),
     /// The periodic work and checks run.
-    Look,
+    Periodic,
 }
 
 #[derive(Debug)]
@@ -95,7 +95,7 @@ pub(crate) enum ManagerEvent {
     /// A stage's plan is proposed.
     Propose(u64, Box<Planned>),
     /// The dispatcher reads the feed.
-    News(u64),
+    ReadFeed(u64),
     /// The dispatcher's alarm.
     Alarm(u64),
     /// A proposal ended.
@@ -133,7 +133,7 @@ pub(crate) struct World {
     pub trace: u64,
     counts: BTreeMap<usize, (&'static str, u64)>,
     pub(crate) bug: Option<Bug>,
-    pub(crate) calm: bool,
+    pub(crate) healed: bool,
     pub(crate) rng: Rng,
     pub(crate) seed: u64,
     pub(crate) hosts: Vec<Host>,
@@ -180,7 +180,7 @@ impl World {
             trace: 0,
             counts: BTreeMap::new(),
             bug,
-            calm: false,
+            healed: false,
             seed,
             hosts: Vec::new(),
             agents: Vec::new(),
@@ -219,27 +219,27 @@ impl World {
         let signs = |step: &Step| matches!(step.act, Act::RotateRoot | Act::ShortenCertificates);
         let is_signed = scenario.steps.iter().any(signs);
         let encrypts = |step: &Step| step.act == Act::RotateTrafficKeys;
-        self.traffic_keys.is_played = scenario.steps.iter().any(encrypts);
+        self.traffic_keys.is_enabled = scenario.steps.iter().any(encrypts);
         let trust = is_signed.then(|| Trust::new(self.seed, self.bug));
         self.identities = Identities::new(ClusterId::random(&mut self.rng), trust);
-        let (life, tables) = (self.certificate_life(), State::default());
+        let (life, cluster_state) = (self.certificate_life(), State::default());
         for at in 0..self.params.managers {
             let clock = self.new_clock();
             let node = NodeId::random(&mut self.rng);
             let at = usize::try_from(at).unwrap_or(0);
             self.hosts.push(Host::new(at, node, clock));
-            self.found_manager(&tables, node);
+            self.init_manager(&cluster_state, node);
         }
         for _ in 0..self.params.agents {
             let node = NodeId::random(&mut self.rng);
-            self.found_identity(&tables, (node, NodeRole::Worker), life);
+            self.issue_initial_identity(&cluster_state, (node, NodeRole::Worker), life);
             self.new_agent(node);
         }
-        self.found_cluster();
+        self.bootstrap_cluster();
         for step in &scenario.steps {
             self.queue.push(step.at, Event::Act(Box::new(step.clone())));
         }
-        self.after(SEC, Event::Look);
+        self.after(SEC, Event::Periodic);
         self.start_clients();
     }
 
@@ -248,14 +248,14 @@ impl World {
     }
 
     /// Sets up the machine of a manager that signs its own certificate.
-    pub(crate) fn found_manager(&mut self, tables: &State, node: NodeId) {
+    pub(crate) fn init_manager(&mut self, cluster_state: &State, node: NodeId) {
         let manager = (node, NodeRole::Manager);
         if self.params.combined > 0 {
-            self.found_identity(tables, manager, self.certificate_life());
+            self.issue_initial_identity(cluster_state, manager, self.certificate_life());
             self.new_agent(node);
         } else {
             // Without an agent, the certificate is never renewed.
-            self.found_identity(tables, manager, defaults::NODE_CERT_EXPIRY);
+            self.issue_initial_identity(cluster_state, manager, defaults::NODE_CERT_EXPIRY);
         }
     }
 
@@ -282,7 +282,7 @@ impl World {
     pub(crate) fn run_until(&mut self, end: u64) -> Verdict {
         while let Some((at, event)) = self.queue.pop_until(end) {
             self.now = at;
-            self.happen(event);
+            self.handle(event);
             if let Some(violation) = self.violation.take() {
                 return Err(violation);
             }
@@ -344,7 +344,7 @@ impl World {
         marks
     }
 
-    pub(crate) fn judge(&mut self, verdict: Verdict) {
+    pub(crate) fn record_verdict(&mut self, verdict: Verdict) {
         if let Err(violation) = verdict {
             self.violation.get_or_insert(violation);
         }
@@ -357,7 +357,7 @@ impl World {
     }
 
     pub(crate) fn violate(&mut self, rule: &'static str, text: impl Into<String>) {
-        self.judge(Err(Violation::new(rule, text)));
+        self.record_verdict(Err(Violation::new(rule, text)));
     }
 
     /// Adds an event to the trace hash, and prints it if requested.
@@ -369,7 +369,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Manager(at, start, event) => self.manager_event(at, start, event),
             Event::BootManager(at) => self.boot_manager(at),
@@ -387,18 +387,18 @@ impl World {
             Event::KeyReport(report) => self.key_report(*report),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),
-            Event::Look => {
-                self.after(SEC, Event::Look);
-                self.look_after_managers();
-                self.look_after_roots();
-                self.tidy_up_after_restore();
+            Event::Periodic => {
+                self.after(SEC, Event::Periodic);
+                self.reconcile_managers();
+                self.retry_storing_credentials();
+                self.reconcile_nodes_after_restore();
                 self.work_on_operations();
                 self.work_on_traffic_keys();
                 self.check_files();
                 self.check_copies();
                 self.check_pipeline();
-                let verdict = self.look();
-                self.judge(verdict);
+                let verdict = self.check_containers();
+                self.record_verdict(verdict);
             }
         }
     }

@@ -296,7 +296,7 @@ proptest! {
         let slots = by_slot(&c);
         prop_assert!(slots.len() <= wanted(&c));
         for (slot, times) in slots {
-            // The first task of a slot is no restart.
+            // The first task of a slot is not a restart.
             let restarts = &times[1..];
             match window {
                 None => prop_assert_eq!(restarts.len() as u64, max, "{:?}", slot),

@@ -18,7 +18,7 @@ fn cluster_id(n: u128) -> ClusterId {
 }
 
 /// Node 1 is a manager, node 2 is a worker, and node 3 was removed.
-fn tables() -> State {
+fn cluster_state() -> State {
     let mut cluster = Cluster::new(cluster_id(7), ClusterSpec::default());
     cluster.root_ca.join_tokens.worker = "work".into();
     cluster.root_ca.join_tokens.manager = "manage".into();
@@ -68,21 +68,21 @@ fn rule(verdict: Verdict) -> &'static str {
 #[test]
 fn a_certificate_without_proof_is_seen() {
     let (now, late) = (Timestamp::from_secs(50), Timestamp::from_secs(200));
-    let tables = tables();
+    let cluster_state = cluster_state();
     let mut known = Certificates::default();
-    known.founded(certificate(1, 1, NodeRole::Manager));
-    known.founded(certificate(2, 2, NodeRole::Worker));
-    known.founded(certificate(3, 3, NodeRole::Worker));
+    known.record_initial(certificate(1, 1, NodeRole::Manager));
+    known.record_initial(certificate(2, 2, NodeRole::Worker));
+    known.record_initial(certificate(3, 3, NodeRole::Worker));
     let mut serial = 10;
-    let mut judge = |n, role, proof, now| {
+    let mut check_rule = |n, role, proof, now| {
         serial += 1;
         let new = certificate(serial, n, role);
-        rule(known.issued(&tables, (new, proof), now))
+        rule(known.issued(&cluster_state, (new, proof), now))
     };
     let (worker, manager) = (NodeRole::Worker, NodeRole::Manager);
-    assert_eq!(judge(8, worker, Proof::Token("work"), now), "");
-    assert_eq!(judge(9, manager, Proof::Token("manage"), now), "");
-    assert_eq!(judge(2, worker, Proof::Certificate(2), now), "");
+    assert_eq!(check_rule(8, worker, Proof::Token("work"), now), "");
+    assert_eq!(check_rule(9, manager, Proof::Token("manage"), now), "");
+    assert_eq!(check_rule(2, worker, Proof::Certificate(2), now), "");
     for (n, role, proof, now) in [
         // The role of the other token, a revoked token, a node that is there already.
         (5, manager, Proof::Token("work"), now),
@@ -95,22 +95,26 @@ fn a_certificate_without_proof_is_seen() {
         (2, worker, Proof::Certificate(2), late),
         (3, worker, Proof::Certificate(3), now),
     ] {
-        assert_eq!(judge(n, role, proof, now), "X2", "{n} {role:?} {proof:?}");
+        assert_eq!(
+            check_rule(n, role, proof, now),
+            "X2",
+            "{n} {role:?} {proof:?}"
+        );
     }
 }
 
 #[test]
 fn a_role_that_nobody_asked_for_is_seen() {
-    let old = tables().nodes().get(node(2)).unwrap().clone();
+    let old = cluster_state().nodes().get(node(2)).unwrap().clone();
     let mut new = Node::clone(&old);
     new.role = NodeRole::Manager;
     let diff = |new: Node| Diff {
         old: Some(old.clone()),
         new: Some(new.into()),
     };
-    assert_eq!(rule(role_follows(&diff(new.clone()))), "X2");
+    assert_eq!(rule(check_role_change(&diff(new.clone()))), "X2");
     new.spec.desired_role = NodeRole::Manager;
-    assert_eq!(rule(role_follows(&diff(new))), "");
+    assert_eq!(rule(check_role_change(&diff(new))), "");
 }
 
 struct Facts(State);
@@ -133,7 +137,12 @@ impl policy::ClusterFacts for Facts {
     }
 }
 
-fn judge(peer: Peer, forwarded: Option<Forwarded>, caller: Caller, method: &str) -> &'static str {
+fn check_rule(
+    peer: Peer,
+    forwarded: Option<Forwarded>,
+    caller: Caller,
+    method: &str,
+) -> &'static str {
     let call = Call {
         method,
         peer,
@@ -145,7 +154,7 @@ fn judge(peer: Peer, forwarded: Option<Forwarded>, caller: Caller, method: &str)
         route: Route::Here,
         row: row(method).unwrap(),
     };
-    rule(admitted(&tables(), &call, &decision))
+    rule(admitted(&cluster_state(), &call, &decision))
 }
 
 fn caller(kind: CallerKind, subject: Subject, forwarded_by: Option<NodeId>) -> Caller {
@@ -160,7 +169,7 @@ fn caller(kind: CallerKind, subject: Subject, forwarded_by: Option<NodeId>) -> C
 fn one_who_was_removed_or_has_more_rights_than_the_tables_give_is_seen() {
     let (worker, removed) = (subject(2, NodeRole::Worker), subject(3, NodeRole::Worker));
     let demoted = subject(2, NodeRole::Manager);
-    let direct = |s: Subject, kind| judge(Peer::Node(s), None, caller(kind, s, None), SESSION);
+    let direct = |s: Subject, kind| check_rule(Peer::Node(s), None, caller(kind, s, None), SESSION);
     assert_eq!(direct(worker, CallerKind::Worker), "");
     assert_eq!(direct(removed, CallerKind::Worker), "X3");
     assert_eq!(
@@ -180,10 +189,15 @@ fn one_who_was_removed_or_has_more_rights_than_the_tables_give_is_seen() {
 #[test]
 fn an_identity_on_the_word_of_one_who_is_no_manager_is_seen() {
     let (manager, worker) = (subject(1, NodeRole::Manager), subject(2, NodeRole::Worker));
-    let passed = |peer: Subject, said: Subject, kind| {
+    let passed = |peer: Subject, claimed_subject: Subject, kind| {
         let by = Some(peer.node_id);
-        let forwarded = Some(Forwarded::Node(said));
-        judge(Peer::Node(peer), forwarded, caller(kind, said, by), CREATE)
+        let forwarded = Some(Forwarded::Node(claimed_subject));
+        check_rule(
+            Peer::Node(peer),
+            forwarded,
+            caller(kind, claimed_subject, by),
+            CREATE,
+        )
     };
     assert_eq!(passed(manager, worker, CallerKind::Worker), "");
     assert_eq!(passed(worker, manager, CallerKind::Manager), "X7");
@@ -197,14 +211,14 @@ fn an_identity_on_the_word_of_one_who_is_no_manager_is_seen() {
 
 #[test]
 fn what_the_gate_decides_is_found_right() {
-    let facts = Facts(tables());
+    let facts = Facts(cluster_state());
     let roles = [NodeRole::Worker, NodeRole::Manager];
     let subjects = || (1..=4).flat_map(|n| roles.map(|r| subject(n, r)));
     let mut let_in = 0;
-    for (peer, said) in subjects().flat_map(|p| subjects().map(move |s| (p, s))) {
+    for (peer, claimed_subject) in subjects().flat_map(|p| subjects().map(move |s| (p, s))) {
         for (method, forwarded) in [
-            (SESSION, Some(Forwarded::Node(said))),
-            (CREATE, Some(Forwarded::Node(said))),
+            (SESSION, Some(Forwarded::Node(claimed_subject))),
+            (CREATE, Some(Forwarded::Node(claimed_subject))),
             (SESSION, None),
         ] {
             let call = Call {
@@ -224,23 +238,23 @@ fn what_the_gate_decides_is_found_right() {
 
 #[test]
 fn another_nodes_word_about_a_task_is_seen() {
-    let mut tables = Draft::new(&tables(), Timestamp::from_secs(2));
+    let mut cluster_state = Draft::new(&cluster_state(), Timestamp::from_secs(2));
     let task = types::Task {
         node_id: Some(node(2)),
         ..types::Task::new(TaskId::from_u128(5).unwrap(), types::ServiceSpec::default())
     };
     let id = task.id;
     let step = Step::unguarded(Action::Create(task.into()));
-    tables.add(step).unwrap();
-    let tables = tables.finish().2;
+    cluster_state.add(step).unwrap();
+    let cluster_state = cluster_state.finish().2;
     let status = |text: &'static str| TaskStatus {
         state: TaskState::Failed,
         message: text.into(),
         ..TaskStatus::default()
     };
-    let mut hearsay = Hearsay::default();
-    hearsay.said(&tables, node(2), &[(id, status("mine"))]);
-    hearsay.said(&tables, node(1), &[(id, status("theirs"))]);
+    let mut foreign_reports = ForeignReports::default();
+    foreign_reports.record(&cluster_state, node(2), &[(id, status("mine"))]);
+    foreign_reports.record(&cluster_state, node(1), &[(id, status("theirs"))]);
     let plan = |text| {
         let status = Box::new(status(text));
         let step = Step::unguarded(Action::Report { task: id, status });
@@ -249,6 +263,6 @@ fn another_nodes_word_about_a_task_is_seen() {
             ..Plan::default()
         }
     };
-    assert_eq!(rule(hearsay.written(&plan("mine"))), "");
-    assert_eq!(rule(hearsay.written(&plan("theirs"))), "X4");
+    assert_eq!(rule(foreign_reports.check_plan(&plan("mine"))), "");
+    assert_eq!(rule(foreign_reports.check_plan(&plan("theirs"))), "X4");
 }

@@ -47,9 +47,9 @@ impl World {
     /// Slots 1 and 2 run tasks 1 and 2; an update put tasks 3 and 4 beside them and is rolled back.
     fn rolling_back() -> Self {
         let mut world = Self::of(&spec("v1"));
-        world.must(vec![world.born(1, 1), world.born(2, 2)]);
+        world.must(vec![world.created(1, 1), world.created(2, 2)]);
         world.must(vec![world.goes_to("v2", UpdateState::Updating)]);
-        world.must(vec![world.born(3, 1), world.born(4, 2)]);
+        world.must(vec![world.created(3, 1), world.created(4, 2)]);
         world.must(vec![world.goes_to("v1", UpdateState::RollbackStarted)]);
         world
     }
@@ -70,7 +70,7 @@ impl World {
         Action::Update(Object::from(new))
     }
 
-    fn born(&self, id: u128, slot: u64) -> Action {
+    fn created(&self, id: u128, slot: u64) -> Action {
         let of = self.state.services().get(service()).unwrap();
         Action::NewTask(NewTask {
             id: task(id),
@@ -119,7 +119,7 @@ fn restarting(policy: RestartPolicy) -> World {
 impl World {
     /// Creates a task in slot 1 that exits on the node and is then shut down.
     fn tries(&mut self, n: u128, end: TaskState) {
-        self.must(vec![self.born(n, 1)]);
+        self.must(vec![self.created(n, 1)]);
         self.must(vec![Action::Allocate { task: task(n) }]);
         self.must(vec![Action::Assign {
             task: task(n),
@@ -149,21 +149,21 @@ fn what_takes_over_from_a_task_that_was_to_run_is_no_attempt() {
             max_attempts: 1,
             ..RestartPolicy::default()
         });
-        world.must(vec![world.born(1, 1)]);
+        world.must(vec![world.created(1, 1)]);
         world.tries(2, TaskState::Failed);
         world.tries(3, TaskState::Failed);
         world
     };
     let (mut beside, mut instead) = (tried(), tried());
-    let seen = beside.apply(vec![beside.born(4, 1)]).map_err(|v| v.rule);
+    let seen = beside.apply(vec![beside.created(4, 1)]).map_err(|v| v.rule);
     assert_eq!(seen, Err("O8"));
-    instead.must(vec![stop(1), instead.born(4, 1)]);
+    instead.must(vec![stop(1), instead.created(4, 1)]);
 }
 
 #[test]
 fn a_task_that_is_replaced_against_its_policy_is_seen() {
     let mut world = rejected_for_good();
-    let seen = world.apply(vec![world.born(2, 1)]).map_err(|v| v.rule);
+    let seen = world.apply(vec![world.created(2, 1)]).map_err(|v| v.rule);
     assert_eq!(seen, Err("O8"));
 }
 
@@ -171,14 +171,14 @@ fn a_task_that_is_replaced_against_its_policy_is_seen() {
 fn a_slot_that_was_scaled_away_begins_anew_whatever_the_policy() {
     let mut world = rejected_for_good();
     world.must(vec![want(1, TaskState::Remove)]);
-    world.must(vec![world.born(2, 1)]);
+    world.must(vec![world.created(2, 1)]);
 }
 
 #[test]
 fn a_rollback_that_takes_two_slots_at_once_where_one_is_allowed_is_seen() {
     let mut world = World::rolling_back();
     world.must(vec![stop(1), stop(2)]);
-    let both = vec![stop(3), world.born(5, 1), stop(4), world.born(6, 2)];
+    let both = vec![stop(3), world.created(5, 1), stop(4), world.created(6, 2)];
     let seen = world.apply(both).map_err(|v| v.rule);
     assert_eq!(seen, Err("O7"));
 }
@@ -187,6 +187,6 @@ fn a_rollback_that_takes_two_slots_at_once_where_one_is_allowed_is_seen() {
 fn tasks_of_the_present_spec_that_are_moved_are_no_turns_whatever_ran_beside_them() {
     let mut world = World::rolling_back();
     let mut all: Vec<_> = (1..=4).map(stop).collect();
-    all.extend([world.born(5, 1), world.born(6, 2)]);
+    all.extend([world.created(5, 1), world.created(6, 2)]);
     world.must(all);
 }

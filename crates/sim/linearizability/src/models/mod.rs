@@ -5,5 +5,7 @@ mod objects;
 mod register;
 
 pub use names::{Names, NamesInput, NamesOutput};
-pub use objects::{Fact, Object, Objects, ObjectsInput, ObjectsOutput, ObjectsState, Seen, Touch};
+pub use objects::{
+    Knowledge, Object, Objects, ObjectsInput, ObjectsOutput, ObjectsState, Seen, Touch,
+};
 pub use register::{Register, RegisterInput, RegisterOutput};

@@ -98,7 +98,7 @@ pub struct Seen {
 
 /// Partial knowledge of a value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fact<T: Ord> {
+pub enum Knowledge<T: Ord> {
     /// The value is known.
     Known(T),
     /// These values are ruled out.
@@ -109,9 +109,9 @@ pub enum Fact<T: Ord> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
     /// Its id.
-    pub id: Fact<String>,
+    pub id: Knowledge<String>,
     /// Its version; nothing is known where the cluster raises versions.
-    pub version: Fact<u64>,
+    pub version: Knowledge<u64>,
     /// Its value.
     pub value: String,
 }
@@ -127,7 +127,7 @@ pub struct ObjectsState {
 
 // === impl Fact ===
 
-impl<T: Ord + Clone> Fact<T> {
+impl<T: Ord + Clone> Knowledge<T> {
     fn open() -> Self {
         Self::Not(BTreeSet::new())
     }
@@ -158,12 +158,12 @@ impl ObjectsState {
     /// Returns a state whose object has a known ID and version.
     fn stored(id: &str, version: u64, value: &str, touch: Touch) -> Self {
         let version_fact = match touch {
-            Touch::OnlyClients => Fact::Known(version),
-            Touch::ClusterToo => Fact::open(),
+            Touch::OnlyClients => Knowledge::Known(version),
+            Touch::ClusterToo => Knowledge::open(),
         };
         Self {
             object: Some(Object {
-                id: Fact::Known(id.to_owned()),
+                id: Knowledge::Known(id.to_owned()),
                 version: version_fact,
                 value: value.to_owned(),
             }),
@@ -186,7 +186,7 @@ impl Objects {
     fn has_version(self, state: &ObjectsState, object: &Object, version: u64) -> bool {
         match (self.touch, &object.version) {
             (Touch::ClusterToo, _) => version >= state.floor,
-            (Touch::OnlyClients, Fact::Known(known)) => *known == version,
+            (Touch::OnlyClients, Knowledge::Known(known)) => *known == version,
             (Touch::OnlyClients, open) => version > state.floor && open.may_be(&version),
         }
     }
@@ -205,8 +205,8 @@ impl Objects {
                 .then(|| ObjectsState::stored(id, *version, value, self.touch)),
             None => Some(ObjectsState {
                 object: Some(Object {
-                    id: Fact::open(),
-                    version: Fact::open(),
+                    id: Knowledge::open(),
+                    version: Knowledge::open(),
                     value: value.to_owned(),
                 }),
                 floor: state.floor,
@@ -237,8 +237,8 @@ impl Objects {
                 .then(|| ObjectsState::stored(id, *version, value, self.touch)),
             None => Some(ObjectsState {
                 object: Some(Object {
-                    id: Fact::Known(id.clone()),
-                    version: Fact::open(),
+                    id: Knowledge::Known(id.clone()),
+                    version: Knowledge::open(),
                     value: value.to_owned(),
                 }),
                 floor: match self.touch {
@@ -260,11 +260,11 @@ impl Objects {
     ) -> Option<ObjectsState> {
         let version = match self.touch {
             Touch::OnlyClients => object.version.but_not(&expected)?,
-            Touch::ClusterToo => Fact::open(),
+            Touch::ClusterToo => Knowledge::open(),
         };
         Some(ObjectsState {
             object: Some(Object {
-                id: Fact::Known(id.to_owned()),
+                id: Knowledge::Known(id.to_owned()),
                 version,
                 value: object.value.clone(),
             }),
@@ -382,12 +382,12 @@ impl Model for Objects {
             return format!("nothing (versions up to {} were seen)", state.floor);
         };
         let id = match &object.id {
-            Fact::Known(id) => id.clone(),
-            Fact::Not(_) => "of unknown id".to_owned(),
+            Knowledge::Known(id) => id.clone(),
+            Knowledge::Not(_) => "of unknown id".to_owned(),
         };
         let version = match &object.version {
-            Fact::Known(version) => version.to_string(),
-            Fact::Not(_) => format!("not told, {} was seen before", state.floor),
+            Knowledge::Known(version) => version.to_string(),
+            Knowledge::Not(_) => format!("not told, {} was seen before", state.floor),
         };
         format!("{} ({id}, version {version})", object.value)
     }

@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Checks an outgoing assignments message.
-    pub(crate) fn check_told(&mut self, agent: usize, view: &State, message: &Assignments) {
+    pub(crate) fn check_assignments(&mut self, agent: usize, view: &State, message: &Assignments) {
         let node = self.agents[agent].node;
         let truth = self.oracle.state().version();
         let needed = needed_files(view, node);
@@ -123,14 +123,19 @@ impl World {
 
     /// R4: an agent never applies older assignments after newer ones.
     pub(crate) fn check_generation(&mut self, at: usize, version: u64) {
-        let last = std::mem::replace(&mut self.agents[at].told, version);
+        let last = std::mem::replace(&mut self.agents[at].assignments_version, version);
         if version < last {
             let text = format!("a{at} goes back from what it was told at {last} to {version}");
             self.violate("R4", text);
         }
     }
 
-    pub(crate) fn spoil_message(&mut self, agent: usize, view: &State, message: &mut Assignments) {
+    pub(crate) fn corrupt_message(
+        &mut self,
+        agent: usize,
+        view: &State,
+        message: &mut Assignments,
+    ) {
         let removes = |c: &AssignmentChange, file: bool| match c {
             AssignmentChange::Remove(ItemId::Task(_)) => !file,
             AssignmentChange::Remove(ItemId::Secret(_) | ItemId::Config(_)) => file,

@@ -4,14 +4,14 @@ use types::task::ContainerStatus;
 use types::{ServiceId, SlotKey, Task, TaskId};
 use worker::{Attempt, Command, CommandOutcome, Ended, Failure, Input, Run, Started};
 
-use crate::agent::Doing;
+use crate::agent::PendingCommand;
 use crate::script::params::{MS, SEC};
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
 
 /// The state of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum ContainerState {
     Prepared,
     Running,
     Exited(i32),
@@ -19,8 +19,8 @@ pub(crate) enum Stage {
 
 /// A container on a node.
 #[derive(Debug, Clone)]
-pub(crate) struct Thing {
-    pub(crate) stage: Stage,
+pub(crate) struct Container {
+    pub(crate) lifecycle: ContainerState,
     pub(crate) slot: Option<(ServiceId, SlotKey)>,
     pub(crate) since: u64,
     /// Counts starts.
@@ -52,7 +52,7 @@ fn name(command: &Command) -> &'static str {
 
 impl World {
     /// Starts a command, and abandons the task's previous one.
-    pub(crate) fn launch(&mut self, at: usize, task: TaskId, new: Doing) {
+    pub(crate) fn launch(&mut self, at: usize, task: TaskId, new: PendingCommand) {
         let had_effect = self.rng.chance(5_000);
         let (command, attempt) = (name(&new.command), new.attempt);
         self.note(("a", at), attempt.0, || {
@@ -62,11 +62,11 @@ impl World {
             self.check_stop(at, task);
         }
         let lag = self.command_time(at, task, &new.command);
-        let old = self.agents[at].doing.remove(&task);
+        let old = self.agents[at].pending.remove(&task);
         if let Some(old) = old.filter(|_| had_effect) {
             self.execute(at, task, &old.command);
         }
-        self.agents[at].doing.insert(task, new);
+        self.agents[at].pending.insert(task, new);
         if let Some(lag) = lag {
             self.agent_later(at, lag, AgentEvent::Done(task, attempt));
         }
@@ -77,8 +77,8 @@ impl World {
         let image = match command {
             Command::Prepare(run) | Command::Start(run) => image(&run.task),
             _ => {
-                let thing = self.agents[at].things.get(&task);
-                thing.map_or_else(String::new, |t| t.image.clone())
+                let instance = self.agents[at].containers.get(&task);
+                instance.map_or_else(String::new, |t| t.image.clone())
             }
         };
         let slow = image == "slow";
@@ -87,12 +87,12 @@ impl World {
             Command::Prepare(_) if slow => (2 * SEC, 20 * SEC),
             Command::Prepare(_) => (10 * MS, 500 * MS),
             Command::Start(_) if slow => (SEC, 10 * SEC),
-            Command::Start(_) if image == "sick" && !self.calm => (2 * SEC, 20 * SEC),
+            Command::Start(_) if image == "sick" && !self.healed => (2 * SEC, 20 * SEC),
             Command::Start(_) => (10 * MS, 500 * MS),
             Command::Wait => (0, 5 * MS),
             // It ignores the signal, and the engine kills it after the grace period.
             Command::Stop if stubborn && self.rng.chance(8_000) => (10 * SEC, 11 * SEC),
-            Command::Stop if stubborn && !self.calm => return None,
+            Command::Stop if stubborn && !self.healed => return None,
             Command::Stop => (5 * MS, 2 * SEC),
             Command::Kill | Command::Remove => (5 * MS, 300 * MS),
         };
@@ -102,21 +102,24 @@ impl World {
     /// Completes a command.
     pub(crate) fn done(&mut self, at: usize, task: TaskId, attempt: Attempt) {
         let agent = &mut self.agents[at];
-        let is_current = agent.doing.get(&task).is_some_and(|d| d.attempt == attempt);
+        let is_current = agent
+            .pending
+            .get(&task)
+            .is_some_and(|d| d.attempt == attempt);
         if !is_current {
             return;
         }
-        let Some(doing) = agent.doing.remove(&task) else {
+        let Some(pending) = agent.pending.remove(&task) else {
             return;
         };
         let outcome = if agent.engine_down_until > self.now {
             let text = "the container engine does not answer";
             Some(CommandOutcome::Failed(Failure::Retry(text.into())))
         } else {
-            self.execute(at, task, &doing.command)
+            self.execute(at, task, &pending.command)
         };
         match outcome {
-            Some(outcome) => self.work(
+            Some(outcome) => self.feed_worker(
                 at,
                 Input::Done {
                     task,
@@ -124,7 +127,7 @@ impl World {
                     outcome,
                 },
             ),
-            None => drop(self.agents[at].doing.insert(task, doing)),
+            None => drop(self.agents[at].pending.insert(task, pending)),
         }
     }
 
@@ -135,18 +138,18 @@ impl World {
         id: TaskId,
         command: &Command,
     ) -> Option<CommandOutcome> {
-        let stage = self.agents[at].things.get(&id).map(|t| t.stage);
+        let lifecycle = self.agents[at].containers.get(&id).map(|t| t.lifecycle);
         let lies = self.bug == Some(crate::bugs::Bug::LieAboutStop);
         let again = self.bug == Some(crate::bugs::Bug::StartAgain);
         let missing = || CommandOutcome::Failed(Failure::Missing("no such container".into()));
-        let outcome = match (command, stage) {
+        let outcome = match (command, lifecycle) {
             (Command::Prepare(run), None) => {
                 self.check_run(at, run);
                 return Some(self.prepare(at, &run.task));
             }
             (Command::Prepare(_), _) => CommandOutcome::Prepared,
-            (Command::Start(run), Some(Stage::Prepared)) => {
-                if is_sick(&run.task) && !self.calm {
+            (Command::Start(run), Some(ContainerState::Prepared)) => {
+                if is_sick(&run.task) && !self.healed {
                     self.mark("container never healthy");
                     return Some(CommandOutcome::Failed(Failure::Fatal(
                         "it is not healthy".into(),
@@ -155,29 +158,31 @@ impl World {
                 self.start(at, id);
                 started(id)
             }
-            (Command::Start(_), Some(Stage::Running)) => started(id),
-            (Command::Start(_), Some(Stage::Exited(_))) if again => {
+            (Command::Start(_), Some(ContainerState::Running)) => started(id),
+            (Command::Start(_), Some(ContainerState::Exited(_))) if again => {
                 self.start(at, id);
                 started(id)
             }
-            (Command::Start(_) | Command::Wait, Some(Stage::Exited(code))) => ended(id, code),
+            (Command::Start(_) | Command::Wait, Some(ContainerState::Exited(code))) => {
+                ended(id, code)
+            }
             (Command::Start(_) | Command::Wait, None) => missing(),
             (Command::Wait, _) => return None,
             (Command::Stop | Command::Kill, None) => missing(),
-            (Command::Stop | Command::Kill, Some(Stage::Running)) if lies => {
+            (Command::Stop | Command::Kill, Some(ContainerState::Running)) if lies => {
                 CommandOutcome::Stopped
             }
-            (Command::Remove, Some(Stage::Running)) if lies => CommandOutcome::Removed,
+            (Command::Remove, Some(ContainerState::Running)) if lies => CommandOutcome::Removed,
             (Command::Stop | Command::Kill, Some(_)) => {
-                if let Some(thing) = self.agents[at].things.get_mut(&id)
-                    && thing.stage == Stage::Running
+                if let Some(instance) = self.agents[at].containers.get_mut(&id)
+                    && instance.lifecycle == ContainerState::Running
                 {
-                    thing.stage = Stage::Exited(143);
+                    instance.lifecycle = ContainerState::Exited(143);
                 }
                 CommandOutcome::Stopped
             }
             (Command::Remove, _) => {
-                self.agents[at].things.remove(&id);
+                self.agents[at].containers.remove(&id);
                 CommandOutcome::Removed
             }
         };
@@ -207,45 +212,45 @@ impl World {
     fn prepare(&mut self, at: usize, task: &Task) -> CommandOutcome {
         let image = image(task);
         let pulls = match image.as_str() {
-            "missing" if !self.calm => {
+            "missing" if !self.healed => {
                 return CommandOutcome::Failed(Failure::Fatal("no such image".into()));
             }
-            "flaky" => self.calm || self.rng.chance(5_000),
+            "flaky" => self.healed || self.rng.chance(5_000),
             _ => true,
         };
         if !pulls {
             return CommandOutcome::Failed(Failure::Retry("the registry does not answer".into()));
         }
-        let thing = Thing {
-            stage: Stage::Prepared,
+        let instance = Container {
+            lifecycle: ContainerState::Prepared,
             slot: task.service_id.map(|s| (s, SlotKey::of(task))),
             since: self.now,
             runs: 0,
             image,
             is_job: task.service_spec.mode.is_job(),
         };
-        self.agents[at].things.insert(task.id, thing);
+        self.agents[at].containers.insert(task.id, instance);
         CommandOutcome::Prepared
     }
 
     fn start(&mut self, at: usize, id: TaskId) {
-        let (now, trouble, calm) = (self.now, self.params.trouble, self.calm);
-        let Some(thing) = self.agents[at].things.get_mut(&id) else {
+        let (now, trouble, healed) = (self.now, self.params.trouble, self.healed);
+        let Some(instance) = self.agents[at].containers.get_mut(&id) else {
             return;
         };
-        thing.stage = Stage::Running;
-        thing.since = now;
-        thing.runs += 1;
-        let (runs, is_job, image) = (thing.runs, thing.is_job, thing.image.clone());
+        instance.lifecycle = ContainerState::Running;
+        instance.since = now;
+        instance.runs += 1;
+        let (runs, is_job, image) = (instance.runs, instance.is_job, instance.image.clone());
         if runs > 1 {
             let text = format!("a{at} runs task {id} a second time");
             return self.violate("O1", text);
         }
-        let fails = !calm && self.rng.chance(trouble);
+        let fails = !healed && self.rng.chance(trouble);
         let (code, low, high) = match image.as_str() {
             _ if is_job => (i32::from(fails), 0, 8 * SEC),
-            "crash" if !calm => (1, 0, 3 * SEC),
-            "oneshot" if !calm => (0, 0, 5 * SEC),
+            "crash" if !healed => (1, 0, 3 * SEC),
+            "oneshot" if !healed => (0, 0, 5 * SEC),
             _ if fails => (1, 0, 60 * SEC),
             _ => return,
         };
@@ -255,12 +260,12 @@ impl World {
 
     /// Handles a container's exit.
     pub(crate) fn exit(&mut self, at: usize, id: TaskId, run: u64, code: i32) {
-        let things = &mut self.agents[at].things;
-        let Some(thing) = things.get_mut(&id).filter(|t| t.runs == run) else {
+        let containers = &mut self.agents[at].containers;
+        let Some(instance) = containers.get_mut(&id).filter(|t| t.runs == run) else {
             return;
         };
-        if thing.stage == Stage::Running {
-            thing.stage = Stage::Exited(code);
+        if instance.lifecycle == ContainerState::Running {
+            instance.lifecycle = ContainerState::Exited(code);
             self.note(("a", at), 21, || format!("{} exits with {code}", short(id)));
             self.wait_ends(at, id);
         }
@@ -268,11 +273,11 @@ impl World {
 
     /// Completes the pending `Wait` for a container.
     fn wait_ends(&mut self, at: usize, id: TaskId) {
-        let doing = self.agents[at].doing.get(&id);
-        let Some(doing) = doing.filter(|d| matches!(d.command, Command::Wait)) else {
+        let pending = self.agents[at].pending.get(&id);
+        let Some(pending) = pending.filter(|d| matches!(d.command, Command::Wait)) else {
             return;
         };
-        let attempt = doing.attempt;
+        let attempt = pending.attempt;
         let lag = self.rng.under(20 * MS);
         self.agent_later(at, lag, AgentEvent::Done(id, attempt));
     }
@@ -282,9 +287,9 @@ impl World {
         let agent = &mut self.agents[at];
         agent.engine_down_until = self.now + down;
         let mut ended = Vec::new();
-        for (id, thing) in &mut agent.things {
-            if thing.stage == Stage::Running {
-                thing.stage = Stage::Exited(137);
+        for (id, instance) in &mut agent.containers {
+            if instance.lifecycle == ContainerState::Running {
+                instance.lifecycle = ContainerState::Exited(137);
                 ended.push(*id);
             }
         }

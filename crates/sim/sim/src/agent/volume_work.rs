@@ -12,7 +12,7 @@ use types::{Annotations, Meta, NodeId, Operation, OperationId, Target, TargetId,
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{OperationPhase, ReportOperationRequest, StartOperationRequest};
 
-use crate::agent::engine::Stage;
+use crate::agent::engine::ContainerState;
 use crate::script::params::{MS, SEC};
 use crate::script::rng::Rng;
 use crate::script::schedule::{Act, LEADER, Step};
@@ -121,7 +121,7 @@ impl World {
 
     /// Removes finished operations. They would otherwise expire later, and fail the idle check.
     fn remove_records(&mut self) {
-        let Some(at) = self.leader().filter(|_| self.calm) else {
+        let Some(at) = self.leader().filter(|_| self.healed) else {
             return;
         };
         let head = self.head(at);
@@ -159,11 +159,12 @@ impl World {
             (Phase::Running, Some(_)) => is_source.then_some(Phase::Stopping),
             (Phase::Running, None) if operation.work.replaces_data() => Some(Phase::Stopping),
             (Phase::Swapping, Some(moved)) if is_source => {
-                let writers = self.writers(moved, |stage| stage == Stage::Running);
+                let writers = self.writers(moved, |lifecycle| lifecycle == ContainerState::Running);
                 if !writers.is_empty() {
                     return Some(Phase::Failed);
                 }
-                let started = self.writers(moved, |stage| stage != Stage::Prepared);
+                let started =
+                    self.writers(moved, |lifecycle| lifecycle != ContainerState::Prepared);
                 let copied = &mut self.operations.copied;
                 copied.entry(operation.id).or_insert(started);
                 None
@@ -177,7 +178,7 @@ impl World {
     }
 
     /// The containers on the source of a move that mount one of its volumes.
-    fn writers(&self, moved: &Move, counts: impl Fn(Stage) -> bool) -> Vec<TaskId> {
+    fn writers(&self, moved: &Move, counts: impl Fn(ContainerState) -> bool) -> Vec<TaskId> {
         let (state, names) = (self.oracle.state(), moved.volumes());
         let mounts = |id: &TaskId| {
             let all = state
@@ -187,8 +188,10 @@ impl World {
             all.iter().flatten().any(|one| names.contains(&*one.volume))
         };
         let source = self.agents.iter().filter(|agent| agent.node == moved.from);
-        let things = source.flat_map(|agent| &agent.things);
-        let ids = things.filter(|(_, t)| counts(t.stage)).map(|(id, _)| *id);
+        let containers = source.flat_map(|agent| &agent.containers);
+        let ids = containers
+            .filter(|(_, t)| counts(t.lifecycle))
+            .map(|(id, _)| *id);
         ids.filter(mounts).collect()
     }
 
@@ -234,7 +237,7 @@ impl World {
     /// V3: no container has written to the source since the last pass of a move that is committed.
     fn check_copy(&mut self, id: OperationId, moved: &Move) {
         let known = self.operations.copied.remove(&id);
-        let started = self.writers(moved, |stage| stage != Stage::Prepared);
+        let started = self.writers(moved, |lifecycle| lifecycle != ContainerState::Prepared);
         if !known.is_some_and(|known| started.iter().all(|task| known.contains(task))) {
             self.violate("V3", format!("move {id} lacks writes of tasks {started:?}"));
         }
@@ -257,7 +260,7 @@ impl World {
         };
         self.after(lag, Event::Act(Box::new(step)));
         if matches!(act, Act::CutAgent | Act::IsolateFromQuorum) {
-            self.act_later(lag + ms * MS, Act::Mend, 0);
+            self.act_later(lag + ms * MS, Act::Heal, 0);
         }
     }
 }

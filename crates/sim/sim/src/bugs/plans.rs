@@ -11,7 +11,7 @@ use types::{Entropy, NetworkId, NodeId, Service, ServiceMode, Task, TaskId, Task
 use crate::bugs::{Bug, pinning};
 
 /// Plants a bug in the plan of a stage.
-pub(crate) fn spoil(
+pub(crate) fn corrupt_plan(
     stage: StageKind,
     plan: &mut Plan,
     head: &State,
@@ -170,9 +170,9 @@ fn roll_back_nowhere(plan: &mut Plan, head: &State) {
             continue;
         };
         if rolls_back(next) {
-            let mut spoilt = Service::clone(next);
-            spoilt.spec = now.spec.clone();
-            *next = Arc::new(spoilt);
+            let mut corrupted = Service::clone(next);
+            corrupted.spec = now.spec.clone();
+            *next = Arc::new(corrupted);
         }
     }
 }
@@ -279,13 +279,13 @@ fn port_twice(service: &mut Arc<Service>, head: &State) {
     let others = head.services().iter().filter(|s| s.id != service.id);
     let taken: Vec<_> = others.flat_map(|s| mesh(s).cloned()).collect();
     let like = |p: &&PortConfig, own: &PortConfig| p.protocol == own.protocol;
-    let spoilt = with_endpoint(service, |port| {
+    let corrupted = with_endpoint(service, |port| {
         let taken = taken.iter().find(|p| like(p, port))?;
         port.published_port = taken.published_port;
         Some(())
     });
-    if let Some(spoilt) = spoilt {
-        *service = spoilt;
+    if let Some(corrupted) = corrupted {
+        *service = corrupted;
     }
 }
 

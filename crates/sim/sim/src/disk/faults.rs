@@ -7,14 +7,14 @@ use invariants::Violation;
 
 use crate::bugs::Bug;
 use crate::disk::Disk;
-use crate::disk::log_files::{self, Found};
+use crate::disk::log_files::{self, DamageOutcome};
 use crate::manager::host::{Host, raft_id};
 use crate::script::params::SEC;
 use crate::script::rng::{Rng, mix};
 use crate::world::{Event, World};
 
 /// How many crashes in 10,000 are checked against real log files, which takes milliseconds.
-const FILES_LOOKED_AT: u64 = 300;
+const FILE_CHECK_RATE: u64 = 300;
 
 /// How long a manager may run on an old copy while it receives its leader's messages.
 const UNNOTICED_MAX: u64 = 5 * SEC;
@@ -43,9 +43,9 @@ impl World {
     pub(crate) fn tear(&mut self, at: usize, write: Persist, reached: bool) {
         let mut rng = self.disk_rng(at);
         let disk = &mut self.hosts[at].disk;
-        let looks = rng.chance(FILES_LOOKED_AT);
-        let read =
-            looks.then(|| log_files::after_crash(&disk.content(), &write, reached, &mut rng));
+        let checks_files = rng.chance(FILE_CHECK_RATE);
+        let read = checks_files
+            .then(|| log_files::after_crash(&disk.content(), &write, reached, &mut rng));
         if reached {
             disk.write(write);
         }
@@ -58,7 +58,7 @@ impl World {
             Ok(_) => Err("the log of a crashed manager is not as it was".to_owned()),
             Err(why) => Err(why),
         };
-        self.judge(verdict.map_err(|why| Violation::new("R5", format!("m{at}: {why}"))));
+        self.record_verdict(verdict.map_err(|why| Violation::new("R5", format!("m{at}: {why}"))));
     }
 
     /// Returns a separate generator for disk faults, so that they affect no other random draw.
@@ -70,8 +70,8 @@ impl World {
     pub(crate) fn damage_log(&mut self, at: usize, us: u64) {
         let content = self.hosts[at].disk.content();
         match log_files::after_damage(&content, &mut self.disk_rng(at)) {
-            Ok(Found::Harmless) => self.mark("damage to a log does no harm"),
-            Ok(Found::Reported) => {
+            Ok(DamageOutcome::Harmless) => self.mark("damage to a log does no harm"),
+            Ok(DamageOutcome::Reported) => {
                 self.mark_if(self.may_lose(at), "damaged log found");
                 self.lose_state(at, us);
             }
@@ -94,10 +94,10 @@ impl World {
         let StateCopy::Made(copy) = std::mem::take(&mut self.hosts[at].copy) else {
             return;
         };
-        let Some((term, entry)) = self.who_knows_better(at, &copy) else {
+        let Some((term, entry)) = self.leader_detecting_copy(at, &copy) else {
             return;
         };
-        if self.calm || !self.may_lose(at) {
+        if self.healed || !self.may_lose(at) {
             return;
         }
         self.mark("old copy of a manager's state restored");
@@ -115,7 +115,7 @@ impl World {
 
     /// Returns the undisputed leader's term, and an entry that this manager acknowledged to it but
     /// that the copy lacks.
-    fn who_knows_better(&self, at: usize, copy: &Disk) -> Option<(u64, u64)> {
+    fn leader_detecting_copy(&self, at: usize, copy: &Disk) -> Option<(u64, u64)> {
         let leader = self.leader().filter(|leader| *leader != at)?;
         let follows = |host: &Host| {
             let process = host.process.as_ref();
@@ -146,7 +146,7 @@ impl World {
     /// Replaces managers that run on old copies when an election starts. They have forgotten votes
     /// and entries, and a new leader cannot detect that, so no guarantee holds. A pre-vote by the
     /// copy itself is harmless.
-    pub(crate) fn give_up_copies(&mut self, who: usize, role: Role, term: u64) {
+    pub(crate) fn replace_old_copies(&mut self, who: usize, role: Role, term: u64) {
         for at in 0..self.hosts.len() {
             let StateCopy::Runs { term: known, .. } = self.hosts[at].copy else {
                 continue;

@@ -32,7 +32,7 @@ const FLIPS_MAX: u64 = 3;
 
 /// How the real log handled the corruption of acknowledged writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum DamageOutcome {
     /// It failed to open.
     Reported,
     /// Its content is intact.
@@ -75,18 +75,20 @@ pub(crate) fn after_crash(
 ///
 /// # Errors
 /// Fails if the log opens with different content, or cannot be written.
-pub(crate) fn after_damage(held: &LoadedLog, rng: &mut Rng) -> Result<Found, String> {
+pub(crate) fn after_damage(held: &LoadedLog, rng: &mut Rng) -> Result<DamageOutcome, String> {
     let mut files = Files::write(held, 1 + rng.under(BATCHES_MAX))?;
     let (fault, bytes) = files.damaged(rng);
     files.put(&bytes)?;
     found(files, held).map_err(|why| format!("{fault}: {why}"))
 }
 
-fn found(files: Files, held: &LoadedLog) -> Result<Found, String> {
+fn found(files: Files, held: &LoadedLog) -> Result<DamageOutcome, String> {
     match files.read() {
-        Ok(loaded) if loaded == *held => Ok(Found::Harmless),
+        Ok(loaded) if loaded == *held => Ok(DamageOutcome::Harmless),
         Ok(_) => Err("what was acknowledged is gone and nothing says so".to_owned()),
-        Err(OpenLogError::Damaged { .. } | OpenLogError::Newer { .. }) => Ok(Found::Reported),
+        Err(OpenLogError::Damaged { .. } | OpenLogError::Newer { .. }) => {
+            Ok(DamageOutcome::Reported)
+        }
         Err(e) => Err(e.to_string()),
     }
 }
@@ -398,7 +400,9 @@ mod tests {
             let mut rng = Rng::new(seed);
             after_damage(&log(&mut rng), &mut rng).unwrap()
         };
-        let reported = (0..30).filter(|s| look(*s) == Found::Reported).count();
+        let reported = (0..30)
+            .filter(|s| look(*s) == DamageOutcome::Reported)
+            .count();
         assert!(reported > 20, "{reported} of 30");
     }
 

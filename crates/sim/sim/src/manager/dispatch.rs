@@ -33,11 +33,11 @@ enum Call {
 }
 
 /// A leadership's dispatcher, with its connections and pending calls.
-pub(crate) struct Serving {
+pub(crate) struct DispatcherDriver {
     core: Dispatcher,
     view: State,
     reader: FeedReader,
-    news_due: bool,
+    feed_read_due: bool,
     alarm: Option<u64>,
     links: BTreeMap<u64, Link>,
     streams: BTreeMap<StreamId, u64>,
@@ -49,7 +49,7 @@ pub(crate) struct Serving {
     next: u64,
 }
 
-impl Serving {
+impl DispatcherDriver {
     pub(crate) fn new(
         (term, node): (u64, NodeId),
         managers: Arc<[Manager]>,
@@ -65,7 +65,7 @@ impl Serving {
             core: Dispatcher::new(leader_info, view, now),
             view: view.clone(),
             reader: FeedReader::after(view.version()),
-            news_due: false,
+            feed_read_due: false,
             alarm: None,
             links: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -83,24 +83,24 @@ impl Serving {
 }
 
 impl World {
-    fn serving(&mut self, at: usize, epoch: u64) -> Option<&mut Serving> {
+    fn dispatch(&mut self, at: usize, epoch: u64) -> Option<&mut DispatcherDriver> {
         let leading = self.leading(at)?;
-        (leading.leadership.epoch == epoch).then_some(&mut leading.serving)
+        (leading.leadership.epoch == epoch).then_some(&mut leading.dispatch)
     }
 
     /// Schedules the dispatcher's next read of the feed, after a random lag.
-    pub(crate) fn schedule_news(&mut self, at: usize) {
+    pub(crate) fn schedule_feed_read(&mut self, at: usize) {
         let lag = self.rng.under(self.params.news_max);
         let Some(leading) = self.leading(at) else {
             return;
         };
         let epoch = leading.leadership.epoch;
-        if !std::mem::replace(&mut leading.serving.news_due, true) {
-            self.schedule(at, lag, ManagerEvent::News(epoch));
+        if !std::mem::replace(&mut leading.dispatch.feed_read_due, true) {
+            self.schedule(at, lag, ManagerEvent::ReadFeed(epoch));
         }
     }
 
-    pub(crate) fn news(&mut self, at: usize, epoch: u64) {
+    pub(crate) fn read_feed(&mut self, at: usize, epoch: u64) {
         let bug = self.bug;
         let Some(process) = self.process(at) else {
             return;
@@ -113,24 +113,24 @@ impl World {
         else {
             return;
         };
-        let serving = &mut leading.serving;
-        serving.news_due = false;
+        let dispatch = &mut leading.dispatch;
+        dispatch.feed_read_due = false;
         if bug == Some(Bug::ShowSpeculation) {
-            serving.view = leading.core.head().clone();
+            dispatch.view = leading.core.head().clone();
             return self.feed(at, Input::Resync);
         }
-        if serving.reader.seen() == committed.version() {
+        if dispatch.reader.seen() == committed.version() {
             return;
         }
-        serving.view = committed;
-        match serving.reader.take(feed) {
+        dispatch.view = committed;
+        match dispatch.reader.take(feed) {
             Resume::Commits(commits) => {
-                let more = serving.reader.seen() < serving.view.version();
+                let more = dispatch.reader.seen() < dispatch.view.version();
                 for commit in commits {
                     self.feed(at, Input::Committed(commit));
                 }
                 if more {
-                    self.schedule_news(at);
+                    self.schedule_feed_read(at);
                 }
             }
             Resume::Compacted => self.feed(at, Input::Resync),
@@ -144,32 +144,32 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let serving = &mut leading.serving;
-        let effects = serving.core.handle(input, &serving.view, clock, &mut rng);
+        let dispatch = &mut leading.dispatch;
+        let effects = dispatch.core.handle(input, &dispatch.view, clock, &mut rng);
         self.rng = rng;
         for effect in effects {
-            self.carry_out(at, effect);
+            self.perform_dispatch(at, effect);
         }
         self.set_alarm(at);
     }
 
-    fn carry_out(&mut self, at: usize, effect: Effect) {
+    fn perform_dispatch(&mut self, at: usize, effect: Effect) {
         let Some(leading) = self.leading(at) else {
             return;
         };
         let epoch = leading.leadership.epoch;
-        let serving = &mut leading.serving;
+        let dispatch = &mut leading.dispatch;
         match effect {
             Effect::Answer { call, result } => {
-                if let Some((link, call)) = serving.calls.remove(&call) {
+                if let Some((link, call)) = dispatch.calls.remove(&call) {
                     self.answer(at, link, call, result);
                 }
             }
             Effect::SendSession { stream, message } => {
-                if let Some(link) = serving.streams.get(&stream).copied() {
+                if let Some(link) = dispatch.streams.get(&stream).copied() {
                     let session = message.session.to_string();
-                    let told = ToAgent::Session(session, message.node, message.root_ca);
-                    self.deliver_to_agent(at, link, told);
+                    let outgoing = ToAgent::Session(session, message.node, message.root_ca);
+                    self.deliver_to_agent(at, link, outgoing);
                 }
                 self.take_later(at, epoch, stream);
             }
@@ -182,12 +182,12 @@ impl World {
                 if self.bug == Some(Bug::NeverDown) {
                     crate::agent::assignments::never_down(&mut plan);
                 }
-                let verdict = self.identities.hearsay.written(&plan);
-                self.judge(verdict);
+                let verdict = self.identities.foreign_reports.check_plan(&plan);
+                self.record_verdict(verdict);
                 let proposals = self.propose_plan(at, plan, |()| Waiter::Batch(batch));
                 let open = proposals.len();
                 if let Some(leading) = self.leading(at) {
-                    leading.serving.batches.insert(batch, (open, false));
+                    leading.dispatch.batches.insert(batch, (open, false));
                 }
                 if open == 0 {
                     self.batch_done(at, batch, true);
@@ -202,8 +202,8 @@ impl World {
     }
 
     pub(crate) fn stream_taken(&mut self, at: usize, epoch: u64, stream: StreamId) {
-        let serving = self.serving(at, epoch);
-        if serving.is_some_and(|s| s.streams.contains_key(&stream)) {
+        let dispatch = self.dispatch(at, epoch);
+        if dispatch.is_some_and(|s| s.streams.contains_key(&stream)) {
             self.feed(at, Input::StreamReady { stream });
         }
     }
@@ -225,38 +225,38 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let serving = &leading.serving;
-        let Some(link) = serving.streams.get(&stream).copied() else {
+        let dispatch = &leading.dispatch;
+        let Some(link) = dispatch.streams.get(&stream).copied() else {
             return;
         };
-        let side = serving.links.get(&link);
+        let side = dispatch.links.get(&link);
         let Some((agent, Some((_, generation)))) = side.map(|l| (l.agent, l.assignments)) else {
             return;
         };
-        let view = serving.view.clone();
+        let view = dispatch.view.clone();
         let mut message = message;
-        self.spoil_message(agent, &view, &mut message);
-        self.check_told(agent, &view, &message);
+        self.corrupt_message(agent, &view, &mut message);
+        self.check_assignments(agent, &view, &message);
         self.mark_message(&message);
         let version = view.version();
-        let told = ToAgent::Assignments {
+        let outgoing = ToAgent::Assignments {
             generation,
             version,
             message,
         };
-        self.deliver_to_agent(at, link, told);
+        self.deliver_to_agent(at, link, outgoing);
     }
 
     fn close(&mut self, at: usize, stream: StreamId, error: &CallError) {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let serving = &mut leading.serving;
-        let Some(link) = serving.streams.remove(&stream) else {
+        let dispatch = &mut leading.dispatch;
+        let Some(link) = dispatch.streams.remove(&stream) else {
             return;
         };
         // A stream replaced by the agent itself ends no session.
-        let side = serving.links.get(&link);
+        let side = dispatch.links.get(&link);
         let is_current = side.is_some_and(|l| {
             l.session == stream || l.assignments.is_some_and(|(a, _)| a == stream)
         });
@@ -277,7 +277,7 @@ impl World {
         let Some(leading) = self.leading(at).filter(|l| l.leadership == leadership) else {
             return;
         };
-        let Some((open, failed)) = leading.serving.batches.get_mut(&batch) else {
+        let Some((open, failed)) = leading.dispatch.batches.get_mut(&batch) else {
             return;
         };
         *open -= 1;
@@ -292,9 +292,9 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        leading.serving.batches.remove(&batch);
+        leading.dispatch.batches.remove(&batch);
         let epoch = leading.leadership.epoch;
-        self.news(at, epoch);
+        self.read_feed(at, epoch);
         let outcome = if good {
             BatchOutcome::Committed
         } else {
@@ -309,7 +309,7 @@ impl World {
             return;
         };
         let epoch = leading.leadership.epoch;
-        let Some(wake) = leading.serving.core.wake_at() else {
+        let Some(wake) = leading.dispatch.core.wake_at() else {
             return;
         };
         let us = self.until_clock(at, wake);
@@ -317,22 +317,22 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        if leading.serving.alarm.is_some_and(|a| a <= due) {
+        if leading.dispatch.alarm.is_some_and(|a| a <= due) {
             return;
         }
-        leading.serving.alarm = Some(due);
+        leading.dispatch.alarm = Some(due);
         self.schedule(at, us, ManagerEvent::Alarm(epoch));
     }
 
     pub(crate) fn alarm(&mut self, at: usize, epoch: u64) {
         let now = self.now;
-        let Some(serving) = self.serving(at, epoch) else {
+        let Some(dispatch) = self.dispatch(at, epoch) else {
             return;
         };
-        if serving.alarm.is_none_or(|a| a > now) {
+        if dispatch.alarm.is_none_or(|a| a > now) {
             return;
         }
-        serving.alarm = None;
+        dispatch.alarm = None;
         self.feed(at, Input::Tick);
     }
 
@@ -384,13 +384,17 @@ impl World {
                 let Some((node, call)) = self.new_call(at, link, Call::Report(report)) else {
                     return;
                 };
-                let tables = self.leading(at).map(|l| l.serving.view.clone());
-                let tables = tables.unwrap_or_default();
+                let cluster_state = self.leading(at).map(|l| l.dispatch.view.clone());
+                let cluster_state = cluster_state.unwrap_or_default();
                 // After a restore, a task may belong to a different node.
                 let settled = updates
                     .chunks(1)
                     .filter(|u| !self.oracle.is_overtaken(u[0].0));
-                settled.for_each(|update| self.identities.hearsay.said(&tables, node, update));
+                settled.for_each(|update| {
+                    self.identities
+                        .foreign_reports
+                        .record(&cluster_state, node, update)
+                });
                 self.feed(
                     at,
                     Input::UpdateStatus {
@@ -406,7 +410,7 @@ impl World {
 
     /// The agent on the other end of a link.
     fn caller(&mut self, at: usize, link: u64) -> Option<usize> {
-        let links = &self.leading(at)?.serving.links;
+        let links = &self.leading(at)?.dispatch.links;
         links.get(&link).map(|l| l.agent)
     }
 
@@ -427,8 +431,8 @@ impl World {
             ToManager::Report(..) => (known, node_certificates::REPORT),
         };
         let Some(agent) = agent else { return Ok(()) };
-        let let_in = self.let_in(agent, at, method);
-        let_in.map_err(|why| (agent, why))
+        let authorize_agent = self.authorize_agent(agent, at, method);
+        authorize_agent.map_err(|why| (agent, why))
     }
 
     fn open(
@@ -442,10 +446,10 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let serving = &mut leading.serving;
-        let stream = StreamId(serving.fresh());
-        serving.streams.insert(stream, link);
-        serving.links.insert(
+        let dispatch = &mut leading.dispatch;
+        let stream = StreamId(dispatch.fresh());
+        dispatch.streams.insert(stream, link);
+        dispatch.links.insert(
             link,
             Link {
                 agent,
@@ -473,7 +477,7 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        leading.serving.opening.insert(id, (link, asked));
+        leading.dispatch.opening.insert(id, (link, asked));
         self.raft(at, consensus::Input::ReadIndex { id });
     }
 
@@ -486,7 +490,7 @@ impl World {
             return;
         };
         let epoch = leading.leadership.epoch;
-        let Some((link, (session, generation))) = leading.serving.opening.remove(&id) else {
+        let Some((link, (session, generation))) = leading.dispatch.opening.remove(&id) else {
             return;
         };
         if !leads {
@@ -494,7 +498,7 @@ impl World {
             let why = "leadership is not confirmed".to_owned();
             return self.deliver_to_agent(at, link, ToAgent::Refused(why));
         }
-        self.news(at, epoch);
+        self.read_feed(at, epoch);
         self.open_assignments(at, link, session, generation);
     }
 
@@ -502,16 +506,16 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let serving = &mut leading.serving;
-        let stream = StreamId(serving.fresh());
-        let Some(side) = serving.links.get_mut(&link) else {
+        let dispatch = &mut leading.dispatch;
+        let stream = StreamId(dispatch.fresh());
+        let Some(side) = dispatch.links.get_mut(&link) else {
             return;
         };
         let old = side.assignments.replace((stream, generation));
         let agent = side.agent;
-        serving.streams.insert(stream, link);
+        dispatch.streams.insert(stream, link);
         if let Some((old, _)) = old {
-            serving.streams.remove(&old);
+            dispatch.streams.remove(&old);
             self.feed(at, Input::StreamClosed { stream: old });
         }
         let node = self.agents[agent].node;
@@ -529,29 +533,29 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let Some(side) = leading.serving.links.remove(&link) else {
+        let Some(side) = leading.dispatch.links.remove(&link) else {
             return;
         };
         let assignments = side.assignments.map(|(s, _)| s);
         for stream in [Some(side.session), assignments].into_iter().flatten() {
             if let Some(leading) = self.leading(at) {
-                leading.serving.streams.remove(&stream);
+                leading.dispatch.streams.remove(&stream);
             }
             self.feed(at, Input::StreamClosed { stream });
         }
     }
 
     fn new_call(&mut self, at: usize, link: u64, call: Call) -> Option<(NodeId, CallId)> {
-        let serving = &mut self.leading(at)?.serving;
-        let agent = serving.links.get(&link)?.agent;
-        let id = CallId(serving.fresh());
-        serving.calls.insert(id, (link, call));
+        let dispatch = &mut self.leading(at)?.dispatch;
+        let agent = dispatch.links.get(&link)?.agent;
+        let id = CallId(dispatch.fresh());
+        dispatch.calls.insert(id, (link, call));
         Some((self.agents[agent].node, id))
     }
 
     /// Closes all streams when a leadership ends.
-    pub(crate) fn links_end(&mut self, serving: Serving) {
-        for (id, link) in serving.links {
+    pub(crate) fn links_end(&mut self, dispatch: DispatcherDriver) {
+        for (id, link) in dispatch.links {
             let lag = self.rng.between(MS, 50 * MS);
             let end = ToAgent::Refused("this manager is not the leader".into());
             self.after(lag, Event::ToAgent(link.agent, id, Box::new(end)));
@@ -562,7 +566,7 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let Some(agent) = leading.serving.links.get(&link).map(|l| l.agent) else {
+        let Some(agent) = leading.dispatch.links.get(&link).map(|l| l.agent) else {
             return;
         };
         self.send_to_agent(at, agent, link, answer);

@@ -26,7 +26,7 @@ use crate::manager::leader::Leader;
 use crate::oracle::hash_of;
 use crate::script::params::{MS, SEC};
 use crate::script::rng::{fold, mix};
-use crate::security::{Identity, Safe};
+use crate::security::{Identity, Keyring};
 use crate::world::{Event, ManagerEvent, TICK, World};
 
 /// How often a full disk is checked, as in the real manager.
@@ -41,7 +41,7 @@ pub(crate) struct Host {
     pub(crate) node: NodeId,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
-    pub(crate) safe: Safe,
+    pub(crate) keyring: Keyring,
     pub(crate) process: Option<Process>,
     /// Counts starts, so that events of an earlier process are not delivered to a later one.
     pub(crate) start: u64,
@@ -91,7 +91,7 @@ pub(crate) struct Process {
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
     /// The oracle's lineage for this state. `None` after it applied its own proposal.
-    pub(crate) line: Option<u64>,
+    pub(crate) lineage: Option<u64>,
     pub(crate) feed: History,
     pub(crate) leadership: Option<Leader>,
     pub(crate) lifecycle: LeaderLifecycle,
@@ -144,7 +144,7 @@ impl Host {
             node,
             clock,
             disk: Disk::default(),
-            safe: Safe::default(),
+            keyring: Keyring::default(),
             process: None,
             start: 0,
             paused_until: 0,
@@ -203,7 +203,7 @@ impl Host {
 // === impl World ===
 
 impl World {
-    pub(crate) fn found_cluster(&mut self) {
+    pub(crate) fn bootstrap_cluster(&mut self) {
         let (_, persist) = bootstrap(&self.hosts[0].member());
         self.hosts[0].disk.write(persist);
         for at in 0..self.hosts.len() {
@@ -233,7 +233,7 @@ impl World {
             consensus,
             feed: History::new(state.version(), HISTORY_CHANGES_MAX),
             state: state.clone(),
-            line: None,
+            lineage: None,
             leadership: None,
             lifecycle: LeaderLifecycle::default(),
             chains: Chains::default(),
@@ -247,9 +247,9 @@ impl World {
             removal: Removal::No,
         });
         let start = host.start;
-        self.oracle.members.starts(raft_id(at));
+        self.oracle.members.restarted(raft_id(at));
         let verdict = self.oracle.restored(&state);
-        self.judge(verdict);
+        self.record_verdict(verdict);
         self.note(("m", at), 1, || {
             format!("starts at version {}", state.version())
         });
@@ -268,7 +268,7 @@ impl World {
         let Some(process) = host.process.take() else {
             return;
         };
-        self.close_safe(at);
+        self.close_keyring(at);
         if !process.waiting.is_empty() {
             self.mark("crash with writes that wait");
         }
@@ -307,7 +307,7 @@ impl World {
 
     /// Whether the manager dies here, between two effects.
     fn dies(&mut self, at: usize) -> bool {
-        let per_effect = if self.calm {
+        let per_effect = if self.healed {
             0
         } else {
             self.params.crash_per_effect
@@ -372,7 +372,7 @@ impl World {
             ManagerEvent::Leadership => self.check_leadership(at),
             ManagerEvent::Pipeline(epoch) => self.pipeline(at, epoch),
             ManagerEvent::Propose(epoch, planned) => self.propose_planned(at, epoch, *planned),
-            ManagerEvent::News(epoch) => self.news(at, epoch),
+            ManagerEvent::ReadFeed(epoch) => self.read_feed(at, epoch),
             ManagerEvent::Alarm(epoch) => self.alarm(at, epoch),
             ManagerEvent::Settled(leadership, waiter, outcome) => {
                 self.proposal_settled(at, leadership, waiter, outcome);
@@ -393,8 +393,8 @@ impl World {
         if (self.now / TICK).is_multiple_of(ROLES_TICKS) {
             self.roles(at);
             self.raise_level(at);
-            self.hear_of_forced(at);
-            self.protect(at);
+            self.report_forced_cluster(at);
+            self.reconcile_keys(at);
             self.drive_rotation(at);
             self.remove_down_nodes(at);
             self.shorten_certificates(at);
@@ -444,8 +444,8 @@ impl World {
         }
         if let Some(process) = self.process(at).filter(|_| any) {
             let position = process.position();
-            let verdict = self.oracle.members.stands(raft_id(at), position);
-            self.judge(verdict);
+            let verdict = self.oracle.members.check_position(raft_id(at), position);
+            self.record_verdict(verdict);
         }
     }
 
@@ -524,14 +524,14 @@ impl World {
     fn tell_removed(&mut self, at: usize, members: BTreeSet<RaftId>) {
         for to in members {
             self.mark("a removed manager is told");
-            self.tell(at, index(to));
+            self.notify_removed(at, index(to));
         }
     }
 
     fn new_status(&mut self, at: usize, status: &consensus::Status) {
         let (role, term) = (status.role, status.term);
         self.note(("m", at), term, || format!("{role:?} in term {term}"));
-        self.give_up_copies(at, role, term);
+        self.replace_old_copies(at, role, term);
         let gives_way = status.health.stall.is_some() && status.transferring_to.is_some();
         self.mark_if(gives_way, "a stalled leader gives way");
         if role == Role::Leader {
@@ -543,7 +543,7 @@ impl World {
                 .oracle
                 .members
                 .leads(raft_id(at), (term, last), &status.membership);
-            self.judge(verdict);
+            self.record_verdict(verdict);
         }
         let Some(process) = self.process(at) else {
             return;
@@ -559,7 +559,7 @@ impl World {
     // The log.
 
     fn start_write(&mut self, at: usize) {
-        let (now, calm, disk_max) = (self.now, self.calm, self.params.disk_max);
+        let (now, healed, disk_max) = (self.now, self.healed, self.params.disk_max);
         let host = &mut self.hosts[at];
         let (slow, full) = (host.slow_until > now, host.full_until.saturating_sub(now));
         let dies = host.dies_writing;
@@ -578,11 +578,11 @@ impl World {
         process.writing = Some(persist);
         self.seal(at);
         let mut delay = self.rng.between(0, disk_max);
-        if slow && !calm {
+        if slow && !healed {
             delay += self.rng.between(SEC, 4 * SEC);
             self.mark("a write takes seconds");
         }
-        if full > 0 && !calm {
+        if full > 0 && !healed {
             delay += full + FULL_POLL;
             self.mark("a write waits for room on the disk");
         }
@@ -645,7 +645,7 @@ impl World {
         let first = process.applied == 0;
         process.applied = meta.index;
         process.state = state.clone();
-        process.line = None;
+        process.lineage = None;
         process.feed = History::new(state.version(), HISTORY_CHANGES_MAX);
         self.mark("snapshot installed");
         if first {
@@ -655,7 +655,7 @@ impl World {
             self.mark("snapshot installed during a partition");
         }
         let verdict = self.oracle.restored(&state);
-        self.judge(verdict);
+        self.record_verdict(verdict);
         let version = state.version();
         self.note(("m", at), version, || {
             format!("installs a snapshot of version {version}")
@@ -679,7 +679,7 @@ impl World {
         };
         let place = (entry.index, entry.term);
         let verdict = self.oracle.members.applied(member, place, hash);
-        self.judge(verdict);
+        self.record_verdict(verdict);
         match &entry.payload {
             Payload::Normal(data) if !skip => {
                 self.apply_transaction(at, entry.term, (data, hash));
@@ -705,22 +705,22 @@ impl World {
         let expected = process.state.version() + 1;
         let leading = process.leadership.as_mut();
         let own = leading.and_then(|l| l.core.commit(term, expected));
-        let (commit, line) = if let Some(done) = own {
+        let (commit, lineage) = if let Some(done) = own {
             process.state = done.state;
-            process.line = None;
+            process.lineage = None;
             (done.commit, None)
         } else {
             let oracle = &mut self.oracle;
-            let line = process.line;
-            let line = line.unwrap_or_else(|| oracle.line(&mut process.state));
-            process.line = Some(line);
-            if let Some((state, commit)) = oracle.replayed(line, expected, hash) {
+            let lineage = process.lineage;
+            let lineage = lineage.unwrap_or_else(|| oracle.lineage(&mut process.state));
+            process.lineage = Some(lineage);
+            if let Some((state, commit)) = oracle.replayed(lineage, expected, hash) {
                 // The same entry was already applied to an equal state, and checked.
                 process.feed.push(commit);
                 process.state = state;
-                return self.schedule_news(at);
+                return self.schedule_feed_read(at);
             }
-            (replay(&mut process.state, data, self.bug), Some(line))
+            (replay(&mut process.state, data, self.bug), Some(lineage))
         };
         process.feed.push(commit.clone());
         let state = process.state.clone();
@@ -728,12 +728,12 @@ impl World {
             self.committed(at, data, &commit);
         }
         let verdict = self.oracle.applied(hash, (&commit, &state), now);
-        self.judge(verdict);
-        self.check_programs();
-        if let Some(line) = line {
-            self.oracle.remember(line, &state, &commit);
+        self.record_verdict(verdict);
+        self.check_feature_levels();
+        if let Some(lineage) = lineage {
+            self.oracle.remember(lineage, &state, &commit);
         }
-        self.schedule_news(at);
+        self.schedule_feed_read(at);
     }
 
     /// Handles a transaction that is applied for the first time on any manager.

@@ -45,7 +45,7 @@ impl World {
         };
         let stored = self.take_step(&mut draft, (&ingress, &host), step, clock);
         // The CA has acted. Whether the cluster learns of that depends on when the leader dies.
-        if !self.calm && self.rng.under(3) == 0 {
+        if !self.healed && self.rng.under(3) == 0 {
             match self.rng.under(6) {
                 0..3 => return self.crash_manager(at, SEC),
                 effects => self.hosts[at].dies_in = Some((effects - 3, SEC)),
@@ -94,7 +94,7 @@ impl World {
             Some(before) if before == order => self.mark("CA hands out a certificate again"),
             Some(before) => {
                 let text = format!("{host} got certificates for the orders {before} and {order}");
-                self.judge(Err(Violation::new("one certificate for a host", text)));
+                self.record_verdict(Err(Violation::new("one certificate for a host", text)));
             }
         }
     }

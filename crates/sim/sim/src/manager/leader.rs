@@ -15,7 +15,7 @@ use types::{Entropy, Timestamp};
 use crate::bugs::planted::level::Rise;
 use crate::bugs::planted::{End, Leadership, Leading, Limits, LogStatus, Pipeline};
 use crate::bugs::{self, Bug};
-use crate::manager::dispatch::Serving;
+use crate::manager::dispatch::DispatcherDriver;
 use crate::manager::host::{ProposalOutcome, Waiter};
 use crate::script::params::MS;
 use crate::world::{ManagerEvent, World};
@@ -39,7 +39,7 @@ pub(crate) struct Leader {
     ahead: Duration,
     pub(crate) since: u64,
     pub(crate) core: Leading,
-    pub(crate) serving: Serving,
+    pub(crate) dispatch: DispatcherDriver,
     pub(crate) rise: Rise,
     pub(crate) rotator: Rotator,
     pub(crate) autoscaler: autoscale::Controller,
@@ -67,9 +67,9 @@ impl World {
     }
 
     /// Returns the true time until a manager's clock reaches a timestamp.
-    pub(crate) fn until_clock(&self, at: usize, moment: Timestamp) -> u64 {
+    pub(crate) fn until_clock(&self, at: usize, target: Timestamp) -> u64 {
         let clock = &self.hosts[at].clock;
-        clock.until(moment.minus(self.ahead(at)), self.now)
+        clock.until(target.minus(self.ahead(at)), self.now)
     }
 
     pub(crate) fn leading(&mut self, at: usize) -> Option<&mut Leader> {
@@ -82,7 +82,7 @@ impl World {
 
     /// Starts or ends a leadership according to the raft status.
     pub(crate) fn check_leadership(&mut self, at: usize) {
-        let has_room = self.hosts[at].full_until <= self.now || self.calm;
+        let has_room = self.hosts[at].full_until <= self.now || self.healed;
         let Some(process) = self.process(at) else {
             return;
         };
@@ -116,7 +116,7 @@ impl World {
             ahead: now.since(clock),
             since,
             core,
-            serving: Serving::new((term, own), managers, &state, now),
+            dispatch: DispatcherDriver::new((term, own), managers, &state, now),
             rise: Rise::new(crate::manager::upgrades::GRACE),
             rotator: Rotator::default(),
             autoscaler: <_>::default(),
@@ -129,7 +129,7 @@ impl World {
         });
         self.mark_leadership(at);
         self.note(("m", at), term, || format!("leads in term {term}"));
-        self.plant(at);
+        self.create_initial_objects(at);
         self.wake_pipeline(at, 0);
         self.set_alarm(at);
     }
@@ -177,7 +177,7 @@ impl World {
         self.note(("m", at), leading.leadership.term, || {
             format!("leads no more: {why}")
         });
-        self.links_end(leading.serving);
+        self.links_end(leading.dispatch);
     }
 
     /// An empty draft on a leader's head, unless too much is in flight.
@@ -209,7 +209,7 @@ impl World {
         waiter: Waiter,
     ) -> ProposalId {
         let id = ProposalId(self.number());
-        let full = self.hosts[at].full_until > self.now && !self.calm;
+        let full = self.hosts[at].full_until > self.now && !self.healed;
         self.mark_if(full, "proposal refused by a full disk");
         let Some(process) = self.process(at) else {
             return id;
@@ -251,7 +251,7 @@ impl World {
                     }
                     ProposalOutcome::Unknown => Ok(()),
                 };
-                self.judge(verdict);
+                self.record_verdict(verdict);
             }
             Waiter::Pipeline => {}
             Waiter::Batch(batch) => self.batch_settled(at, leadership, batch, outcome),
@@ -315,7 +315,7 @@ impl World {
             return;
         }
         leading.due = None;
-        let news = leading.has_news();
+        let news = leading.has_changes();
         let is_due = leading.wake_at.is_some_and(|wake| wake <= clock);
         if !news && !is_due {
             return self.sleep(at);
@@ -386,7 +386,7 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let news = leading.has_news();
+        let news = leading.has_changes();
         let wake = leading.wake_at;
         if news {
             return self.wake_pipeline(at, 0);
@@ -431,10 +431,10 @@ impl Leader {
     /// Returns the pipeline's head if the pipeline is idle.
     pub(crate) fn at_rest(&self, clock: Timestamp) -> Option<&State> {
         let waits = self.wake_at.is_none_or(|wake| wake > clock);
-        (!self.has_news() && waits && !self.busy).then(|| self.pipeline.head())
+        (!self.has_changes() && waits && !self.busy).then(|| self.pipeline.head())
     }
 
-    fn has_news(&self) -> bool {
+    fn has_changes(&self) -> bool {
         self.core.head().version() > self.pipeline.head().version()
     }
 
@@ -455,7 +455,7 @@ impl Leader {
         loop {
             let stage = self.pipeline.advance()?;
             let mut plan = self.pipeline.plan(clock, rng);
-            bugs::spoil(stage, &mut plan, self.pipeline.head(), bug, rng);
+            bugs::corrupt_plan(stage, &mut plan, self.pipeline.head(), bug, rng);
             if !plan.steps.is_empty() {
                 return Some(Planned { stage, plan });
             }

@@ -17,7 +17,7 @@ use crate::disk::faults::StateCopy;
 use crate::manager::host::{Host, Waiter, index, raft_id};
 use crate::script::params::SEC;
 use crate::script::rng::mix;
-use crate::security::Safe;
+use crate::security::Keyring;
 use crate::world::{Event, World};
 
 /// The maximum time to detect a lost manager. No other is removed meanwhile, because a cluster of
@@ -30,7 +30,7 @@ const CHANGE_MAX: u64 = 5 * SEC;
 const MANAGERS_MAX: usize = 7;
 
 /// The role manager's next action.
-enum Duty {
+enum MemberAction {
     Role(NodeId, NodeRole),
     StepDown,
     Change(MemberChange),
@@ -49,15 +49,18 @@ impl World {
         }
         self.forget_old_change(at);
         // Pick at random, so that a rejected change does not starve the others.
-        let duties = self.duties(at);
-        let some = self.rng.under(duties.len().max(1) as u64);
-        let Some(duty) = duties.into_iter().nth(usize::try_from(some).unwrap_or(0)) else {
+        let member_actions = self.member_actions(at);
+        let some = self.rng.under(member_actions.len().max(1) as u64);
+        let Some(action) = member_actions
+            .into_iter()
+            .nth(usize::try_from(some).unwrap_or(0))
+        else {
             return;
         };
-        match duty {
-            Duty::Role(node, role) => self.set_role(at, node, role),
-            Duty::StepDown => self.transfer(at),
-            Duty::Change(change) => {
+        match action {
+            MemberAction::Role(node, role) => self.set_role(at, node, role),
+            MemberAction::StepDown => self.transfer(at),
+            MemberAction::Change(change) => {
                 if let MemberChange::AddLearner(member) = &change {
                     self.admit(at, index(member.raft_id));
                 }
@@ -97,7 +100,7 @@ impl World {
         }
     }
 
-    fn duties(&self, at: usize) -> Vec<Duty> {
+    fn member_actions(&self, at: usize) -> Vec<MemberAction> {
         let Some(process) = self.hosts[at].process.as_ref() else {
             return Vec::new();
         };
@@ -106,19 +109,19 @@ impl World {
         let free = process.changing.is_none() && status.role == Role::Leader;
         let shown = self.log_members(at);
         let due = roles::duties(&process.state, &shown, self.hosts[at].node).into_iter();
-        let due = due.filter(|duty| !duty.costs_quorum(&shown));
-        let step = |duty| match duty {
-            roles::Duty::Promote(node) => Some(Duty::Role(node, NodeRole::Manager)),
-            roles::Duty::Demote(node) => Some(Duty::Role(node, NodeRole::Worker)),
-            roles::Duty::StepDown(_) => Some(Duty::StepDown),
+        let due = due.filter(|action| !action.costs_quorum(&shown));
+        let step = |action| match action {
+            roles::Duty::Promote(node) => Some(MemberAction::Role(node, NodeRole::Manager)),
+            roles::Duty::Demote(node) => Some(MemberAction::Role(node, NodeRole::Worker)),
+            roles::Duty::StepDown(_) => Some(MemberAction::StepDown),
             roles::Duty::Remove(_, id) => self.remove(RaftId::new(id)?),
         };
-        let mut duties: Vec<_> = due.filter_map(step).collect();
-        duties.extend(self.joiners(at, &process.state, members));
+        let mut member_actions: Vec<_> = due.filter_map(step).collect();
+        member_actions.extend(self.joiners(at, &process.state, members));
         let learners = members.learners.iter();
-        duties.extend(learners.map(|l| Duty::Change(MemberChange::Promote(*l))));
-        duties.retain(|d| free || matches!(d, Duty::Role(..)));
-        duties
+        member_actions.extend(learners.map(|l| MemberAction::Change(MemberChange::Promote(*l))));
+        member_actions.retain(|d| free || matches!(d, MemberAction::Role(..)));
+        member_actions
     }
 
     /// Returns the raft members as the control API reports them.
@@ -144,13 +147,13 @@ impl World {
         members.filter_map(shown).collect()
     }
 
-    fn remove(&self, id: RaftId) -> Option<Duty> {
+    fn remove(&self, id: RaftId) -> Option<MemberAction> {
         self.may_remove(id)
-            .then_some(Duty::Change(MemberChange::Remove(id)))
+            .then_some(MemberAction::Change(MemberChange::Remove(id)))
     }
 
     /// Returns the changes for the machines that want to join and are allowed to.
-    fn joiners(&self, at: usize, state: &store::State, members: &Membership) -> Vec<Duty> {
+    fn joiners(&self, at: usize, state: &store::State, members: &Membership) -> Vec<MemberAction> {
         let asks = |h: &&Host| {
             let id = raft_id(h.at);
             let known = members.members.contains_key(&id) || members.removed.contains(&id);
@@ -161,14 +164,16 @@ impl World {
         let may = |h: &&Host| roles::may_join(state, h.node).is_ok();
         let hosts = self.hosts.iter().filter(asks).filter(may);
         // A node that joins again has lost its log, so its old raft member is removed first.
-        let duties =
+        let member_actions =
             hosts.filter_map(
                 |host| match members.member_of_node(&host.node.to_string()) {
                     Some(old) => self.remove(old.raft_id),
-                    None => Some(Duty::Change(MemberChange::AddLearner(host.member()))),
+                    None => Some(MemberAction::Change(MemberChange::AddLearner(
+                        host.member(),
+                    ))),
                 },
             );
-        duties.collect()
+        member_actions.collect()
     }
 
     /// Whether enough time has passed since the last loss to remove this member.
@@ -212,8 +217,8 @@ impl World {
 
     /// R1: occasionally reports a forced new cluster that has only the first entry. The manager
     /// must keep what it has committed since.
-    pub(crate) fn hear_of_forced(&mut self, at: usize) {
-        let is_due = !self.calm && mix(self.seed ^ self.now).is_multiple_of(2_000);
+    pub(crate) fn report_forced_cluster(&mut self, at: usize) {
+        let is_due = !self.healed && mix(self.seed ^ self.now).is_multiple_of(2_000);
         let end = if self.bug == Some(Bug::BelieveForced) {
             u64::MAX
         } else {
@@ -244,7 +249,7 @@ impl World {
     pub(crate) fn manager_leaves(&mut self, at: usize) {
         self.end_leadership(at, &End::Deposed);
         let host = &mut self.hosts[at];
-        (host.process, host.gone, host.safe) = (None, true, Safe::default());
+        (host.process, host.gone, host.keyring) = (None, true, Keyring::default());
         self.mark("a removed manager stops");
         self.note(("m", at), 3, || "was removed and stops".into());
     }
@@ -330,15 +335,15 @@ impl World {
         let new = self.hosts.len();
         self.hosts.push(Host::new(new, node, clock));
         // The keys are kept for the archived log.
-        self.hosts[new].safe = std::mem::take(&mut self.hosts[at].safe);
+        self.hosts[new].keyring = std::mem::take(&mut self.hosts[at].keyring);
         self.after(down, Event::BootManager(new));
     }
 
     /// Starts promoted managers, stops demoted ones and rejoins stranded ones. Runs every second.
-    pub(crate) fn look_after_managers(&mut self) {
+    pub(crate) fn reconcile_managers(&mut self) {
         self.start_promoted();
         self.stop_demoted();
-        if self.calm {
+        if self.healed {
             self.help_stranded();
         }
     }
@@ -386,7 +391,7 @@ impl World {
     }
 
     /// Returns how many more managers may be added.
-    pub(crate) fn room_for_managers(&self) -> usize {
+    pub(crate) fn free_manager_seats(&self) -> usize {
         let nodes = self.oracle.state().nodes();
         let wanted = nodes
             .iter()

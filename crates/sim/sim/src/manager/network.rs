@@ -28,7 +28,7 @@ impl World {
             .oracle
             .members
             .sends(&message, (disk.hard_state, disk.last_index()));
-        self.judge(verdict);
+        self.record_verdict(verdict);
         let file = message.snapshot.as_ref().and_then(|meta| {
             let state = self.hosts[from].disk.file(meta)?.clone();
             let meta = meta.clone();
@@ -45,7 +45,7 @@ impl World {
             message: Some(Box::new(message)),
             file,
         };
-        if !self.calm && self.rng.chance(self.params.duplicates) {
+        if !self.healed && self.rng.chance(self.params.duplicates) {
             self.mark("message between managers arrives twice");
             self.send_packet(packet.clone());
         }
@@ -53,7 +53,7 @@ impl World {
     }
 
     /// Notifies a manager that it was removed.
-    pub(crate) fn tell(&mut self, from: usize, to: usize) {
+    pub(crate) fn notify_removed(&mut self, from: usize, to: usize) {
         let from_start = self.hosts[from].start;
         let left = self.now;
         let packet = Packet {
@@ -90,7 +90,7 @@ impl World {
 
     pub(crate) fn packet(&mut self, packet: Packet) {
         let (from, to) = (packet.from, packet.to);
-        let loss = if self.calm { 0 } else { self.params.loss };
+        let loss = if self.healed { 0 } else { self.params.loss };
         let is_snapshot = packet
             .message
             .as_ref()

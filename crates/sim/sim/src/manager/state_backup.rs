@@ -16,7 +16,7 @@ use crate::script::params::SEC;
 use crate::world::{AgentEvent, Event, World};
 
 /// How long after a restore the operator admits and removes nodes.
-const TIDIES_AFTER: u64 = 20 * SEC;
+const CLEANUP_DELAY: u64 = 20 * SEC;
 
 /// The latest backup, and the progress of a restore.
 #[derive(Default)]
@@ -28,14 +28,14 @@ pub(crate) struct Recovery {
     pub(crate) is_lost: bool,
     restored_at: u64,
     /// Nodes that are missing from the backup, until they are admitted.
-    strangers: BTreeSet<NodeId>,
+    unknown_nodes: BTreeSet<NodeId>,
     /// Nodes of the backup whose machines are gone, until they are removed.
     former: BTreeSet<NodeId>,
 }
 
 impl Recovery {
     pub(crate) fn is_done(&self) -> bool {
-        self.strangers.is_empty() && self.former.is_empty()
+        self.unknown_nodes.is_empty() && self.former.is_empty()
     }
 }
 
@@ -52,14 +52,14 @@ impl World {
             version: "simulated".into(),
             managers: members.into_iter().map(|member| member.addr).collect(),
         };
-        let tables = match self.bug {
+        let cluster_state = match self.bug {
             Some(Bug::BackUpHead) => &head,
             _ => &process.state,
         };
-        if tables.cluster().is_some() {
-            let taken = Backup::take(&self.oracle, &header, tables);
+        if cluster_state.cluster().is_some() {
+            let taken = Backup::take(&self.oracle, &header, cluster_state);
             let kept = taken.map(|new| self.recovery.newest = new.or(self.recovery.newest.take()));
-            self.judge(kept);
+            self.record_verdict(kept);
             self.mark("a backup is taken");
         }
     }
@@ -92,20 +92,26 @@ impl World {
 
     /// Permanently destroys all managers' machines, if there is a usable backup.
     pub(crate) fn lose_all_managers(&mut self, restored_after: u64) {
-        let (tables, recovery) = (self.oracle.state(), &self.recovery);
+        let (cluster_state, recovery) = (self.oracle.state(), &self.recovery);
         let Some(backup) = recovery.newest.as_ref().filter(|_| !recovery.is_lost) else {
             return;
         };
-        let known = |n: &NodeId| tables.nodes().contains(*n) || recovery.strangers.contains(n);
+        let known =
+            |n: &NodeId| cluster_state.nodes().contains(*n) || recovery.unknown_nodes.contains(n);
         let left = (0..self.agents.len()).filter(|at| self.host_on(*at).is_none());
         let left = left.map(|at| &self.agents[at]).filter(|a| !a.removed);
         let left: BTreeSet<_> = left.map(|agent| agent.node).filter(known).collect();
-        let rows: BTreeSet<_> = backup.tables.nodes().iter().map(|node| node.id).collect();
-        let strangers = &left - &rows;
-        if !backup.has_roots_for(tables, &strangers) {
+        let rows: BTreeSet<_> = backup
+            .cluster_state
+            .nodes()
+            .iter()
+            .map(|node| node.id)
+            .collect();
+        let unknown_nodes = &left - &rows;
+        if !backup.has_roots_for(cluster_state, &unknown_nodes) {
             return;
         }
-        (self.recovery.strangers, self.recovery.former) = (strangers, &rows - &left);
+        (self.recovery.unknown_nodes, self.recovery.former) = (unknown_nodes, &rows - &left);
         self.recovery.is_lost = true;
         for at in 0..self.hosts.len() {
             if !std::mem::replace(&mut self.hosts[at].gone, true) {
@@ -125,29 +131,29 @@ impl World {
             return;
         };
         let (at, node) = (self.hosts.len(), NodeId::random(&mut self.rng));
-        self.found_manager(&backup.tables, node);
+        self.init_manager(&backup.cluster_state, node);
         let own = self.identities.of(node).map(|i| self.identities.record(i));
         let chain = own.unwrap_or_default().certificate;
         let record = recovery::first_manager(node, &chain, Availability::Active);
-        let tables = match backup.restore(record, self.time()) {
-            Ok(tables) => tables,
-            Err(violation) => return self.judge(Err(violation)),
+        let cluster_state = match backup.restore(record, self.time()) {
+            Ok(cluster_state) => cluster_state,
+            Err(violation) => return self.record_verdict(Err(violation)),
         };
-        let version = tables.version();
-        let is_older = backup.tables.version() < self.oracle.state().version();
+        let version = cluster_state.version();
+        let is_older = backup.cluster_state.version() < self.oracle.state().version();
         self.mark_if(is_older, "a restore loses writes");
-        self.oracle.rewind(&backup, &tables);
+        self.oracle.rewind(&backup, &cluster_state);
         self.clients.rewind(version);
-        self.identities.rewind(&tables);
+        self.identities.rewind(&cluster_state);
         let mut host = Host::new(at, node, self.new_clock());
         host.level_max = types::level::NEWEST;
         let (snapshot, hard_state) = consensus::import(&host.member(), backup.header.term);
         (self.voters, self.learners) = ([raft_id(at)].into(), BTreeSet::new());
         self.members_index = snapshot.index;
-        host.disk.put(&snapshot, tables.clone());
+        host.disk.put(&snapshot, cluster_state.clone());
         (host.disk.mark, host.disk.hard_state) = (Some(snapshot), hard_state);
-        if let Some(cluster) = tables.cluster() {
-            self.judge(host.safe.open(None).and(host.safe.adopt(cluster)));
+        if let Some(cluster) = cluster_state.cluster() {
+            self.record_verdict(host.keyring.open(None).and(host.keyring.adopt(cluster)));
             self.mark_if(
                 cluster.spec.auto_lock_managers,
                 "a locked cluster is restored",
@@ -157,8 +163,8 @@ impl World {
                 "a rotation is restored",
             );
         }
-        host.safe.write();
-        host.safe.close();
+        host.keyring.write();
+        host.keyring.close();
         self.hosts.push(host);
         (self.recovery.is_lost, self.recovery.restored_at) = (false, self.now);
         self.note(("m", at), version, || {
@@ -171,7 +177,7 @@ impl World {
     /// Points an agent at the restored manager.
     fn find_restored(&mut self, at: usize) {
         self.drop_link(at, false);
-        self.agents[at].told = 0;
+        self.agents[at].assignments_version = 0;
         self.agent_later(at, SEC, AgentEvent::Connect);
         if self.bug == Some(Bug::ForgetOnRestore) {
             self.forget_everything(at);
@@ -179,20 +185,23 @@ impl World {
     }
 
     /// Admits the nodes that the backup lacks, and removes those that are gone. Runs every second.
-    pub(crate) fn tidy_up_after_restore(&mut self) {
-        let (tables, recovery) = (self.oracle.state(), &mut self.recovery);
+    pub(crate) fn reconcile_nodes_after_restore(&mut self) {
+        let (cluster_state, recovery) = (self.oracle.state(), &mut self.recovery);
         if recovery.is_done() || recovery.is_lost {
             return;
         }
-        let is_known = |id| tables.nodes().contains(id) || control::node::is_removed(tables, id);
-        recovery.strangers.retain(|id| !is_known(*id));
-        recovery.former.retain(|id| tables.nodes().contains(*id));
-        let is_due = self.now >= recovery.restored_at + TIDIES_AFTER;
+        let is_known =
+            |id| cluster_state.nodes().contains(id) || control::node::is_removed(cluster_state, id);
+        recovery.unknown_nodes.retain(|id| !is_known(*id));
+        recovery
+            .former
+            .retain(|id| cluster_state.nodes().contains(*id));
+        let is_due = self.now >= recovery.restored_at + CLEANUP_DELAY;
         let Some(at) = self.leader().filter(|_| is_due) else {
             return;
         };
         let (clock, head, members) = (self.clock(at), self.head(at), self.log_members(at));
-        let waiting: Vec<_> = self.recovery.strangers.iter().copied().collect();
+        let waiting: Vec<_> = self.recovery.unknown_nodes.iter().copied().collect();
         self.mark_if(
             !waiting.is_empty(),
             "nodes that a backup did not know are admitted",

@@ -38,7 +38,7 @@ impl World {
             return;
         };
         // A simulated joiner has its ID before its entry is applied, and cannot be rejected later.
-        if self.calm || host.changes_members_after(process.applied) {
+        if self.healed || host.changes_members_after(process.applied) {
             return;
         }
         let support = |member: &Host| {
@@ -80,7 +80,7 @@ impl World {
     }
 
     /// U1: every raft member supports the cluster's level.
-    pub(crate) fn check_programs(&mut self) {
+    pub(crate) fn check_feature_levels(&mut self) {
         let level = self.oracle.state().feature_level();
         let mut members = self
             .voters

@@ -16,7 +16,7 @@ use crate::oracle::{Oracle, same};
 #[derive(Clone)]
 pub(crate) struct Backup {
     pub(crate) header: Header,
-    pub(crate) tables: State,
+    pub(crate) cluster_state: State,
     /// The invariant checker as it was when the backup was taken.
     pub(crate) checker: Checker,
 }
@@ -52,11 +52,11 @@ impl Backup {
         if key.is_some() && backup::read(&file[..], None).is_ok() {
             return Err(broken("the backup of a locked cluster needs no key"));
         }
-        let (header, tables) = backup::read(&file[..], key.as_ref()).map_err(broken)?;
-        same("B1", &tables, truth)?;
+        let (header, cluster_state) = backup::read(&file[..], key.as_ref()).map_err(broken)?;
+        same("B1", &cluster_state, truth)?;
         Ok((version == oracle.state().version()).then(|| Self {
             header,
-            tables,
+            cluster_state,
             checker: oracle.checker().clone(),
         }))
     }
@@ -67,12 +67,18 @@ impl Backup {
     /// Fails if the restore does more than add the manager and remove active operations.
     pub(crate) fn restore(&self, manager: Node, now: Timestamp) -> Result<State, Violation> {
         let key = Key::Node(manager.id);
-        let restored = recovery::restored(&self.tables, manager, None, now).map_err(broken)?;
+        let restored =
+            recovery::restored(&self.cluster_state, manager, None, now).map_err(broken)?;
         let mut without = Draft::new(&restored, now);
         control::crud::remove(&mut without, key).map_err(broken)?;
         // Operations on volumes that were under way must not resume against today's data.
-        let mut expected = Draft::new(&self.tables, now);
-        for operation in self.tables.operations().iter().filter(|o| o.is_active()) {
+        let mut expected = Draft::new(&self.cluster_state, now);
+        for operation in self
+            .cluster_state
+            .operations()
+            .iter()
+            .filter(|o| o.is_active())
+        {
             control::crud::remove(&mut expected, Key::Operation(operation.id)).map_err(broken)?;
         }
         match without.state().digest() == expected.state().digest() {
@@ -83,7 +89,7 @@ impl Backup {
 
     /// Returns why the manager on `node`, which sees these members, blocks a restore.
     pub(crate) fn objection(&self, node: NodeId, members: &[control::Member]) -> Option<Alive> {
-        let mut nodes = self.tables.nodes().iter();
+        let mut nodes = self.cluster_state.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager)?;
         let shown = |member: &control::Member| pb::Member {
             node_id: member.node_id.to_string(),
@@ -102,12 +108,12 @@ impl Backup {
 
     /// Whether the current nodes can use the backup's root: no rotation has advanced since, and
     /// none in the backup would have to wait for `unknown_nodes`.
-    pub(crate) fn has_roots_for(&self, now: &State, strangers: &BTreeSet<NodeId>) -> bool {
-        let Some((then, now)) = self.tables.cluster().zip(now.cluster()) else {
+    pub(crate) fn has_roots_for(&self, now: &State, unknown_nodes: &BTreeSet<NodeId>) -> bool {
+        let Some((then, now)) = self.cluster_state.cluster().zip(now.cluster()) else {
             return false;
         };
         let (then, now) = (&then.root_ca, &now.root_ca);
-        let goes_on = then.root_rotation == now.root_rotation && strangers.is_empty();
-        then.ca_cert == now.ca_cert && (then.root_rotation.is_none() || goes_on)
+        let continues = then.root_rotation == now.root_rotation && unknown_nodes.is_empty();
+        then.ca_cert == now.ca_cert && (then.root_rotation.is_none() || continues)
     }
 }

@@ -271,7 +271,7 @@ pub(crate) fn update(draft: &mut Draft, rng: &mut Rng, old: &Service, now: Times
         compete(&mut spec, rng);
     }
     match rng.under(8) {
-        7 => pull_anew(&mut spec, rng),
+        7 => change_credentials(&mut spec, rng),
         6 => spec.endpoint = endpoint(rng),
         0 => spec.task.force_update += 1,
         1 => spec.task = task(rng, draft.state()),
@@ -288,7 +288,7 @@ pub(crate) fn update(draft: &mut Draft, rng: &mut Rng, old: &Service, now: Times
 }
 
 /// Changes the registry credentials.
-fn pull_anew(spec: &mut ServiceSpec, rng: &mut Rng) {
+fn change_credentials(spec: &mut ServiceSpec, rng: &mut Rng) {
     if let Some(container) = spec.task.container_mut() {
         let registry_auth = format!("token{}", rng.next_u64());
         container.pull_options = Some(PullOptions { registry_auth });

@@ -57,7 +57,7 @@ const TRAFFIC_KEYS: &[Part] = &[
     (Act::CrashManager, 5_000, 3_000, 5_000),
     (Act::RebootNode, 3_000, 2_000, 20_000),
     (Act::KillAgent, 5_000, 2_000, 3_000),
-    (Act::Mend, 10_000, 10_000, 0),
+    (Act::Heal, 10_000, 10_000, 0),
 ];
 
 /// How many seeds in 10,000 have episodes of each kind.
@@ -72,8 +72,8 @@ pub(crate) fn from_seed(rng: &mut Rng, params: &Params) -> Vec<Step> {
     // A manager without an agent reports nothing, and would block a rotation forever.
     let rotation = if params.combined > 0 { ROTATION } else { &[] };
     for parts in [rotation, LOCK, BACKUP, VOLUMES, TRAFFIC_KEYS] {
-        let (is_played, mut at) = (rng.chance(SHARE), 0);
-        while is_played && at < params.chaos {
+        let (is_enabled, mut at) = (rng.chance(SHARE), 0);
+        while is_enabled && at < params.chaos {
             at += rng.between(SEC, PAUSE_MAX.min(params.chaos / 2).max(SEC));
             for &(act, chance, after, ms) in parts {
                 at += rng.between(0, after * MS);

@@ -70,7 +70,7 @@ acts! {
     /// A manager's connections are reset.
     ResetManager = "reset-manager",
     /// All partitions end.
-    Mend = "mend",
+    Heal = "mend",
     /// Writes of a manager's disk take seconds, for `ms`.
     SlowDisk = "slow-disk",
     /// A manager's disk is full for `ms`.
@@ -228,7 +228,7 @@ impl fmt::Display for Step {
     }
 }
 
-fn moment(word: &str) -> Option<u64> {
+fn parse_time(word: &str) -> Option<u64> {
     let (secs, rest) = word.split_once('.').unwrap_or((word, "0"));
     let us: u64 = format!("{rest:0<6}").get(..6)?.parse().ok()?;
     Some(secs.parse::<u64>().ok()?.checked_mul(SEC)? + us)
@@ -240,7 +240,7 @@ impl FromStr for Step {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = line.split_whitespace();
         let wrong = |what: &str| format!("{line:?}: {what}");
-        let at = words.next().and_then(moment);
+        let at = words.next().and_then(parse_time);
         let at = at.ok_or_else(|| wrong("a step begins with a moment in seconds"))?;
         let word = words.next().unwrap_or_default();
         let act = Act::ALL.iter().copied().find(|a| a.word() == word);
@@ -291,7 +291,7 @@ const FAULTS: &[(Act, u64, &[u64])] = &[
     (Act::Reorder, 3, &[3_000, 20_000]),
     (Act::SlowSnapshots, 3, &[1_000, 20_000]),
     (Act::ResetManager, 4, &[0]),
-    (Act::Mend, 14, &[0]),
+    (Act::Heal, 14, &[0]),
     (Act::SlowDisk, 4, &[5_000, 30_000]),
     (Act::FullDisk, 3, &[3_000, 30_000]),
     (Act::DiskError, 3, &[1_000, 10_000]),
@@ -356,7 +356,7 @@ fn faults(rng: &mut Rng, params: &Params) -> Vec<Step> {
     let spared = rng.one_of(&[0, 2_000, 5_000, 8_000]);
     let kinds: Vec<_> = FAULTS
         .iter()
-        .filter(|f| f.0 == Act::Mend || !rng.chance(spared))
+        .filter(|f| f.0 == Act::Heal || !rng.chance(spared))
         .collect();
     let weights: Vec<_> = kinds.iter().map(|f| f.1).collect();
     let mut at = 5 * SEC;

@@ -16,19 +16,19 @@ fn of(at: usize, verdict: Verdict) -> Verdict {
 impl World {
     pub(crate) fn is_to_start(&self, at: usize) -> bool {
         let host = &self.hosts[at];
-        host.process.is_none() && !host.gone && !(host.lost && self.calm)
+        host.process.is_none() && !host.gone && !(host.lost && self.healed)
     }
 
     /// Whether a manager that starts can read its keys. One that is locked waits for its operator.
     pub(crate) fn read_keys(&mut self, at: usize) -> bool {
-        let is_locked = self.hosts[at].safe.is_locked();
+        let is_locked = self.hosts[at].keyring.is_locked();
         if is_locked {
             self.note(("m", at), 6, || "is locked".into());
             let longest = self.rng.one_of(&UNLOCKS_WITHIN);
             let wait = self.rng.under(longest);
             self.after(wait, Event::Unlock(at));
         } else {
-            self.open_safe(at);
+            self.open_keyring(at);
         }
         !is_locked
     }
@@ -37,21 +37,21 @@ impl World {
         if self.is_to_start(at) {
             let cluster = self.oracle.state().cluster();
             let key = cluster.and_then(|cluster| seal::unlock_key(cluster));
-            let is_behind = self.hosts[at].safe.unlock_key() != key.as_ref();
+            let is_behind = self.hosts[at].keyring.unlock_key() != key.as_ref();
             self.mark("a manager is unlocked");
             self.mark_if(is_behind, "a manager is unlocked with the key from before");
-            self.open_safe(at);
+            self.open_keyring(at);
             self.boot_manager(at);
         }
     }
 
-    fn open_safe(&mut self, at: usize) {
-        let verdict = self.hosts[at].safe.open(self.bug);
-        self.judge(of(at, verdict));
+    fn open_keyring(&mut self, at: usize) {
+        let verdict = self.hosts[at].keyring.open(self.bug);
+        self.record_verdict(of(at, verdict));
     }
 
-    pub(crate) fn close_safe(&mut self, at: usize) {
-        let interrupts = self.hosts[at].safe.close();
+    pub(crate) fn close_keyring(&mut self, at: usize) {
+        let interrupts = self.hosts[at].keyring.close();
         self.mark_if(interrupts, "crash during a change of keys");
     }
 
@@ -60,13 +60,13 @@ impl World {
         let host = &mut self.hosts[at];
         let cluster = self.oracle.state().cluster();
         let cluster = cluster.filter(|_| host.disk.hard_state.term == 0);
-        let verdict = cluster.map_or(Ok(()), |cluster| host.safe.adopt(cluster));
-        host.safe.write();
-        self.judge(of(at, verdict));
+        let verdict = cluster.map_or(Ok(()), |cluster| host.keyring.adopt(cluster));
+        host.keyring.write();
+        self.record_verdict(of(at, verdict));
     }
 
     /// Reconciles a manager's keys with its cluster state, unless its disk is full.
-    pub(crate) fn protect(&mut self, at: usize) {
+    pub(crate) fn reconcile_keys(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         let Some(process) = host
             .process
@@ -77,9 +77,9 @@ impl World {
         };
         if let Some(cluster) = process.state.cluster() {
             let verdict = host
-                .safe
-                .look(cluster, process.leadership.is_some(), self.bug);
-            self.judge(of(at, verdict));
+                .keyring
+                .reconcile(cluster, process.leadership.is_some(), self.bug);
+            self.record_verdict(of(at, verdict));
         }
     }
 
@@ -90,6 +90,6 @@ impl World {
         };
         let voters = self.voters.iter().map(|id| &self.hosts[index(*id)]);
         let mut there = voters.filter(|host| !host.lost);
-        there.try_for_each(|host| of(host.at, host.safe.at_rest(cluster)))
+        there.try_for_each(|host| of(host.at, host.keyring.at_rest(cluster)))
     }
 }

@@ -51,9 +51,9 @@ impl World {
     }
 
     /// Handles the root certificate in a session message. The agent reconnects to report a new one.
-    pub(crate) fn hear_of_root(&mut self, at: usize, root: &[u8]) {
+    pub(crate) fn on_root_certificate(&mut self, at: usize, root: &[u8]) {
         let trust = self.identities.trust.as_mut().filter(|_| !root.is_empty());
-        if trust.is_some_and(|trust| trust.hear(self.agents[at].node, root)) {
+        if trust.is_some_and(|trust| trust.offer_root(self.agents[at].node, root)) {
             self.note(("a", at), 18, || "trusts a new root".into());
             self.keep_credentials(at);
             self.drop_link(at, true);
@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Retries storing each agent's credentials. Runs every second.
-    pub(crate) fn look_after_roots(&mut self) {
+    pub(crate) fn retry_storing_credentials(&mut self) {
         if self.identities.trust.is_none() {
             return;
         }
@@ -115,7 +115,7 @@ impl World {
         };
         let is_there = |node| self.agents.iter().any(|a| a.node == node && !a.removed);
         let verdict = trust.check(self.oracle.state(), is_there);
-        self.judge(verdict);
+        self.record_verdict(verdict);
     }
 
     /// Checks X5 after convergence.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use invariants::{Certificate, Certificates, Hearsay};
+use invariants::{Certificate, Certificates, ForeignReports};
 use policy::Subject;
 use store::State;
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
@@ -34,7 +34,7 @@ pub(crate) struct Identities {
     pub(crate) issued: Certificates,
     pub(crate) old_tokens: Vec<String>,
     /// The reports that nodes sent about other nodes' tasks.
-    pub(crate) hearsay: Hearsay,
+    pub(crate) foreign_reports: ForeignReports,
     /// The real certificates, in a run that has them.
     pub(crate) trust: Option<Trust>,
     serial: u64,
@@ -48,7 +48,7 @@ impl Identities {
             old: Vec::new(),
             issued: Certificates::default(),
             old_tokens: Vec::new(),
-            hearsay: Hearsay::default(),
+            foreign_reports: ForeignReports::default(),
             trust,
             serial: 0,
         }
@@ -67,7 +67,7 @@ impl Identities {
     /// Issues a certificate with the cluster's current signer, or the first root if there is none.
     pub(crate) fn sign(
         &mut self,
-        tables: &State,
+        cluster_state: &State,
         (node_id, role): (NodeId, NodeRole),
         life: Duration,
         now: Timestamp,
@@ -79,7 +79,7 @@ impl Identities {
             cluster_id: self.cluster,
         };
         if let Some(trust) = &mut self.trust {
-            trust.sign(tables, self.serial, subject, life);
+            trust.sign(cluster_state, self.serial, subject, life);
         }
         Identity {
             certificate: Certificate {
@@ -104,10 +104,10 @@ impl Identities {
     }
 
     /// Forgets the nodes that joined and left after a restored backup, which cannot know them.
-    pub(crate) fn rewind(&mut self, tables: &State) {
+    pub(crate) fn rewind(&mut self, cluster_state: &State) {
         self.old.retain(|old| {
             let node = old.certificate.subject.node_id;
-            tables.nodes().contains(node) || control::node::is_removed(tables, node)
+            cluster_state.nodes().contains(node) || control::node::is_removed(cluster_state, node)
         });
     }
 

@@ -21,9 +21,9 @@ impl World {
         match how % INTRUSIONS {
             0 => self.show_old_certificates(NodeRole::Worker),
             1 => self.show_old_certificates(NodeRole::Manager),
-            2 => self.pretend(agent),
-            3 => self.come_from_elsewhere(agent),
-            _ => self.report_others(agent),
+            2 => self.impersonate_manager(agent),
+            3 => self.call_from_other_cluster(agent),
+            _ => self.report_foreign_task(agent),
         }
     }
 
@@ -42,7 +42,7 @@ impl World {
                 forwarded,
                 hops: usize::from(forwarded.is_some()),
             };
-            let decision = self.gate(at, &call);
+            let decision = self.authorize(at, &call);
             taken |= decision.is_ok_and(|d| d.route == Route::Here);
         }
         taken
@@ -63,17 +63,17 @@ impl World {
             self.mark_if(!taken && now.is_none(), "a removed node refused");
             let demoted = role == NodeRole::Manager && now == Some(NodeRole::Worker);
             self.mark_if(demoted && !taken, "a demoted manager refused");
-            let said = Some(Forwarded::Node(subject));
-            self.try_everywhere(Peer::Node(subject), said, RENEW);
+            let reported = Some(Forwarded::Node(subject));
+            self.try_everywhere(Peer::Node(subject), reported, RENEW);
         }
     }
 
     /// X3: once everything is healed, every manager refuses nodes that were removed.
-    pub(crate) fn nobody_else_is_let_in(&mut self) -> Verdict {
-        let tables = self.oracle.state().clone();
+    pub(crate) fn check_removed_nodes_rejected(&mut self) -> Verdict {
+        let cluster_state = self.oracle.state().clone();
         let old = self.identities.old.clone();
         let subjects = old.iter().map(|i| i.certificate.subject);
-        for subject in subjects.filter(|s| !tables.nodes().contains(s.node_id)) {
+        for subject in subjects.filter(|s| !cluster_state.nodes().contains(s.node_id)) {
             for at in self.running() {
                 let call = Call {
                     method: SESSION,
@@ -83,7 +83,7 @@ impl World {
                 };
                 // Non-voters and lost managers may not have applied the removal.
                 let hears = self.voters.contains(&raft_id(at)) && !self.hosts[at].lost;
-                if hears && self.gate(at, &call).is_ok() {
+                if hears && self.authorize(at, &call).is_ok() {
                     let text = format!("m{at} lets node {} in, which was removed", subject.node_id);
                     return Err(Violation::new("X3", text));
                 }
@@ -93,7 +93,7 @@ impl World {
     }
 
     /// Claims to forward a manager's call.
-    fn pretend(&mut self, agent: usize) {
+    fn impersonate_manager(&mut self, agent: usize) {
         let own = self.identities.of(self.agents[agent].node);
         let manager = self.hosts.iter().find_map(|h| self.identities.of(h.node));
         let (Some(own), Some(manager)) = (own, manager) else {
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Calls as a node of another cluster with the same root CA.
-    fn come_from_elsewhere(&mut self, agent: usize) {
+    fn call_from_other_cluster(&mut self, agent: usize) {
         let cluster_id = ClusterId::random(&mut self.rng);
         let stranger = Subject {
             node_id: self.agents[agent].node,
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// A node reports that a task of another node has failed.
-    fn report_others(&mut self, agent: usize) {
+    fn report_foreign_task(&mut self, agent: usize) {
         let node = self.agents[agent].node;
         let tasks = self.oracle.state().tasks();
         let others = tasks.iter().filter(|t| {

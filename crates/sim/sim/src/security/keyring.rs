@@ -10,7 +10,7 @@ use crate::script::rng::Rng;
 
 /// The keys of one state directory.
 #[derive(Debug, Default)]
-pub(crate) struct Safe {
+pub(crate) struct Keyring {
     file: Option<Vec<u8>>,
     /// The keys that the running process has loaded.
     open: Option<Open>,
@@ -39,7 +39,7 @@ fn must(holds: bool, text: &str) -> Verdict {
         .ok_or_else(|| Violation::new("X6", text))
 }
 
-impl Safe {
+impl Keyring {
     /// Whether a process has to wait for the unlock key.
     pub(crate) fn is_locked(&self) -> bool {
         self.open.is_none() && self.file.as_deref().is_some_and(Ring::is_locked)
@@ -112,12 +112,17 @@ impl Safe {
     ///
     /// # Errors
     /// Fails if [`Self::open`] would fail after a restart.
-    pub(crate) fn look(&mut self, cluster: &Cluster, leads: bool, bug: Option<Bug>) -> Verdict {
+    pub(crate) fn reconcile(
+        &mut self,
+        cluster: &Cluster,
+        leads: bool,
+        bug: Option<Bug>,
+    ) -> Verdict {
         let Some(open) = &mut self.open else {
             return Ok(());
         };
-        let news = Some((cluster.meta.version, leads));
-        if std::mem::replace(&mut open.followed, news) != news {
+        let latest = Some((cluster.meta.version, leads));
+        if std::mem::replace(&mut open.followed, latest) != latest {
             return self.follow(cluster, leads, bug);
         }
         let Some(key) = open.ring.resealing().cloned() else {

@@ -21,7 +21,7 @@ use crate::security::Identity;
 use crate::world::{AgentEvent, World};
 
 /// The retry interval for certificate requests.
-const ASKS_AGAIN: u64 = 10 * SEC;
+const RENEWAL_RETRY: u64 = 10 * SEC;
 
 /// The methods that agents call, as named in the policy table.
 pub(crate) const SESSION: &str = "/docker.swarmkit.v1.Dispatcher/Session";
@@ -31,20 +31,25 @@ pub(crate) const REPORT: &str = "/docker.swarmkit.v1.Dispatcher/UpdateTaskStatus
 pub(crate) const RENEW: &str = "/docker.swarmkit.v1.NodeCA/IssueNodeCertificate";
 
 /// Returns the lifetime of node certificates.
-fn life(tables: &State) -> Duration {
-    let life = tables.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
+fn life(cluster_state: &State) -> Duration {
+    let life = cluster_state
+        .cluster()
+        .and_then(|c| c.spec.ca.node_cert_expiry);
     life.unwrap_or(defaults::NODE_CERT_EXPIRY)
 }
 
 /// Checks that the signer has not changed since a certificate was signed.
-pub(crate) fn signs_as_before(draft: &Draft, tables: &State) -> Edited {
+pub(crate) fn check_signer_unchanged(draft: &Draft, cluster_state: &State) -> Edited {
     let check = |cluster| certificate::check_signer(draft.state(), cluster);
-    tables.cluster().map(AsRef::as_ref).map_or(Ok(()), check)
+    cluster_state
+        .cluster()
+        .map(AsRef::as_ref)
+        .map_or(Ok(()), check)
 }
 
 /// What a manager knows of its cluster.
 struct ManagerFacts<'a> {
-    tables: &'a State,
+    cluster_state: &'a State,
     cluster: ClusterId,
     leads: bool,
     bug: Option<Bug>,
@@ -56,7 +61,7 @@ impl ClusterFacts for ManagerFacts<'_> {
     }
 
     fn standing(&self, node_id: NodeId) -> Standing {
-        match control::node::standing(self.tables, node_id) {
+        match control::node::standing(self.cluster_state, node_id) {
             Standing::Removed if self.bug == Some(Bug::ForgetRemoved) => {
                 Standing::Known(NodeRole::Worker)
             }
@@ -71,23 +76,23 @@ impl ClusterFacts for ManagerFacts<'_> {
 
 impl World {
     /// Issues the certificate of one of the cluster's initial machines.
-    pub(crate) fn found_identity(
+    pub(crate) fn issue_initial_identity(
         &mut self,
-        tables: &State,
+        cluster_state: &State,
         (node, role): (NodeId, NodeRole),
         life: Duration,
     ) {
         let now = self.time();
-        let new = self.identities.sign(tables, (node, role), life, now);
-        self.identities.issued.founded(new.certificate);
+        let new = self.identities.sign(cluster_state, (node, role), life, now);
+        self.identities.issued.record_initial(new.certificate);
         self.identities.hold(node, Some(new));
     }
 
     /// Presents a join token to the leader. Returns the new identity if the token is accepted.
     pub(crate) fn first_certificate(&mut self, at: usize, token: &str) -> Option<Identity> {
         let node = NodeId::random(&mut self.rng);
-        let tables = self.hosts[at].process.as_ref()?.state.clone();
-        let cluster = tables.cluster()?;
+        let cluster_state = self.hosts[at].process.as_ref()?.state.clone();
+        let cluster = cluster_state.cluster()?;
         let known = certificate::first_role(cluster, token).ok();
         let believed = (self.bug == Some(Bug::AnyToken)).then_some(NodeRole::Worker);
         let Some(role) = known.or(believed) else {
@@ -97,10 +102,10 @@ impl World {
         let now = self.time();
         let new = self
             .identities
-            .sign(&tables, (node, role), life(&tables), now);
+            .sign(&cluster_state, (node, role), life(&cluster_state), now);
         let given = (new.certificate, Proof::Token(token));
-        let verdict = self.identities.issued.issued(&tables, given, now);
-        self.judge(verdict);
+        let verdict = self.identities.issued.issued(&cluster_state, given, now);
+        self.record_verdict(verdict);
         self.mark("certificate for a token");
         self.identities.hold(node, Some(new));
         Some(new)
@@ -121,7 +126,7 @@ impl World {
                 not_before,
             }) => match pki::validity_problem(not_before, certificate.not_after, now) {
                 // Renewals stop once the faults end, so expiry is ignored then.
-                Some(problem) if !self.calm => Err(problem.to_string()),
+                Some(problem) if !self.healed => Err(problem.to_string()),
                 _ => Ok(Some(certificate.subject)),
             },
         };
@@ -144,12 +149,12 @@ impl World {
     }
 
     /// Authorizes a call against the manager's own cluster state.
-    pub(crate) fn gate(&mut self, at: usize, call: &Call<'_>) -> Result<Decision, String> {
+    pub(crate) fn authorize(&mut self, at: usize, call: &Call<'_>) -> Result<Decision, String> {
         let Some(process) = self.hosts[at].process.as_ref() else {
             return Err("this manager does not run".into());
         };
         let facts = ManagerFacts {
-            tables: &process.state,
+            cluster_state: &process.state,
             cluster: self.identities.cluster,
             leads: process.leadership.is_some(),
             bug: self.bug,
@@ -164,22 +169,27 @@ impl World {
         };
         let decision = decision.map_err(|e| e.to_string())?;
         let verdict = admitted(&process.state, call, &decision);
-        self.judge(verdict);
+        self.record_verdict(verdict);
         Ok(decision)
     }
 
     /// Authorizes an agent's call on the forwarding manager and on the leader.
-    pub(crate) fn let_in(&mut self, agent: usize, at: usize, method: &str) -> Result<(), String> {
+    pub(crate) fn authorize_agent(
+        &mut self,
+        agent: usize,
+        at: usize,
+        method: &str,
+    ) -> Result<(), String> {
         let link = self.agents[agent].link.as_ref();
         let via = link.filter(|l| l.manager == at).map_or(at, |l| l.via);
         let node = self.agents[agent].node;
         if via != at && self.hosts[via].process.is_some() {
             let direct = self.call_of(node, (via, via), method)?;
-            self.gate(via, &direct)?;
+            self.authorize(via, &direct)?;
             self.mark("a call passed on to the leader");
         }
         let call = self.call_of(node, (via, at), method)?;
-        self.gate(at, &call).map(drop)
+        self.authorize(at, &call).map(drop)
     }
 
     // Renewals.
@@ -190,8 +200,8 @@ impl World {
         let Some(process) = self.process(at) else {
             return;
         };
-        let tables = process.state.clone();
-        let Ok(role) = certificate::next_role(&tables, node) else {
+        let cluster_state = process.state.clone();
+        let Ok(role) = certificate::next_role(&cluster_state, node) else {
             return self.mark("renewal of a certificate refused");
         };
         let Some(old) = self.identities.of(node) else {
@@ -203,16 +213,16 @@ impl World {
         };
         let new = self
             .identities
-            .sign(&tables, (node, role), life(&tables), now);
+            .sign(&cluster_state, (node, role), life(&cluster_state), now);
         let proof = Proof::Certificate(old.certificate.serial);
         let given = (new.certificate, proof);
-        let verdict = self.identities.issued.issued(&tables, given, now);
-        self.judge(verdict);
+        let verdict = self.identities.issued.issued(&cluster_state, given, now);
+        self.record_verdict(verdict);
         let kept = self.identities.record(new);
         let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let is_current = signs_as_before(&draft, &tables).is_ok();
+        let is_current = check_signer_unchanged(&draft, &cluster_state).is_ok();
         self.mark_if(
             !is_current,
             "a certificate signed before a step of a rotation",
@@ -237,7 +247,7 @@ impl World {
     }
 
     /// Returns when a machine's certificate is due for renewal.
-    pub(crate) fn renewal_moment(&mut self, node: NodeId) -> u64 {
+    pub(crate) fn renewal_time(&mut self, node: NodeId) -> u64 {
         let Some(Identity {
             certificate,
             not_before,
@@ -251,7 +261,7 @@ impl World {
     }
 
     /// Handles the node object in a session message.
-    pub(crate) fn hear_of_itself(&mut self, at: usize, record: &Node) {
+    pub(crate) fn on_node_object(&mut self, at: usize, record: &Node) {
         let role = self.identities.role(self.agents[at].node);
         let asked = record.certificate.state == IssuanceState::Rotate;
         let differs = asked || role != Some(record.role);
@@ -260,20 +270,20 @@ impl World {
         let news = differs && !agent.certificate_differs;
         agent.certificate_differs = differs;
         if news {
-            self.look_at_certificate(at);
+            self.renew_certificate_if_due(at);
         }
     }
 
     /// Requests a new certificate if the agent needs one, and retries until it arrives.
-    pub(crate) fn look_at_certificate(&mut self, at: usize) {
+    pub(crate) fn renew_certificate_if_due(&mut self, at: usize) {
         let (now, agent) = (self.now, &self.agents[at]);
         // Periodic renewals would keep a healed cluster from becoming idle.
-        let aged = !self.calm && agent.renew_at <= now;
+        let aged = !self.healed && agent.renew_at <= now;
         if !agent.certificate_differs && !aged {
             return;
         }
         self.ask_for_certificate(at);
-        self.agent_later(at, ASKS_AGAIN, AgentEvent::Certificate);
+        self.agent_later(at, RENEWAL_RETRY, AgentEvent::Certificate);
     }
 
     fn ask_for_certificate(&mut self, at: usize) {
@@ -297,7 +307,7 @@ impl World {
         );
         self.identities.hold(node, Some(new));
         self.keep_credentials(at);
-        let due = self.renewal_moment(node);
+        let due = self.renewal_time(node);
         let agent = &mut self.agents[at];
         (agent.renew_at, agent.certificate_differs) = (due, false);
         self.agent_later(at, due - self.now, AgentEvent::Certificate);

@@ -19,7 +19,7 @@ use crate::world::{Event, World};
 #[derive(Debug, Default)]
 pub(crate) struct TrafficKeys {
     /// Whether the scenario encrypts traffic, so that nodes must advertise support.
-    pub(crate) is_played: bool,
+    pub(crate) is_enabled: bool,
     held: BTreeMap<NodeId, Held>,
     /// The cluster's key generation at the last check.
     generation: u64,
@@ -40,7 +40,7 @@ struct Held {
 pub(crate) struct KeyReport {
     agent: usize,
     link: u64,
-    said: TunnelReport,
+    reported: TunnelReport,
 }
 
 impl World {
@@ -58,7 +58,7 @@ impl World {
 
     /// Reconciles each connected node's key with the published one.
     pub(crate) fn work_on_traffic_keys(&mut self) {
-        if !self.traffic_keys.is_played {
+        if !self.traffic_keys.is_enabled {
             return;
         }
         self.check_traffic_keys();
@@ -113,7 +113,7 @@ impl World {
         }
         let is_pending = held.next.is_some() || published.is_none_or(|own| own.key != held.key);
         if is_pending && !std::mem::replace(&mut held.is_reporting, true) {
-            let said = TunnelReport {
+            let reported = TunnelReport {
                 key: held.key,
                 next_key: held.next,
                 is_userspace: false,
@@ -121,7 +121,11 @@ impl World {
                 is_pending,
             };
             let late = self.rng.one_of(&[50 * MS, 50 * MS, 3 * SEC]);
-            let report = Box::new(KeyReport { agent, link, said });
+            let report = Box::new(KeyReport {
+                agent,
+                link,
+                reported,
+            });
             let lag = self.rng.under(late);
             self.after(lag, Event::KeyReport(report));
         }
@@ -141,13 +145,13 @@ impl World {
         let Some(at) = manager.filter(|at| self.hosts[*at].paused_until <= self.now) else {
             return self.mark("report of a traffic key lost");
         };
-        let said = DataPathReport {
-            tunnel: Some(report.said),
+        let reported = DataPathReport {
+            tunnel: Some(report.reported),
             ..DataPathReport::default()
         };
         if self.head(at).nodes().contains(node) {
             let now = self.clock(at);
-            self.edit(at, |draft| data_path::report(draft, node, &said, now));
+            self.edit(at, |draft| data_path::report(draft, node, &reported, now));
         }
     }
 

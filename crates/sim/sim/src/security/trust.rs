@@ -102,7 +102,7 @@ impl Trust {
     }
 
     /// Gives a new cluster the first root.
-    pub(crate) fn found(&self, cluster: &mut Cluster) {
+    pub(crate) fn install_first_root(&self, cluster: &mut Cluster) {
         cluster.root_ca = RootCa {
             join_tokens: cluster.root_ca.join_tokens.clone(),
             ..self.first.clone()
@@ -118,8 +118,17 @@ impl Trust {
         })
     }
 
-    pub(crate) fn sign(&mut self, tables: &State, serial: u64, subject: Subject, life: Duration) {
-        let roots = tables.cluster().map_or(&self.first, |c| &c.root_ca).clone();
+    pub(crate) fn sign(
+        &mut self,
+        cluster_state: &State,
+        serial: u64,
+        subject: Subject,
+        life: Duration,
+    ) {
+        let roots = cluster_state
+            .cluster()
+            .map_or(&self.first, |c| &c.root_ca)
+            .clone();
         let order = CertificateOrder {
             csr: &self.request,
             node_id: subject.node_id,
@@ -161,7 +170,7 @@ impl Trust {
     // Nodes.
 
     /// Offers a root to a machine. Returns whether it switched to that root.
-    pub(crate) fn hear(&mut self, node: NodeId, offered: &[u8]) -> bool {
+    pub(crate) fn offer_root(&mut self, node: NodeId, offered: &[u8]) -> bool {
         let (Files { root, chain }, new) = (self.machines[&node].memory, self.place(offered));
         let is_taken = new != root
             && !rotation::is_step_back(&self.chains[&chain].0, &self.roots[root], &self.roots[new])
@@ -229,16 +238,20 @@ impl Trust {
     /// Drafts the next step of a rotation from the committed state. Returns the phase that it ends.
     pub(crate) fn lead(
         &mut self,
-        (rotator, tables): (&mut Rotator, &State),
+        (rotator, cluster_state): (&mut Rotator, &State),
         draft: &mut Draft,
         now: Timestamp,
     ) -> Result<Option<Phase>, ControlError> {
-        let Some(cluster) = tables.cluster() else {
+        let Some(cluster) = cluster_state.cluster() else {
             return Ok(None);
         };
         let ignores = self.bug == Some(Bug::RotatePastAbsent);
         let counts = |node: &&Node| !ignores || node.status.state == NodeState::Ready;
-        let nodes = tables.nodes().iter().map(AsRef::as_ref).filter(counts);
+        let nodes = cluster_state
+            .nodes()
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(counts);
         match rotator.step(&cluster.root_ca, nodes, now) {
             Step::Wait => Ok(None),
             Step::Ask(nodes) => steps::ask(draft, &nodes).map(|()| None),
@@ -262,8 +275,12 @@ impl Trust {
     // Invariants.
 
     /// X5: all nodes accept each other's certificates, also after either restarts.
-    pub(crate) fn check(&mut self, tables: &State, is_there: impl Fn(NodeId) -> bool) -> Verdict {
-        let counts = |node: NodeId| tables.nodes().contains(node) && is_there(node);
+    pub(crate) fn check(
+        &mut self,
+        cluster_state: &State,
+        is_there: impl Fn(NodeId) -> bool,
+    ) -> Verdict {
+        let counts = |node: NodeId| cluster_state.nodes().contains(node) && is_there(node);
         let machines = self.machines.iter().filter(|(node, _)| counts(**node));
         let files = machines.flat_map(|(node, m)| [(*node, m.memory), (*node, m.disk)]);
         let roots: BTreeMap<_, _> = files.clone().map(|(node, f)| (f.root, node)).collect();
@@ -279,17 +296,26 @@ impl Trust {
 
     /// X5: after convergence, a rotation has ended or waits only for lost nodes, and all other
     /// nodes have stored the cluster's root.
-    pub(crate) fn at_rest(&self, tables: &State, is_there: impl Fn(NodeId) -> bool) -> Verdict {
-        let Some(roots) = tables.cluster().map(|c| &c.root_ca) else {
+    pub(crate) fn at_rest(
+        &self,
+        cluster_state: &State,
+        is_there: impl Fn(NodeId) -> bool,
+    ) -> Verdict {
+        let Some(roots) = cluster_state.cluster().map(|c| &c.root_ca) else {
             return Ok(());
         };
         let goal = Goal::of(roots);
         let lacks = |node: &Node| goal.as_ref().is_some_and(|g| g.lack(node).is_some());
         let trusts = |node| self.roots[self.machines[&node].disk.root].pem() == roots.ca_cert;
-        let mut there = tables.nodes().iter().filter(|node| is_there(node.id));
+        let mut there = cluster_state
+            .nodes()
+            .iter()
+            .filter(|node| is_there(node.id));
         let text = match there.find(|node| lacks(node) || !trusts(node.id)) {
             Some(node) => format!("node {} has not followed the root", node.id),
-            None if goal.is_none() || tables.nodes().iter().any(|n| lacks(n)) => return Ok(()),
+            None if goal.is_none() || cluster_state.nodes().iter().any(|n| lacks(n)) => {
+                return Ok(());
+            }
             None => "a rotation does not end".to_owned(),
         };
         Err(Violation::new("X5", text))
