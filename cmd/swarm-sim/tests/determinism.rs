@@ -21,7 +21,7 @@ fn one_seed_gives_the_same_rows_in_two_processes() {
 }
 
 #[test]
-fn what_the_command_line_does_not_know_is_refused_with_the_usage() {
+fn rejects_invalid_arguments_with_usage() {
     for args in [&["--colour"][..], &["--seed", "x"], &["--bug", "None"]] {
         let done = sim(args);
         assert_eq!(done.status.code(), Some(2), "{args:?}");

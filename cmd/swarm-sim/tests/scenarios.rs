@@ -41,7 +41,7 @@ macro_rules! scenario {
 fn tasks_are_placed_once_whatever_happens_to_their_leaders() {
     let placed = [
         (scenario!(leader_changes_leave_tasks_and_ports_alone), 5),
-        (scenario!(a_sick_leader_stops_nothing), 4),
+        (scenario!(a_stalled_leader_stops_no_task), 4),
         (scenario!(all_managers_restart_at_once), 4),
     ];
     for (text, tasks) in placed {
@@ -69,7 +69,7 @@ fn traffic_keys_are_rotated_whoever_leads() {
 
 /// The leader detects both copies before any election.
 #[test]
-fn managers_that_were_restored_from_old_copies_are_told_by_their_leader() {
+fn leader_detects_managers_restored_from_old_copies() {
     let text = scenario!(a_manager_restored_from_an_old_copy_joins_as_another_member);
     let marks = run(text, text);
     let noticed = marks.get("old copy of a manager's state noticed");
@@ -83,7 +83,7 @@ fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
     let marks = run(jobs, jobs);
     let times = (marks.get("task assigned"), marks.get("task completes"));
     assert_eq!(times, (Some(&14), Some(&14)));
-    let updates = scenario!(an_update_goes_on_over_leader_changes);
+    let updates = scenario!(an_update_continues_across_leader_changes);
     let marks = run(updates, updates);
     let times = (marks.get("task assigned"), marks.get("update completes"));
     assert_eq!(times, (Some(&12), Some(&2)));
@@ -127,7 +127,7 @@ fn down_nodes_are_removed_by_time_that_has_really_passed() {
 
 /// Each of the six nodes is asked once, by one of two leaders.
 #[test]
-fn a_new_leader_goes_on_shortening_certificates() {
+fn new_leader_continues_shortening_certificates() {
     let text = scenario!(certificates_are_shortened_whoever_leads);
     let marks = run(text, text);
     let asked = marks.get("a node is asked for a shorter certificate");
@@ -143,7 +143,7 @@ fn workers_keep_the_tasks_that_a_restored_backup_knows() {
 
 /// Code changes alter histories, so check that each scenario still reaches its marks.
 #[test]
-fn scenarios_reach_what_they_are_about() {
+fn scenarios_reach_their_marks() {
     let situations: &[(&str, &[&str])] = &[
         (
             scenario!(a_leader_is_demoted_while_it_is_cut_off),
@@ -169,7 +169,7 @@ fn scenarios_reach_what_they_are_about() {
             &["every node drained", "every service scaled to zero"],
         ),
         (
-            scenario!(an_update_goes_on_over_leader_changes),
+            scenario!(an_update_continues_across_leader_changes),
             &["leader change during an update"],
         ),
         (
@@ -177,7 +177,7 @@ fn scenarios_reach_what_they_are_about() {
             &["every node drained", "update completes"],
         ),
         (
-            scenario!(nodes_change_while_another_spec_holds),
+            scenario!(nodes_change_before_a_rollback),
             &["rollback completes", "task rejected"],
         ),
         (
@@ -189,7 +189,7 @@ fn scenarios_reach_what_they_are_about() {
 }
 
 #[test]
-fn scenarios_of_upkeep_reach_what_they_are_about() {
+fn maintenance_scenarios_reach_their_marks() {
     reach(&[
         (
             scenario!(the_root_is_replaced_while_machines_are_away),
@@ -250,7 +250,7 @@ macro_rules! scenarios {
 
 scenarios! {
     a_demoted_manager_and_a_removed_worker_come_back,
-    a_drain_is_taken_back_long_after_the_last_fault,
+    a_drain_is_reverted_long_after_the_last_fault,
     a_full_disk_stops_writes_and_nothing_else,
     a_global_service_changes_its_order_while_its_update_fails,
     a_leader_is_demoted_while_it_is_cut_off,
@@ -258,25 +258,25 @@ scenarios! {
     a_manager_restored_from_an_old_copy_joins_as_another_member,
     a_manager_that_lost_its_log_joins_as_another_member,
     a_port_goes_from_one_service_to_another,
-    a_sick_leader_stops_nothing,
+    a_stalled_leader_stops_no_task,
     all_managers_are_lost_and_a_backup_is_restored,
     all_managers_restart_at_once,
     an_autoscaled_canary_outlasts_its_leaders,
-    an_update_goes_on_over_leader_changes,
+    an_update_continues_across_leader_changes,
     an_update_that_cannot_run_is_rolled_back,
     certificates_are_shortened_whoever_leads,
     containers_that_ignore_their_stop_are_waited_for,
     every_node_is_drained_in_the_middle_of_an_update,
     everything_is_drained_and_scaled_to_zero_and_comes_back,
     everything_is_rotated_while_machines_are_away,
-    jobs_on_nodes_that_were_given_up_are_not_run_twice,
+    jobs_on_lost_nodes_are_not_run_twice,
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
     leaders_die_while_they_order_certificates,
-    managers_that_cannot_be_spared_go_on_leading,
-    nodes_change_while_another_spec_holds,
+    demoted_managers_needed_for_quorum_keep_leading,
+    nodes_change_before_a_rollback,
     nodes_that_were_away_follow_an_update_one_after_another,
-    nothing_is_made_twice_when_no_node_fits,
+    no_duplicate_tasks_when_no_node_fits,
     only_nodes_without_data_that_stay_down_are_removed,
     tasks_of_a_worker_that_was_cut_off_are_replaced_and_cleared_away,
     the_root_is_replaced_while_machines_are_away,

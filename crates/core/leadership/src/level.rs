@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_holds_or_hastens_it_but_never_past_a_member() {
+    fn policy_holds_or_raises_level_within_member_support() {
         let ahead = |policy, other| outlook(&cluster(1, Some(policy)), &with(other));
         for held in ["hold", "1", "Hold ", ""] {
             assert_eq!(ahead(held, Some(2)), Outlook::Held, "{held:?}");
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_less_than_the_level_stays_out() {
+    fn rejects_manager_below_cluster_level() {
         assert_eq!(admit(&cluster(1, None), 1), Ok(()));
         assert_eq!(
             admit(&cluster(2, None), 1),

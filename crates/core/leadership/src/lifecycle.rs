@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leadership_needs_a_leader_that_has_caught_up_and_has_room() {
+    fn leadership_requires_applied_log_and_free_space() {
         let mut lifecycle = LeaderLifecycle::default();
         assert_eq!(lifecycle.begin(&with(|s| s.leads = None)), None);
         assert_eq!(lifecycle.begin(&with(|s| s.ready_term = Some(2))), None);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_end_of_its_own_the_next_waits_for_what_the_log_took() {
+    fn next_leadership_waits_for_pending_entries() {
         for why in [End::Refused(String::new()), End::Behind, End::Lost("")] {
             let mut lifecycle = LeaderLifecycle::default();
             let first = lifecycle.begin(&READY);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_deposed_meanwhile_does_not_wait_for_entries_that_may_be_replaced() {
+    fn deposed_manager_does_not_wait_for_pending_entries() {
         let mut lifecycle = LeaderLifecycle::default();
         lifecycle.begin(&READY);
         lifecycle.end(&End::Behind);

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_stream_that_was_overtaken_ends_nothing() {
+    fn ignores_end_of_superseded_stream() {
         let view = State::default();
         let mut relay = sending(&view, false);
         relay.begins(stream(2));

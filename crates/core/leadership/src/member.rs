@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_leaves_no_reachable_majority_is_seen() {
+    fn detects_removal_that_loses_quorum() {
         let id = |n| NodeId::from_u128(n).unwrap();
         assert!(survives_without(&members(&[true, true, true]), id(3)));
         assert!(survives_without(&members(&[true, true, false]), id(3)));

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn many_new_tasks_get_neighbouring_ids_that_still_tell_them_apart_and_few_do_not() {
+    fn only_large_plans_get_adjacent_ids_with_distinct_prefixes() {
         let beginnings = |ids: &[String]| {
             let all: BTreeSet<_> = ids.iter().map(|id| &id[..2]).collect();
             all.len()

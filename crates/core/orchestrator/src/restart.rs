@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_waits_until_the_worker_has_killed_the_old_task_and_told_so() {
+    fn replacement_wait_covers_kill_and_report() {
         let waits = |grace: Option<u64>| {
             let container = types::ContainerSpec {
                 stop_grace_period: grace.map(Duration::from_secs),

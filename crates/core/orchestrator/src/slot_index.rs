@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_follow_what_is_put_and_taken_back() {
+    fn totals_track_insertions_and_removals() {
         let mut slot_index = SlotIndex::default();
         let key = SlotKey::Number(1);
         let outdated = Some(Outdated::Running);

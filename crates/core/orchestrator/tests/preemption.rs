@@ -93,7 +93,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn a_displaced_task_is_replaced_waits_for_its_turn_and_comes_back() {
+fn preempted_task_is_replaced_when_capacity_returns() {
     let mut c = TestCluster::new(1, Timestamp::from_secs(1_000), |state, now| Stages {
         orchestrator: Orchestrator::new(state, now),
         scheduler: Scheduler::new(state, now),

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_lacks_what_was_committed_before_its_term_is_seen() {
+    fn detects_leader_without_committed_entries() {
         let mut members = Replication::default();
         let first = RaftId::new(1).unwrap();
         members.applied((first, 2), (7, 2), 0).unwrap();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_leads_after_its_removal_is_seen() {
+    fn detects_removed_leader() {
         let id = RaftId::new(3).unwrap();
         let membership = Membership {
             removed: [id].into(),

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_stopped_for_nothing_is_seen() {
+    fn detects_unjustified_stop() {
         let mut state = two_that_run();
         let seen = apply(&mut state, vec![stop(1)]).map_err(|v| v.rule);
         assert_eq!(seen, Err("O12"));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_that_was_taken_back_is_none() {
+    fn reverted_change_does_not_justify_stop() {
         let mut state = two_that_run();
         for replicas in [1, 2] {
             let scaled = edit_service(&state, |s| s.mode = ServiceMode::Replicated { replicas });

@@ -245,13 +245,13 @@ mod tests {
     }
 
     #[test]
-    fn what_tasks_on_a_node_reserve_beyond_what_it_has_is_seen() {
+    fn detects_overcommitted_node() {
         assert_eq!(tasks_on_a_node(&[GPU, GPU]), Ok(()));
         assert_eq!(tasks_on_a_node(&[GPU, GPU, GPU]).unwrap_err().rule, "O4");
     }
 
     #[test]
-    fn a_named_unit_that_two_tasks_hold_is_seen() {
+    fn detects_shared_named_resource() {
         let unit = |value: &str| GenericResource::Named {
             kind: "gpu".into(),
             value: value.into(),

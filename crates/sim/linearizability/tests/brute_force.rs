@@ -180,14 +180,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn registers_are_judged_as_by_trying_everything(
+    fn register_verdicts_match_brute_force(
         history in proptest::collection::vec(operation(of_register()), 0..7),
     ) {
         agrees(&Register, &history).map_err(TestCaseError::fail)?;
     }
 
     #[test]
-    fn objects_are_judged_as_by_trying_everything(
+    fn object_verdicts_match_brute_force(
         history in proptest::collection::vec(operation(of_objects()), 0..6),
         cluster_too in any::<bool>(),
     ) {
@@ -197,7 +197,7 @@ proptest! {
 
     /// Takes responses from a real execution, then optionally corrupts one.
     #[test]
-    fn histories_of_a_real_register_are_good_and_bent_ones_are_judged_as_by_trying_everything(
+    fn accepts_real_histories_and_matches_brute_force_on_corrupted_ones(
         asked in proptest::collection::vec((of_register(), intervals(), any::<bool>()), 1..7),
         bend in proptest::option::of((0..7_usize, 0..3_u64)),
     ) {

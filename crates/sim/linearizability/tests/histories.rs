@@ -84,7 +84,7 @@ fn cas(client: u64, from: u64, to: u64, (expected, value): (u64, u64), set: bool
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table")]
-fn histories_of_a_register_are_judged_as_they_are_known_to_be() {
+fn classifies_known_register_histories() {
     let table: Vec<(&str, bool, Vec<R>)> = vec![
         ("nothing happened", true, vec![]),
         ("a read of nothing", true, vec![read(1, 0, 1, None)]),
@@ -199,7 +199,7 @@ fn histories_of_a_register_are_judged_as_they_are_known_to_be() {
 }
 
 #[test]
-fn keys_are_judged_apart_and_the_witness_orders_each() {
+fn checks_and_orders_each_key_separately() {
     let on = |key: &str, operation: R| {
         let key = key.to_owned();
         let input = match operation.input {
@@ -222,7 +222,7 @@ fn keys_are_judged_apart_and_the_witness_orders_each() {
 }
 
 #[test]
-fn a_violation_is_told_with_the_answer_that_has_no_place_and_without_needless_reads() {
+fn violation_names_the_response_and_omits_irrelevant_reads() {
     let mut history = vec![write(1, 0, 1, 1), write(1, 2, 3, 2)];
     history.extend((0..50).map(|n| read(2, 4 + 2 * n, 5 + 2 * n, 2)));
     history.push(read(3, 200, 201, 1));
@@ -236,7 +236,7 @@ fn a_violation_is_told_with_the_answer_that_has_no_place_and_without_needless_re
 }
 
 #[test]
-fn an_answer_before_its_call_is_no_history() {
+fn rejects_response_before_call() {
     let failure = check(&Register, &[read(1, 5, 4, None)], CONFIGURATIONS_MAX).unwrap_err();
     assert!(matches!(failure, Failure::Malformed(_)), "{failure}");
 }
@@ -270,7 +270,7 @@ fn long_history(operations: u64, clients: u64) -> Vec<R> {
 }
 
 #[test]
-fn ten_thousand_operations_of_few_clients_are_judged_within_the_bounds_of_the_search() {
+fn decides_ten_thousand_operations_within_the_limit() {
     let mut history = long_history(10_000, 5);
     assert!(passes(&Register, &history));
     history.push(read(9, 200_000, 200_001, 77_777));
@@ -280,7 +280,7 @@ fn ten_thousand_operations_of_few_clients_are_judged_within_the_bounds_of_the_se
 // --- names --------------------------------------------------------------------------------------
 
 #[test]
-fn histories_of_a_set_of_names_are_judged_as_they_are_known_to_be() {
+fn classifies_known_name_histories() {
     let take = |n: &str| NamesInput::Take(n.to_owned());
     let all = |names: &[&str]| {
         NamesOutput::All(
@@ -396,7 +396,7 @@ fn made(version: u64) -> O {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table")]
-fn histories_of_versioned_objects_are_judged_as_they_are_known_to_be() {
+fn classifies_known_object_histories() {
     use ObjectsOutput::{Missing, Removed, Stale, Taken};
     // Whether it is possible if only clients raise versions, and if the cluster does too.
     let table: Vec<(&str, (bool, bool), Vec<O>)> = vec![

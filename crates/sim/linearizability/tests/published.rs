@@ -16,7 +16,7 @@ const LINEARIZABLE: [u32; 23] = [
 
 #[test]
 #[ignore = "needs the published histories at ETCD_HISTORIES"]
-fn published_histories_are_judged_as_by_another_checker() {
+fn verdicts_on_published_histories_match_porcupine() {
     let dir: PathBuf = std::env::var_os("ETCD_HISTORIES").unwrap().into();
     for number in (0..=102).filter(|number| *number != 95) {
         let file = dir.join(format!("etcd_{number:03}.log"));

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_recorded_as_refused() {
+    fn records_invalid_commands_as_refused() {
         let recorded = rewrite("> dance\n> service create web replicas=x\n");
         assert!(
             recorded.contains("refused: dance is no command"),

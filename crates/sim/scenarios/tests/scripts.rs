@@ -16,7 +16,7 @@ fn scripts() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_script_goes_as_recorded() {
+fn every_script_matches_its_recording() {
     let update = std::env::var_os("UPDATE_EXPECT").is_some();
     let only = std::env::var("SCRIPT").unwrap_or_default();
     let mut failed = String::new();

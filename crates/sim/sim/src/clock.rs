@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_moment_reaches_it_however_fast_the_clock_is() {
+    fn timer_reaches_target_despite_drift() {
         for drift in [-1_000, 0, 1_000] {
             let clock = Clock::new(77, drift);
             let target = Timestamp(clock.at(5 * SEC).0 + 1_234_567_891);

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_come_by_their_moment_and_then_in_the_order_they_were_put_in() {
+    fn orders_by_time_then_insertion() {
         let mut queue = Queue::default();
         for (at, item) in [(5, 'd'), (3, 'a'), (5, 'e'), (3, 'b'), (4, 'c'), (9, 'f')] {
             queue.push(at, item);

@@ -78,7 +78,7 @@ fn scaling_neither_adds_canaries_nor_ends_their_trial() {
 }
 
 #[test]
-fn a_canary_that_was_never_promoted_is_nothing_to_go_back_to() {
+fn unpromoted_canary_is_not_a_rollback_target() {
     for order in ORDERS {
         let mut c = held(order);
         c.update(|spec| set_image(spec, "v3"));

@@ -46,7 +46,7 @@ fn a_node_that_shrinks_keeps_its_oldest_tasks_and_loses_the_rest() {
 }
 
 #[test]
-fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
+fn replacement_of_evicted_task_waits_and_is_not_an_attempt() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 1);
     spec.task.placement = Some(Placement {
@@ -68,7 +68,7 @@ fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
 }
 
 #[test]
-fn no_task_goes_for_lack_of_room_once_an_older_one_ended() {
+fn eviction_is_dropped_when_an_older_task_frees_capacity() {
     let mut spec = replicated(2);
     spec.task.resources.reservations = Some(memory(100));
     let mut c = Cluster::new(1, spec);
@@ -87,7 +87,7 @@ fn no_task_goes_for_lack_of_room_once_an_older_one_ended() {
 }
 
 #[test]
-fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it() {
+fn tasks_not_reached_by_paused_update_keep_their_own_constraints() {
     let mut spec = replicated(3);
     spec.update = update_config(1);
     let mut c = Cluster::new(1, spec);
@@ -129,7 +129,7 @@ fn into_zone_b(node: &mut types::Node) {
 }
 
 #[test]
-fn a_label_that_goes_moves_the_tasks_but_not_on_a_paused_node() {
+fn label_change_evicts_tasks_unless_the_node_is_paused() {
     for (availability, moved) in [(Availability::Active, 2), (Availability::Pause, 0)] {
         let mut c = outside_of_zone_b();
         c.edit_node(0, |n| {
@@ -142,7 +142,7 @@ fn a_label_that_goes_moves_the_tasks_but_not_on_a_paused_node() {
 }
 
 #[test]
-fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
+fn task_remaining_on_drained_node_must_still_fit() {
     let mut c = outside_of_zone_b();
     c.update(|s| {
         s.update = Some(UpdateConfig {
@@ -161,7 +161,7 @@ fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
 
 /// The last update is start-first, and its tasks are unschedulable.
 #[test]
-fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_one_allows_it() {
+fn evicts_task_that_only_an_intermediate_spec_allowed() {
     let mut c = outside_of_zone_b();
     c.agents.set_behaviour("slow", Behaviour::Slow);
     c.update(|s| {
@@ -190,7 +190,7 @@ fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_o
 
 /// The node changes while the intermediate spec is current, and not afterwards.
 #[test]
-fn what_a_rollback_comes_back_to_is_moved_though_it_was_made_from_an_earlier_version() {
+fn rollback_evicts_misplaced_tasks_of_an_older_equivalent_version() {
     let mut c = outside_of_zone_b();
     // A service label does not replace the tasks.
     c.update(|s| drop(s.annotations.labels.insert("a".into(), "b".into())));
@@ -205,7 +205,7 @@ fn what_a_rollback_comes_back_to_is_moved_though_it_was_made_from_an_earlier_ver
 }
 
 #[test]
-fn tasks_that_a_rollback_comes_back_to_are_moved_from_nodes_that_changed_meanwhile() {
+fn rollback_evicts_tasks_from_nodes_that_changed() {
     let mut c = outside_of_zone_b();
     c.update(|s| s.task.placement = None);
     c.settle();
@@ -241,7 +241,7 @@ fn a_standalone_container_stays_on_a_node_that_no_longer_fits() {
 }
 
 #[test]
-fn the_task_of_a_standalone_container_goes_by_itself_when_it_has_ended() {
+fn deletes_ended_task_of_standalone_container() {
     for (state, is_kept_a_while) in [(TaskState::Complete, false), (TaskState::Failed, true)] {
         let mut c = Cluster::new(1, replicated(0));
         let task = standalone(&mut c, state);

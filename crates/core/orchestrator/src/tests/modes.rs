@@ -60,7 +60,7 @@ fn scaling_down_takes_from_the_most_crowded_node_and_what_does_not_run_first() {
 }
 
 #[test]
-fn scaling_down_gives_up_what_ended_for_good_before_anything_that_runs() {
+fn scaling_down_removes_dead_slots_first() {
     let mut spec = replicated(3);
     spec.task.restart = restart(RestartCondition::Any, 1);
     let mut c = Cluster::new(2, spec);
@@ -101,7 +101,7 @@ fn a_service_that_is_removed_leaves_no_task_and_no_record() {
 }
 
 #[test]
-fn the_past_of_a_removed_service_is_deleted_without_a_word_to_its_nodes() {
+fn history_of_removed_service_is_deleted_directly() {
     let mut c = Cluster::new(2, replicated(1));
     c.settle();
     let past = c.running()[0].id;
@@ -158,7 +158,7 @@ fn a_drained_node_loses_its_tasks_without_restart_delay_but_after_they_stopped()
 }
 
 #[test]
-fn a_removed_node_takes_no_slot_with_it() {
+fn slots_of_removed_node_are_refilled() {
     let mut c = Cluster::new(2, replicated(4));
     c.settle();
     c.remove_node(0);

@@ -46,7 +46,7 @@ fn a_version_that_dies_within_the_monitor_period_costs_one_replica() {
 }
 
 #[test]
-fn an_update_that_goes_on_over_failures_waits_for_no_judgement() {
+fn update_with_continue_skips_the_monitor_period() {
     let mut c = service(3, |u| u.failure_action = FailureAction::Continue);
     c.update(|s| set_image(s, "v2"));
     c.settle();
@@ -66,7 +66,7 @@ fn start_first_keeps_the_old_task_for_a_version_that_dies_within_the_monitor_per
 }
 
 #[test]
-fn a_drained_task_goes_on_until_a_successor_has_proved_itself() {
+fn drained_task_runs_until_successor_passes_monitoring() {
     let mut c = service(1, |u| {
         start_first(u);
         u.monitor = Some(3_600 * SECOND);
@@ -103,7 +103,7 @@ fn a_rejected_task_is_tried_on_another_node_at_once_and_on_the_same_after_the_de
 }
 
 #[test]
-fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
+fn repeated_rejections_back_off_across_nodes() {
     for history in [0, 2, 5, -1] {
         let mut c = Cluster::new(20, replicated(1));
         c.set_history(history);

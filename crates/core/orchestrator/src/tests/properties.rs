@@ -192,7 +192,7 @@ fn check_converged(c: &mut Cluster, history: i64) {
 }
 
 #[test]
-fn a_task_that_outlives_those_tried_beside_it_stays_with_their_history() {
+fn history_keeps_running_task_older_than_its_failed_successors() {
     let mut spec = spec(ServiceMode::Replicated { replicas: 4 });
     spec.update = update_config(1).map(|config| UpdateConfig {
         order: UpdateOrder::StartFirst,

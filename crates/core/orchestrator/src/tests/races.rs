@@ -15,7 +15,7 @@ use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, u
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_step_dropped_by_a_change_that_decides_nothing_is_planned_again() {
+fn step_dropped_by_irrelevant_change_is_replanned() {
     let mut c = Cluster::new(1, replicated(1));
     c.settle();
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 0 });
@@ -30,7 +30,7 @@ fn a_step_dropped_by_a_change_that_decides_nothing_is_planned_again() {
 }
 
 #[test]
-fn a_scale_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_scale_down_stops_no_task() {
     let mut c = Cluster::new(2, replicated(3));
     c.settle();
     let before: Vec<_> = c.running().iter().map(|t| t.id).collect();
@@ -128,7 +128,7 @@ fn a_job_slot_that_completes_after_all_is_not_run_again() {
 }
 
 #[test]
-fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
+fn slot_on_drained_node_is_in_flight_until_stop_is_applied() {
     let mut c = Cluster::new(2, spec(ServiceMode::Global));
     c.settle();
     c.agents.set_behaviour("v2", Behaviour::Slow);
@@ -152,7 +152,7 @@ fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
 }
 
 #[test]
-fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
+fn job_slot_with_surplus_task_is_busy_until_stop_is_applied() {
     let mode = ServiceMode::ReplicatedJob {
         max_concurrent: 1,
         total_completions: 3,
@@ -215,7 +215,7 @@ fn ids_running(c: &Cluster) -> Vec<TaskId> {
 }
 
 #[test]
-fn a_drain_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_drain_stops_no_task() {
     for spec in [replicated(2), spec(ServiceMode::Global)] {
         let mut c = Cluster::new(2, spec);
         c.settle();
@@ -279,7 +279,7 @@ fn taken_over() -> (Cluster, TaskId, TaskId) {
 }
 
 #[test]
-fn an_update_that_is_rolled_back_at_once_does_not_stop_what_it_goes_back_to() {
+fn immediate_rollback_keeps_the_old_task() {
     let (mut c, old, _) = taken_over();
     let plan = c.plan();
     c.roll_back();
@@ -309,7 +309,7 @@ fn into_zone_two(node: &mut Node) {
 }
 
 #[test]
-fn a_constraint_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_constraint_stops_no_task() {
     let mut c = Cluster::new(1, replicated(1));
     c.settle();
     let before = ids_running(&c);
@@ -324,7 +324,7 @@ fn a_constraint_that_is_taken_back_at_once_costs_no_task() {
 }
 
 #[test]
-fn an_eviction_dropped_by_a_change_of_the_service_that_decides_nothing_is_made_later() {
+fn eviction_dropped_by_irrelevant_service_change_is_replanned() {
     let mut spec = replicated(1);
     outside_of_zone_two(&mut spec);
     let mut c = Cluster::new(1, spec);
@@ -362,7 +362,7 @@ fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
 }
 
 #[test]
-fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
+fn unwanted_job_slot_is_busy_until_stop_is_applied() {
     let mode = |max_concurrent, total_completions| ServiceMode::ReplicatedJob {
         max_concurrent,
         total_completions,

@@ -77,7 +77,7 @@ fn conditions_decide_which_ends_are_followed_by_a_restart() {
 }
 
 #[test]
-fn attempts_are_counted_from_records_whatever_leader_looks_and_however_short_history_is() {
+fn attempt_count_survives_leader_changes_and_short_history() {
     for history in [0, 1, 5] {
         let mut c = crashing(RestartCondition::Any, 3, Behaviour::Crashes);
         c.set_history(history);
@@ -176,7 +176,7 @@ fn a_replacement_waits_for_the_old_task_for_a_minute_at_most() {
 }
 
 #[test]
-fn a_slot_that_came_to_rest_is_not_looked_at_again() {
+fn settled_slot_has_no_timer() {
     let mut c = Cluster::new(2, replicated(1));
     c.agents.timing.stop = 5 * SECOND;
     c.settle();
@@ -214,7 +214,7 @@ fn history_keeps_the_newest_records_of_a_slot() {
 }
 
 #[test]
-fn a_loop_is_seen_beside_the_records_that_a_paused_update_needs() {
+fn detects_crash_loop_during_paused_update() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 0);
     spec.task.restart.as_mut().unwrap().delay = Some(Duration::ZERO);
@@ -258,7 +258,7 @@ fn a_replacement_that_fails_beside_a_task_of_a_drained_node_is_tried_again_after
 }
 
 #[test]
-fn who_ends_after_the_one_that_was_to_take_over_counts_as_an_attempt() {
+fn old_task_failing_after_its_successor_counts_as_an_attempt() {
     let mut spec = replicated(1);
     spec.update = Some(types::service::UpdateConfig {
         order: types::service::UpdateOrder::StartFirst,

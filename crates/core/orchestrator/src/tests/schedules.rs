@@ -114,7 +114,7 @@ fn a_run_replaces_the_one_before_where_the_schedule_says_so() {
 }
 
 #[test]
-fn runs_go_on_beside_one_another_to_their_end_where_the_schedule_says_so() {
+fn allow_policy_lets_overlapping_runs_finish() {
     for leaders in [false, true] {
         let spec = job("* * * * *", |s| s.concurrency = Concurrency::Allow);
         let mut c = cluster(spec, Behaviour::Runs);
@@ -206,7 +206,7 @@ fn without_leader(c: &mut Cluster, time: Duration) {
 }
 
 #[test]
-fn runs_missed_while_nobody_led_are_made_up_for_once_or_left_out() {
+fn missed_runs_run_once_or_are_skipped() {
     for (missed, runs) in [(MissedRuns::Once, 2), (MissedRuns::Skip, 1)] {
         let spec = job("0 * * * *", |s| s.missed = missed);
         let mut c = cluster(spec, Behaviour::Completes);
@@ -265,7 +265,7 @@ fn a_schedule_that_changes_counts_from_now_on() {
 }
 
 #[test]
-fn a_job_that_loses_its_schedule_does_not_run_for_that() {
+fn removing_the_schedule_starts_no_run() {
     let mut c = cluster(job("0 0 1 1 *", |_| {}), Behaviour::Completes);
     c.update(|s| s.options.schedule = None);
     c.run(SECOND);
@@ -300,7 +300,7 @@ fn a_job_that_gets_a_schedule_while_it_runs_comes_to_its_end_first() {
 }
 
 #[test]
-fn a_run_goes_on_to_its_end_when_runs_may_overlap_from_now_on() {
+fn run_finishes_after_policy_changes_to_allow() {
     for before in [Concurrency::Forbid, Concurrency::Replace] {
         let spec = job("*/5 * * * *", |s| s.concurrency = before);
         let mut c = cluster(spec, Behaviour::Runs);
@@ -323,7 +323,7 @@ fn a_run_goes_on_to_its_end_when_runs_may_overlap_from_now_on() {
 }
 
 #[test]
-fn a_forced_run_takes_the_place_of_one_that_cannot_go_on_beside_it() {
+fn forced_run_replaces_run_that_cannot_overlap() {
     let mut c = cluster(job("*/5 * * * *", |_| {}), Behaviour::Runs);
     c.run(4 * MINUTE);
     assert_eq!(by_run(&c, TaskState::Running), [(1, 2)].into());

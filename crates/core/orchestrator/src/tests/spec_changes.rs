@@ -55,7 +55,7 @@ fn displace(c: &mut Cluster, task: TaskId) {
 }
 
 #[test]
-fn a_task_that_ends_after_other_credentials_came_gets_them_and_begins_no_update() {
+fn restarted_task_gets_new_credentials_without_an_update() {
     let mut c = Cluster::new(2, replicated(3));
     c.settle();
     c.update(|s| {
@@ -84,7 +84,7 @@ fn a_task_that_ends_after_other_credentials_came_gets_them_and_begins_no_update(
 }
 
 #[test]
-fn a_task_whose_node_left_the_zone_is_made_as_asked_for_now_and_begins_no_update() {
+fn evicted_task_gets_current_placement_without_an_update() {
     let mut c = settled_in_zone_a(2, replicated(2));
     set_zone(&mut c, 0, "b");
     c.run(20 * SECOND);
@@ -107,7 +107,7 @@ fn a_paused_node_that_leaves_the_zone_keeps_its_tasks_until_an_update() {
 }
 
 #[test]
-fn what_ran_to_its_end_is_not_run_again_because_its_node_is_gone() {
+fn completed_task_is_not_rerun_after_node_removal() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::None, 0);
     set_image(&mut spec, "once");
@@ -144,7 +144,7 @@ fn a_node_that_comes_back_begins_no_update_of_a_global_service() {
 }
 
 #[test]
-fn what_failed_for_good_is_not_run_again_for_other_credentials() {
+fn new_credentials_do_not_rerun_a_failed_task() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::None, 0);
     let mut c = Cluster::new(1, spec);
@@ -166,7 +166,7 @@ fn what_failed_for_good_is_not_run_again_for_other_credentials() {
 
 /// The enforcer runs before the orchestrator, and so before the update has started.
 #[test]
-fn tasks_that_a_new_constraint_moves_go_in_their_turn_whatever_happens_to_nodes_and_leaders() {
+fn new_constraint_moves_tasks_by_update_not_eviction() {
     for new_leader in [false, true] {
         let mut spec = replicated(4);
         spec.update = update_config(1);
@@ -190,7 +190,7 @@ fn tasks_that_a_new_constraint_moves_go_in_their_turn_whatever_happens_to_nodes_
 }
 
 #[test]
-fn slots_that_are_settled_first_count_among_those_of_the_update() {
+fn deferred_slots_count_towards_the_failure_ratio() {
     let mut spec = replicated(4);
     let mut config = update_config(1).unwrap();
     config.max_failure_ratio = 0.3;
@@ -223,7 +223,7 @@ fn slots_that_are_settled_first_count_among_those_of_the_update() {
 }
 
 #[test]
-fn a_displaced_task_comes_back_as_it_was_although_lower_slots_are_free() {
+fn preempted_task_keeps_its_spec_although_lower_slots_are_free() {
     let mut spec = replicated(4);
     spec.update = update_config(1);
     let mut c = Cluster::new(4, spec);
@@ -251,7 +251,7 @@ fn a_displaced_task_comes_back_as_it_was_although_lower_slots_are_free() {
 }
 
 #[test]
-fn a_displaced_task_comes_back_although_what_was_tried_beside_it_was_given_up() {
+fn preempted_task_is_recreated_after_its_successor_failed() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 1);
     let mut config = update_config(1).unwrap();
@@ -275,7 +275,7 @@ fn a_displaced_task_comes_back_although_what_was_tried_beside_it_was_given_up() 
 
 /// Scaling during an update creates a new spec version with the same task spec.
 #[test]
-fn the_records_an_update_is_judged_by_stay_when_its_service_is_scaled() {
+fn scaling_keeps_the_records_that_an_update_monitors() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let mut c = Cluster::new(2, spec);
@@ -297,7 +297,7 @@ fn the_records_an_update_is_judged_by_stay_when_its_service_is_scaled() {
 }
 
 #[test]
-fn an_update_whose_policy_is_changed_meanwhile_still_goes_back_to_the_spec_before_it() {
+fn policy_change_during_update_keeps_the_rollback_target() {
     let mut spec = replicated(2);
     let mut config = update_config(1).unwrap();
     config.failure_action = FailureAction::Rollback;
@@ -319,7 +319,7 @@ fn an_update_whose_policy_is_changed_meanwhile_still_goes_back_to_the_spec_befor
 }
 
 #[test]
-fn an_update_that_empties_a_paused_node_goes_on_when_its_policy_is_changed_meanwhile() {
+fn update_off_paused_node_continues_after_policy_change() {
     let mut spec = replicated(3);
     spec.update = update_config(1);
     let mut c = Cluster::new(1, spec);
@@ -351,7 +351,7 @@ fn paused_by_crashes(mut spec: ServiceSpec) -> Cluster {
 }
 
 #[test]
-fn a_resumed_update_tries_again_the_slot_whose_new_task_was_given_up() {
+fn resumed_update_retries_slot_with_exhausted_attempts() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 1);
     let mut c = paused_by_crashes(spec);
@@ -364,7 +364,7 @@ fn a_resumed_update_tries_again_the_slot_whose_new_task_was_given_up() {
 }
 
 #[test]
-fn a_resumed_update_whose_only_slot_goes_on_crashing_pauses_again() {
+fn resumed_update_pauses_again_on_crashes() {
     let mut c = paused_by_crashes(replicated(1));
     c.update(|_| {});
     assert_eq!(c.update_state(), UpdateState::Updating);
@@ -373,7 +373,7 @@ fn a_resumed_update_whose_only_slot_goes_on_crashing_pauses_again() {
 }
 
 #[test]
-fn a_resumed_update_goes_on_although_one_replica_fits_nowhere_any_more() {
+fn resumed_update_skips_unschedulable_replica() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let mut c = Cluster::new(3, spec);
@@ -393,7 +393,7 @@ fn a_resumed_update_goes_on_although_one_replica_fits_nowhere_any_more() {
 }
 
 #[test]
-fn slots_that_were_done_before_an_update_was_resumed_count_and_are_not_judged_again() {
+fn resumed_update_counts_finished_slots_without_monitoring_them() {
     let mut spec = replicated(4);
     let mut config = update_config(1).unwrap();
     config.delay = 10 * SECOND;

@@ -164,7 +164,7 @@ fn without_a_previous_spec_a_rollback_becomes_a_pause_that_says_so() {
 }
 
 #[test]
-fn continue_goes_on_through_failures() {
+fn continue_ignores_failures() {
     let mut c = service(4, |u| u.failure_action = FailureAction::Continue);
     c.update(to("bad"));
     c.run(30 * SECOND);
@@ -263,7 +263,7 @@ fn an_update_that_cannot_be_placed_pauses_with_the_reason() {
 }
 
 #[test]
-fn what_does_not_run_is_updated_first() {
+fn idle_slots_are_updated_first() {
     let mut c = service(4, |u| u.parallelism = 1);
     let broken = c.running()[2].clone();
     c.fail(broken.id);
@@ -412,7 +412,7 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
 }
 
 #[test]
-fn an_update_goes_on_while_old_tasks_take_the_time_to_stop_that_they_may() {
+fn update_waits_for_long_stop_grace_periods() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let container = spec.task.container_mut().unwrap();
@@ -493,7 +493,7 @@ fn an_update_that_may_fail_waits_past_its_deadline_without_spinning() {
 }
 
 #[test]
-fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
+fn manual_rollback_respects_parallelism() {
     let mut c = service(3, |_| {});
     c.update(to("v2"));
     c.run(10 * SECOND);
@@ -533,7 +533,7 @@ fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
 }
 
 #[test]
-fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
+fn monitors_successor_of_task_stopped_before_running() {
     let mut c = service(4, |_| {});
     c.agents.set_behaviour("bad", Behaviour::Slow);
     c.update(to("bad"));
@@ -549,7 +549,7 @@ fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
 }
 
 #[test]
-fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
+fn unschedulable_replica_does_not_block_update() {
     for (action, leaders) in [
         (FailureAction::Pause, false),
         (FailureAction::Rollback, true),
@@ -584,7 +584,7 @@ fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
 }
 
 #[test]
-fn an_update_that_is_asked_for_again_has_its_time_again() {
+fn resuming_resets_the_progress_deadline() {
     let mut c = service(2, |_| {});
     c.leader.placer.full = true;
     c.update(to("v2"));
@@ -649,7 +649,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
 }
 
 #[test]
-fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
+fn start_first_update_continues_after_drain_and_reactivation() {
     let mut spec = replicated(2);
     let mut config = update_config(2).unwrap();
     config.order = UpdateOrder::StartFirst;
@@ -702,7 +702,7 @@ fn an_update_ends_although_its_tasks_were_stopped_and_may_not_be_replaced() {
 }
 
 #[test]
-fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
+fn alternating_updates_reach_every_slot() {
     let mut spec = spec(ServiceMode::Global);
     let mut config = update_config(2).unwrap();
     config.order = UpdateOrder::StartFirst;
@@ -737,7 +737,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
 
 /// A task that ends early is first restarted with its old spec, which defers the slot's update.
 #[test]
-fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
+fn rollback_continues_when_all_outdated_tasks_fail() {
     let mut c = service(6, |u| u.parallelism = 2);
     c.update(to("v2"));
     c.run(30 * SECOND);
@@ -760,7 +760,7 @@ fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
 /// The old tasks end while their replacements are starting, and a rollback makes the old spec
 /// current. The replacements must still be rolled back one slot at a time.
 #[test]
-fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
+fn rollback_respects_parallelism_when_only_replacements_remain() {
     let mut c = service(2, |u| {
         u.parallelism = 2;
         u.order = UpdateOrder::StartFirst;
@@ -792,7 +792,7 @@ fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
 
 /// After the order changes to stop-first, a failed task is not retried alongside the old one.
 #[test]
-fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again() {
+fn switch_to_stop_first_stops_old_task_before_retry() {
     let mut c = service(1, |u| {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Continue;
@@ -896,7 +896,7 @@ fn a_rollback_to_a_spec_whose_config_was_removed_meanwhile_replaces_nothing() {
 }
 
 #[test]
-fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_spec() {
+fn paused_update_uses_new_spec_when_old_cannot_start() {
     let (mut c, config) = service_with_config(3, |u| u.delay = SECOND);
     c.update(to("bad"));
     c.run(30 * SECOND);
@@ -916,7 +916,7 @@ fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_sp
 }
 
 #[test]
-fn attempts_of_a_paused_update_do_not_count_for_the_like_of_a_drained_task() {
+fn attempts_of_paused_update_do_not_block_a_drain() {
     let mut c = service(2, |u| u.order = UpdateOrder::StartFirst);
     c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(|s| {
@@ -958,7 +958,7 @@ fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stop
 }
 
 #[test]
-fn a_drained_task_moves_to_its_like_although_an_update_that_cannot_run_goes_on() {
+fn drained_task_moves_with_old_spec_after_failed_update() {
     let mut c = service(2, |u| {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Continue;
@@ -984,7 +984,7 @@ fn a_drained_task_moves_to_its_like_although_an_update_that_cannot_run_goes_on()
 }
 
 #[test]
-fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
+fn drained_task_with_unusable_spec_runs_until_new_spec_runs() {
     let (mut c, config) = service_with_config(3, |u| u.order = UpdateOrder::StartFirst);
     c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(to("gone"));
@@ -1003,7 +1003,7 @@ fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
 }
 
 #[test]
-fn a_drained_task_whose_like_cannot_start_has_its_turn_in_the_update() {
+fn drained_task_with_unusable_spec_waits_for_the_update() {
     let (mut c, config) = service_with_config(3, |u| u.order = UpdateOrder::StartFirst);
     c.update(to("v2"));
     c.act(Action::Remove(Key::Config(config)));
@@ -1017,7 +1017,7 @@ fn a_drained_task_whose_like_cannot_start_has_its_turn_in_the_update() {
 }
 
 #[test]
-fn what_is_displaced_while_an_update_is_paused_comes_back_as_it_was() {
+fn task_preempted_during_paused_update_keeps_its_spec() {
     let mut c = service(4, |_| {});
     c.update(to("bad"));
     c.run(20 * SECOND);
@@ -1042,7 +1042,7 @@ fn what_is_displaced_while_an_update_is_paused_comes_back_as_it_was() {
 }
 
 #[test]
-fn an_update_tells_its_tasks_from_earlier_ones_although_the_clock_is_behind_the_tables() {
+fn update_identifies_its_tasks_despite_a_lagging_clock() {
     let mut c = service(2, |_| {});
     c.run(10 * SECOND);
     let earlier: Vec<_> = c.tasks().iter().map(|t| t.id).collect();

@@ -66,7 +66,7 @@ fn rule(verdict: Verdict) -> &'static str {
 }
 
 #[test]
-fn a_certificate_without_proof_is_seen() {
+fn detects_certificate_without_credential() {
     let (now, late) = (Timestamp::from_secs(50), Timestamp::from_secs(200));
     let cluster_state = cluster_state();
     let mut known = Certificates::default();
@@ -104,7 +104,7 @@ fn a_certificate_without_proof_is_seen() {
 }
 
 #[test]
-fn a_role_that_nobody_asked_for_is_seen() {
+fn detects_unrequested_role_change() {
     let old = cluster_state().nodes().get(node(2)).unwrap().clone();
     let mut new = Node::clone(&old);
     new.role = NodeRole::Manager;
@@ -166,7 +166,7 @@ fn caller(kind: CallerKind, subject: Subject, forwarded_by: Option<NodeId>) -> C
 }
 
 #[test]
-fn one_who_was_removed_or_has_more_rights_than_the_tables_give_is_seen() {
+fn detects_removed_or_overprivileged_caller() {
     let (worker, removed) = (subject(2, NodeRole::Worker), subject(3, NodeRole::Worker));
     let demoted = subject(2, NodeRole::Manager);
     let direct = |s: Subject, kind| check_rule(Peer::Node(s), None, caller(kind, s, None), SESSION);
@@ -187,7 +187,7 @@ fn one_who_was_removed_or_has_more_rights_than_the_tables_give_is_seen() {
 }
 
 #[test]
-fn an_identity_on_the_word_of_one_who_is_no_manager_is_seen() {
+fn detects_forwarding_by_non_manager() {
     let (manager, worker) = (subject(1, NodeRole::Manager), subject(2, NodeRole::Worker));
     let passed = |peer: Subject, claimed_subject: Subject, kind| {
         let by = Some(peer.node_id);
@@ -210,7 +210,7 @@ fn an_identity_on_the_word_of_one_who_is_no_manager_is_seen() {
 }
 
 #[test]
-fn what_the_gate_decides_is_found_right() {
+fn accepts_decisions_of_the_real_policy() {
     let facts = Facts(cluster_state());
     let roles = [NodeRole::Worker, NodeRole::Manager];
     let subjects = || (1..=4).flat_map(|n| roles.map(|r| subject(n, r)));
@@ -237,7 +237,7 @@ fn what_the_gate_decides_is_found_right() {
 }
 
 #[test]
-fn another_nodes_word_about_a_task_is_seen() {
+fn detects_stored_foreign_report() {
     let mut cluster_state = Draft::new(&cluster_state(), Timestamp::from_secs(2));
     let task = types::Task {
         node_id: Some(node(2)),

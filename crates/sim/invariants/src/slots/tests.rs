@@ -143,7 +143,7 @@ fn rejected_for_good() -> World {
 }
 
 #[test]
-fn what_takes_over_from_a_task_that_was_to_run_is_no_attempt() {
+fn replacing_runnable_task_is_not_an_attempt() {
     let tried = || {
         let mut world = restarting(RestartPolicy {
             max_attempts: 1,
@@ -161,21 +161,21 @@ fn what_takes_over_from_a_task_that_was_to_run_is_no_attempt() {
 }
 
 #[test]
-fn a_task_that_is_replaced_against_its_policy_is_seen() {
+fn detects_restart_against_policy() {
     let mut world = rejected_for_good();
     let seen = world.apply(vec![world.created(2, 1)]).map_err(|v| v.rule);
     assert_eq!(seen, Err("O8"));
 }
 
 #[test]
-fn a_slot_that_was_scaled_away_begins_anew_whatever_the_policy() {
+fn scaling_away_resets_restart_attempts() {
     let mut world = rejected_for_good();
     world.must(vec![want(1, TaskState::Remove)]);
     world.must(vec![world.created(2, 1)]);
 }
 
 #[test]
-fn a_rollback_that_takes_two_slots_at_once_where_one_is_allowed_is_seen() {
+fn detects_rollback_above_parallelism() {
     let mut world = World::rolling_back();
     world.must(vec![stop(1), stop(2)]);
     let both = vec![stop(3), world.created(5, 1), stop(4), world.created(6, 2)];
@@ -184,7 +184,7 @@ fn a_rollback_that_takes_two_slots_at_once_where_one_is_allowed_is_seen() {
 }
 
 #[test]
-fn tasks_of_the_present_spec_that_are_moved_are_no_turns_whatever_ran_beside_them() {
+fn moving_current_tasks_is_not_an_update_step() {
     let mut world = World::rolling_back();
     let mut all: Vec<_> = (1..=4).map(stop).collect();
     all.extend([world.created(5, 1), world.created(6, 2)]);

@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_that_nothing_reports_is_seen() {
+    fn detects_silent_data_loss() {
         let held = log(&mut Rng::new(1));
         let mut files = Files::write(&held, 3).unwrap();
         let earlier = files.bytes(files.newest() - 1).to_vec();

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn rejects_invalid_scenario() {
         for bad in [
             "",
             "sed 1",

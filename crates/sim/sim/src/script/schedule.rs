@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused_with_its_line() {
+    fn rejects_invalid_step_and_quotes_it() {
         for line in [
             "",
             "x mend",
