@@ -6,6 +6,8 @@
 //! tests. Instead, the simulator supplies roots as an operator would, with seeded Ed25519 keys,
 //! whose signatures are deterministic. All leaves use one stored request and one fixed time.
 //! Generated roots and expiry are tested in `pki` and with real processes.
+//!
+//! Placeholders would not do, because a rotation reads issuers and verifies chains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
