@@ -168,25 +168,25 @@ impl Evaluation<'_> {
     fn advance(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
         let proposal = planner::plan_knowing(self.view, &scope_of(&request), self.failures);
         let mut step = Step::default();
-        let mut made = 0;
+        let mut created = 0;
         for found in &proposal.moves {
             if let Some(replaced) = self.plan_move(found) {
                 step.guards.extend(replaced.guards);
                 step.actions.extend(replaced.actions);
-                made += 1;
+                created += 1;
             }
         }
         let idle_until = cluster.meta.updated_at.plus(REQUEST_IDLE_MAX);
         let blocked = !proposal.moves.is_empty() && idle_until > self.now;
         let settles_at = self.settling(&request);
-        if made == 0 && (blocked || settles_at.is_some()) {
+        if created == 0 && (blocked || settles_at.is_some()) {
             self.wake(idle_until);
             settles_at.into_iter().for_each(|at| self.wake(at));
             return None;
         }
         let mut cluster = cluster.clone();
-        cluster.spec.options.rebalancing = (made > 0).then_some(Rebalancing {
-            moves_left: request.moves_left.saturating_sub(made),
+        cluster.spec.options.rebalancing = (created > 0).then_some(Rebalancing {
+            moves_left: request.moves_left.saturating_sub(created),
             ..request
         });
         step.actions.push(Action::Update(Object::from(cluster)));

@@ -110,8 +110,8 @@ impl Outdated {
 
 /// Whether a slot's only new task is unassigned and replaced nothing: all older tasks were stopped
 /// in earlier transactions. Transaction times are unique, so comparing them is exact.
-fn fills_a_gap(old: &[&Arc<Task>], made: &[&Arc<Task>]) -> bool {
-    let [new] = made else { return false };
+fn fills_a_gap(old: &[&Arc<Task>], created: &[&Arc<Task>]) -> bool {
+    let [new] = created else { return false };
     let gone = |t: &&Arc<Task>| {
         t.desired_state >= TaskState::Shutdown && t.meta.updated_at < new.meta.created_at
     };
@@ -126,19 +126,19 @@ impl SlotUpdate {
         let tasks: Vec<_> = slot.tasks().collect();
         let old = tasks.iter().rposition(|t| service_view.is_outdated(t))?;
         let (old, new) = tasks.split_at(old + 1);
-        let made = new
+        let created = new
             .iter()
             .copied()
             .filter(|t| !service_view.stopped_before_update(t));
-        let made: Vec<_> = made.collect();
-        if fills_a_gap(old, &made) {
+        let created: Vec<_> = created.collect();
+        if fills_a_gap(old, &created) {
             return None;
         }
         let seen = |t: &Task| before.filter(|b| b.task == t.id);
-        let first = made
+        let first = created
             .iter()
             .find(|t| !was_stopped(t) || seen(t).is_some_and(|b| b.ran_at.is_some()))
-            .or(made.last())?;
+            .or(created.last())?;
         let before = seen(first);
         let runs = first.status.state == TaskState::Running;
         let ran_at = before
@@ -152,8 +152,13 @@ impl SlotUpdate {
             .monitor
             .unwrap_or(UPDATE_MONITOR);
         let early = ran_at.is_none_or(|at| reached_at(first).since(at) <= monitor);
-        let mut progress =
-            Progress::of(service_view, old, &made, before.map(|b| b.progress), ran_at);
+        let mut progress = Progress::of(
+            service_view,
+            old,
+            &created,
+            before.map(|b| b.progress),
+            ran_at,
+        );
         if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
             // There is nothing left to monitor: only the delay separates it from the next slot.
             let config = service_view.update_config();
@@ -198,7 +203,7 @@ impl Progress {
     fn of(
         service_view: &ServiceView<'_>,
         old: &[&Arc<Task>],
-        made: &[&Arc<Task>],
+        created: &[&Arc<Task>],
         before: Option<Self>,
         ran_at: Option<Timestamp>,
     ) -> Self {
@@ -207,15 +212,19 @@ impl Progress {
             _ => None,
         };
         let arrived = |t: &&&Arc<Task>| t.status.state == TaskState::Running || ended_by_itself(t);
-        let seen = made.iter().filter(arrived).map(|t| reached_at(t));
+        let seen = created.iter().filter(arrived).map(|t| reached_at(t));
         if let Some(at) = seen.chain(ran_at).chain(known).min() {
             return Self::Done { at };
         }
-        let mut trial = made.iter().rev().take_while(|t| !was_stopped(t)).peekable();
+        let mut trial = created
+            .iter()
+            .rev()
+            .take_while(|t| !was_stopped(t))
+            .peekable();
         let placed = |t: &&&Arc<Task>| t.status.state >= TaskState::Assigned;
         let newest = trial
             .peek()
-            .or(made.last().as_ref())
+            .or(created.last().as_ref())
             .map(|t| t.meta.created_at);
         let trial: Vec<_> = trial.collect();
         let timeout = update::progress_timeout(service_view, trial.iter().any(placed), old);

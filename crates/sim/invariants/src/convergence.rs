@@ -105,10 +105,10 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
         let live = tasks.filter(|t| !asked.is_empty() && t.is_active() && t.is_runnable());
         for task in live.filter(due) {
             let node = task.node_id.and_then(|n| state.nodes().get(n));
-            let judged = |n: &Node| {
+            let is_enforced = |n: &Node| {
                 n.status.state == NodeState::Ready && n.spec.availability != Availability::Pause
             };
-            let node = node.filter(|n| judged(n) && moved(task, n));
+            let node = node.filter(|n| is_enforced(n) && moved(task, n));
             must!(
                 node.is_none(),
                 "O3",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use scheduler::rebalance::{Outlook, Skip};
-use scheduler::{explain as look, simulate};
+use scheduler::simulate;
 use types::{Node, NodeId, ServiceSpec, SlotKey, Task, TaskState};
 
 use crate::World;
@@ -155,7 +155,8 @@ pub(crate) fn least_running(world: &mut World, service: &str) -> Outcome {
 /// Prints which filter rejects which nodes, and how the others rank.
 pub(crate) fn explain(world: &World, wanted: &str) -> Outcome {
     let task = task(world, wanted)?;
-    let seen = look::task(&world.state, task.id, world.now).ok_or("nothing to explain")?;
+    let seen =
+        scheduler::explain::task(&world.state, task.id, world.now).ok_or("nothing to explain")?;
     let mut text = format!("{} of {} nodes fit\n", seen.suitable, seen.evaluated);
     for filtered in &seen.filtered {
         let examples = filtered.examples.iter();

@@ -133,8 +133,8 @@ impl World {
         if version <= watcher.seen {
             return;
         }
-        let news = FeedReader::after(watcher.seen).take(&process.feed);
-        match news {
+        let changes = FeedReader::after(watcher.seen).take(&process.feed);
+        match changes {
             Resume::Compacted => {
                 self.mark("watch is told that it missed something");
                 self.clients.watchers[at].seen = version;

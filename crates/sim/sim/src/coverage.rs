@@ -23,9 +23,9 @@ impl World {
                 }
                 let waits = new.status.state == TaskState::Pending && !new.status.err.is_empty();
                 self.mark_if(waits && old.status.err.is_empty(), "task says why it waits");
-                let makes_room = |t: &Task| t.status.err.starts_with(DISPLACED);
+                let is_preempted = |t: &Task| t.status.err.starts_with(DISPLACED);
                 self.mark_if(
-                    makes_room(new) && !makes_room(old),
+                    is_preempted(new) && !is_preempted(old),
                     "task makes room for an urgent one",
                 );
             }

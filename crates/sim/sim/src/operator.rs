@@ -151,10 +151,13 @@ impl World {
         if let Some(service) = &some {
             self.mark_edit(step.act, service);
         }
-        let room = (services.len() as u64) < self.params.services_max || services.is_empty();
+        let has_capacity =
+            (services.len() as u64) < self.params.services_max || services.is_empty();
         let replicas_max = self.params.replicas_max;
         self.edit(at, |draft| match (step.act, &some) {
-            (Act::Create, _) if room => edits::create(draft, rng, (number, replicas_max), clock),
+            (Act::Create, _) if has_capacity => {
+                edits::create(draft, rng, (number, replicas_max), clock)
+            }
             (Act::Scale, Some(s)) => edits::scale_to(draft, s, rng.between(0, replicas_max), clock),
             (Act::Update | Act::UpdateTwice, Some(s)) => edits::update(draft, rng, s, clock),
             (Act::RollBack | Act::RollBackTwice, Some(s)) => edits::roll_back(draft, s, clock),
@@ -171,14 +174,14 @@ impl World {
     }
 
     fn mark_edit(&mut self, act: Act, service: &Service) {
-        let (updates, goes_back) = (edits::is_updating(service), edits::is_rolling_back(service));
+        let (updates, rolls_back) = (edits::is_updating(service), edits::is_rolling_back(service));
         match act {
             Act::Update | Act::UpdateTwice => {
                 self.mark_if(updates, "update during an update");
-                self.mark_if(goes_back, "update during a rollback");
+                self.mark_if(rolls_back, "update during a rollback");
             }
             Act::RollBack | Act::RollBackTwice => {
-                self.mark_if(goes_back, "rollback during a rollback");
+                self.mark_if(rolls_back, "rollback during a rollback");
                 self.mark_if(updates, "rollback during an update");
             }
             Act::RemoveService => self.mark_if(updates, "service removed during its update"),

@@ -340,7 +340,7 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
     c.run(10 * SECOND);
     c.update(|s| s.task.force_update += 1);
     c.run(10 * SECOND);
-    let made = c.created().len();
+    let created = c.created().len();
     let mut service = types::Service::clone(c.get());
     let previous = service.previous_spec.replace(service.spec.clone()).unwrap();
     let version = service.previous_spec_version.replace(service.spec_version);
@@ -354,6 +354,6 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
     c.act(store::Action::Update(store::Object::from(service)));
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
-    assert_eq!(c.created().len(), made + 2);
+    assert_eq!(c.created().len(), created + 2);
     assert!(c.plan().steps.is_empty());
 }

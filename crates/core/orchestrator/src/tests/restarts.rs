@@ -248,10 +248,10 @@ fn a_replacement_that_fails_beside_a_task_of_a_drained_node_is_tried_again_after
         let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
         c.set_availability(at, types::Availability::Drain);
         c.run(60 * SECOND);
-        let made = c.created().len();
+        let created = c.created().len();
         assert!(
-            (3..=most).contains(&made),
-            "{history} {max_attempts}: {made}"
+            (3..=most).contains(&created),
+            "{history} {max_attempts}: {created}"
         );
         assert_eq!(c.running().len(), 1, "the old task goes on meanwhile");
     }

@@ -373,13 +373,13 @@ fn a_node_that_takes_tasks_again_is_brought_up_to_date_and_nothing_else_is_touch
         c.update(to("v2"));
         c.run(20 * SECOND);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let made = c.created().len();
+        let created = c.created().len();
         c.agents.set_behaviour("v2", Behaviour::Missing);
         c.set_availability(0, Availability::Active);
         c.run(20 * SECOND);
         all_run(&c, "v2", 2);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let tried = c.created().len() - made;
+        let tried = c.created().len() - created;
         assert!((2..10).contains(&tried), "{tried} in 20 seconds");
         c.agents.set_behaviour("v2", Behaviour::Runs);
         c.run(120 * SECOND);
@@ -979,8 +979,8 @@ fn drained_task_moves_with_old_spec_after_failed_update() {
     c.run(60 * SECOND);
     all_run(&c, "v1", 2);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
-    let made = c.created().len() - before;
-    assert!(made < 10, "{made} tasks");
+    let created = c.created().len() - before;
+    assert!(created < 10, "{created} tasks");
 }
 
 #[test]

@@ -196,8 +196,13 @@ impl World {
     }
 
     /// Delivers a report to a manager, which applies it if it leads.
-    pub(crate) fn operation_report(&mut self, at: usize, node: NodeId, news: (OperationId, Phase)) {
-        let (id, phase) = news;
+    pub(crate) fn operation_report(
+        &mut self,
+        at: usize,
+        node: NodeId,
+        progress: (OperationId, Phase),
+    ) {
+        let (id, phase) = progress;
         if self.hosts[at].paused_until > self.now || !self.head(at).operations().contains(id) {
             return;
         }

@@ -168,12 +168,12 @@ impl World {
     pub(crate) fn check_copies(&mut self) {
         let (now, leader) = (self.now, self.leader());
         for at in 0..self.hosts.len() {
-            let hears = leader.is_some_and(|leader| self.hears(at, leader));
+            let is_connected = leader.is_some_and(|leader| self.is_connected(at, leader));
             let host = &mut self.hosts[at];
             let StateCopy::Runs { entry, since, .. } = &mut host.copy else {
                 continue;
             };
-            if !hears {
+            if !is_connected {
                 *since = now;
             }
             let filled = host.disk.last_index() >= *entry;
@@ -186,7 +186,7 @@ impl World {
     }
 
     /// Whether messages of a manager arrive at another one.
-    fn hears(&self, at: usize, from: usize) -> bool {
+    fn is_connected(&self, at: usize, from: usize) -> bool {
         let runs = |h: &Host| h.process.is_some() && h.paused_until <= self.now && !h.gone;
         let sends = self.hosts[from].clogged_until <= self.now;
         runs(&self.hosts[at]) && runs(&self.hosts[from]) && sends && !self.cut.contains(&(from, at))

@@ -396,12 +396,12 @@ mod tests {
 
     #[test]
     fn damage_is_reported_unless_it_does_no_harm() {
-        let look = |seed| {
+        let outcome = |seed| {
             let mut rng = Rng::new(seed);
             after_damage(&log(&mut rng), &mut rng).unwrap()
         };
         let reported = (0..30)
-            .filter(|s| look(*s) == DamageOutcome::Reported)
+            .filter(|s| outcome(*s) == DamageOutcome::Reported)
             .count();
         assert!(reported > 20, "{reported} of 30");
     }

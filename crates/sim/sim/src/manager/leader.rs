@@ -315,9 +315,9 @@ impl World {
             return;
         }
         leading.due = None;
-        let news = leading.has_changes();
+        let changes = leading.has_changes();
         let is_due = leading.wake_at.is_some_and(|wake| wake <= clock);
-        if !news && !is_due {
+        if !changes && !is_due {
             return self.sleep(at);
         }
         self.passes += 1;
@@ -386,9 +386,9 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        let news = leading.has_changes();
+        let changes = leading.has_changes();
         let wake = leading.wake_at;
-        if news {
+        if changes {
             return self.wake_pipeline(at, 0);
         }
         if let Some(wake) = wake {
@@ -440,9 +440,9 @@ impl Leader {
 
     /// Passes the head's new changes to the pipeline.
     fn refresh(&mut self, clock: Timestamp) {
-        let news = self.core.news(self.pipeline.head().version());
+        let changes = self.core.news(self.pipeline.head().version());
         self.pipeline
-            .catch_up(self.core.head().clone(), news, clock);
+            .catch_up(self.core.head().clone(), changes, clock);
     }
 
     /// The next plan of this pass that has steps.

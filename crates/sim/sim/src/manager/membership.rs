@@ -356,7 +356,7 @@ impl World {
             let worker = node.is_none_or(|n| {
                 n.role == NodeRole::Worker && n.spec.desired_role == NodeRole::Worker
             });
-            let hears = self.agent_on(at).is_some_and(|a| {
+            let is_connected = self.agent_on(at).is_some_and(|a| {
                 self.agents[a]
                     .link
                     .as_ref()
@@ -364,7 +364,7 @@ impl World {
             });
             let votes = self.voters.contains(&raft_id(at));
             let runs = !host.gone && host.process.is_some() && self.members_index > 0;
-            if runs && worker && hears && !votes && node.is_some() {
+            if runs && worker && is_connected && !votes && node.is_some() {
                 self.mark("a node hears that it is a worker");
                 self.manager_leaves(at);
             }

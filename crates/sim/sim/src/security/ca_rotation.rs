@@ -75,8 +75,8 @@ impl World {
     /// Returns whether anything was stored, which requires free disk space.
     fn store_credentials(&mut self, at: usize) -> bool {
         let is_full = |host: usize| self.hosts[host].full_until > self.now;
-        let has_room = !self.host_on(at).is_some_and(is_full);
-        let trust = self.identities.trust.as_mut().filter(|_| has_room);
+        let has_space = !self.host_on(at).is_some_and(is_full);
+        let trust = self.identities.trust.as_mut().filter(|_| has_space);
         trust.is_some_and(|trust| trust.store(self.agents[at].node))
     }
 

@@ -82,8 +82,8 @@ impl World {
                     hops: 0,
                 };
                 // Non-voters and lost managers may not have applied the removal.
-                let hears = self.voters.contains(&raft_id(at)) && !self.hosts[at].lost;
-                if hears && self.authorize(at, &call).is_ok() {
+                let is_connected = self.voters.contains(&raft_id(at)) && !self.hosts[at].lost;
+                if is_connected && self.authorize(at, &call).is_ok() {
                     let text = format!("m{at} lets node {} in, which was removed", subject.node_id);
                     return Err(Violation::new("X3", text));
                 }

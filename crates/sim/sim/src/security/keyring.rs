@@ -21,7 +21,7 @@ pub(crate) struct Keyring {
     /// Data keys that an older key file reveals without the current unlock key.
     exposed: Vec<KeyId>,
     /// The number of data keys generated.
-    made: u64,
+    generated: u64,
 }
 
 #[derive(Debug, Default)]
@@ -154,8 +154,8 @@ impl Keyring {
     }
 
     fn fresh(&mut self) -> Key {
-        self.made += 1;
-        Key::draw(&mut Rng::new(self.made))
+        self.generated += 1;
+        Key::draw(&mut Rng::new(self.generated))
     }
 
     /// Replaces the key file, and checks that the manager could restart with it.

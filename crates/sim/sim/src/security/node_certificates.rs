@@ -267,9 +267,9 @@ impl World {
         let differs = asked || role != Some(record.role);
         self.mark_if(asked, "a node is asked for another certificate");
         let agent = &mut self.agents[at];
-        let news = differs && !agent.certificate_differs;
+        let is_new = differs && !agent.certificate_differs;
         agent.certificate_differs = differs;
-        if news {
+        if is_new {
             self.renew_certificate_if_due(at);
         }
     }
