@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use store::State;
 use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_WAIT_SLACK};
 use types::task::{RestartCondition, RestartPolicy};
@@ -164,8 +165,8 @@ fn backed_off(base: Duration, ends: usize, failures: usize) -> Duration {
     }
     let base = base.max(LOOP_DELAY_MIN);
     let doublings = (failures + 1).saturating_sub(CRASH_LOOP_MIN);
-    let factor = 1 << doublings.min(BACKOFF_FACTOR_MAX.ilog2() as usize);
-    base.saturating_mul(factor).min(BACKOFF_DELAY_MAX.max(base))
+    let doublings = doublings.min(BACKOFF_FACTOR_MAX.ilog2() as usize);
+    Backoff::new(base, BACKOFF_DELAY_MAX.max(base)).delay(doublings as u32)
 }
 
 /// Returns when the restart delay of a task that is held at `Ready` ends, or `None` if it is not

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
@@ -22,6 +23,9 @@ use crate::world::{AgentEvent, Event, World};
 
 /// The RPC timeout, as in the real agent.
 const CALL_TIMEOUT: u64 = 5 * SEC;
+
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(8))
+    .with_increment(Duration::from_millis(100));
 
 /// What an agent sends to a manager over a link.
 #[derive(Debug)]
@@ -116,7 +120,7 @@ pub(crate) struct Agent {
     reported: Vec<(TaskId, TaskStatus)>,
     db: BTreeMap<TaskId, StoredTask>,
     unsynced: Vec<Write>,
-    back_off: u64,
+    backoff: Backoff,
     wake: Option<u64>,
     pub(crate) description: Arc<NodeDescription>,
 }
@@ -184,7 +188,7 @@ impl World {
             reported: Vec::new(),
             db: BTreeMap::new(),
             unsynced: Vec::new(),
-            back_off: 0,
+            backoff: RECONNECT,
             wake: None,
             description: Arc::new(description),
         });
@@ -438,7 +442,7 @@ impl World {
             return;
         };
         if link.session.is_some() {
-            self.agents[at].back_off = 0;
+            self.agents[at].backoff.reset();
             self.note(("a", at), 14, || {
                 format!("lost its session with m{}", link.manager)
             });
@@ -448,9 +452,8 @@ impl World {
             }
         }
         if again {
-            let agent = &mut self.agents[at];
-            agent.back_off = (100 * MS + agent.back_off * 2).min(8 * SEC);
-            let pause = self.rng.under(self.agents[at].back_off);
+            let delay = self.agents[at].backoff.next_delay();
+            let pause = self.rng.under(delay.as_micros() as u64);
             self.agent_later(at, pause.max(MS), AgentEvent::Connect);
         }
     }
