@@ -25,6 +25,9 @@ const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 1 };
 /// The reports per pass. A low number makes the cost of a pass visible in the cost of a task.
 const REPORTS_MAX: usize = 20;
 
+/// The steps per transaction. This many updates of whole services fit into one log entry.
+const STEPS_MAX: usize = 2_500;
+
 pub(crate) type World = TestCluster<CountedLeader>;
 
 /// Creates a cluster with a few nodes and one large network.
@@ -71,7 +74,12 @@ impl Leader for CountedLeader {
         world.leader.pipeline.begin();
         while world.leader.pipeline.advance().is_some() {
             let plan = world.leader.pipeline.plan(world.now, &mut world.entropy);
-            world.apply(plan.steps);
+            let mut steps = plan.steps;
+            while steps.len() > STEPS_MAX {
+                let rest = steps.split_off(STEPS_MAX);
+                world.apply(std::mem::replace(&mut steps, rest));
+            }
+            world.apply(steps);
         }
         world.run_agents();
         world.leader.pipeline.timer()
@@ -81,7 +89,7 @@ impl Leader for CountedLeader {
         let entry = self.proposals.accept(draft).ok();
         let version = self.proposals.head().version();
         let committed = entry.and_then(|_| self.proposals.commit(LEADERSHIP.term, version));
-        committed.expect("every plan of the cases fits into one log entry")
+        committed.expect("every transaction of the cases fits into one log entry")
     }
 
     fn observe(&mut self, before: &State, commit: &Arc<Commit>, after: &State, now: Timestamp) {
