@@ -1,20 +1,17 @@
-//! Evicts tasks from nodes that no longer fit them: a label was taken away, a node came back with
-//! less memory or without a device.
+//! The constraint enforcer: evicts tasks from nodes that no longer fit them, for example because a
+//! label was removed, or a node returned with less memory or without a device.
 //!
-//! Tasks that an update has yet to reach, or never will since it paused, are judged by the
-//! constraints that they were made with as well: it replaces them in their turn. So are those of
-//! jobs, which no update replaces.
+//! - A task that an update has not reached may also stay under its original constraints, because
+//!   the update replaces it in turn. The same applies to paused updates, and to jobs.
+//! - For a global service, the orchestrator stops the task on a node that violates the constraints.
+//! - A rollback can make tasks current again that were checked against a different spec when their
+//!   node changed, so they are checked again.
+//! - A task that stays on a drained node until its replacement runs must still fit there. Nothing
+//!   is evicted from a paused node.
 //!
-//! A service with a task per node gives a node up that does not satisfy its constraints: the
-//! orchestrator tells its task to stop, and makes no other.
-//!
-//! A service that goes back to an earlier spec may come back to tasks of that spec which were
-//! judged by another one when their node changed: they are looked at again.
-//!
-//! The task is told to stop, with the reason in its status. Its slot gets another like it, which
-//! waits until this one has ended: two containers of a slot would run otherwise. (SwarmKit reports
-//! the task as ended at once.) What stays on a drained node until its replacement runs has to fit
-//! there too; a pause asks for nothing to be moved.
+//! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
+//! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
+//! ended immediately.)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,28 +25,27 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
-use crate::fit;
+use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::age;
 use crate::spec_diff::Difference;
 
-/// Watches over tasks that have a node.
+/// The stage that evicts tasks from nodes that no longer fit them.
 #[derive(Debug, Default)]
 pub struct Enforcer {
     dirty: BTreeSet<NodeId>,
-    /// Services that have another spec.
+    /// Services whose spec has changed.
     services: BTreeSet<ServiceId>,
-    /// Services of which an update may have yet to begin, until every node was looked at.
+    /// Services whose update may not have started yet. Cleared once every node is checked.
     recent: BTreeSet<ServiceId>,
-    /// The tasks that the latest plan evicts, those that take their room, their nodes and their
-    /// services: whatever moves one of them may have dropped an eviction.
+    /// The guards of the latest plan. A change to one of them may have dropped an eviction.
     planned: Guarded,
-    /// Nothing was looked at yet.
+    /// Whether the first plan is still to come.
     fresh: bool,
 }
 
 impl Enforcer {
-    /// A stage that has every node to look at.
+    /// Creates the stage. Its first plan checks every node.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         Self {
             fresh: !view.nodes().is_empty(),
@@ -57,14 +53,14 @@ impl Enforcer {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the nodes and services that a change affects.
     pub fn observe(&mut self, change: &Change) {
         let planned = &self.planned;
         match change {
             Change::Node(Diff {
                 old,
                 new: Some(new),
-            }) if old.as_ref().is_none_or(|old| offers_differ(old, new))
+            }) if old.as_ref().is_none_or(|old| eligibility_changed(old, new))
                 || planned.nodes.contains(&new.id) =>
             {
                 self.dirty.insert(new.id);
@@ -87,16 +83,16 @@ impl Enforcer {
         }
     }
 
-    /// What to change now.
+    /// Plans the evictions for the marked nodes.
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         if std::mem::take(&mut self.fresh) {
-            self.dirty.extend(demanding(view));
-            // Who led before may have come no further than to write the spec.
+            self.dirty.extend(nodes_with_requirements(view));
+            // The previous leader may have stored a spec without starting its update.
             self.recent.extend(view.services().iter().map(|s| s.id));
         }
         let changed = std::mem::take(&mut self.services);
         for service in changed.iter().filter_map(|id| view.services().get(*id)) {
-            self.dirty.extend(outgrown(view, service, now));
+            self.dirty.extend(violating_nodes(view, service, now));
         }
         self.recent.extend(changed);
         let mut budget = Budget::new();
@@ -104,8 +100,8 @@ impl Enforcer {
             && let Some(id) = self.dirty.pop_first()
         {
             let node = view.nodes().get(id);
-            let judged = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
-            if let Some(node) = node.filter(judged) {
+            let is_enforced = |n: &&Arc<Node>| n.spec.availability != Availability::Pause;
+            if let Some(node) = node.filter(is_enforced) {
                 for eviction in evictions(view, node, &self.recent) {
                     budget.push(eviction.step(view, node, now));
                 }
@@ -122,8 +118,8 @@ impl Enforcer {
     }
 }
 
-/// Nodes with tasks that ask something of them, read in one go.
-fn demanding(view: &State) -> BTreeSet<NodeId> {
+/// Returns the nodes that have tasks with placement or resource requirements, in one scan.
+fn nodes_with_requirements(view: &State) -> BTreeSet<NodeId> {
     let mut services: BTreeMap<ServiceId, bool> = BTreeMap::new();
     let asks = |spec: &TaskSpec| spec.placement.is_some() || spec.reservations().is_some();
     let mut found = BTreeSet::new();
@@ -143,10 +139,10 @@ fn demanding(view: &State) -> BTreeSet<NodeId> {
     found
 }
 
-/// Nodes that no longer satisfy the constraints of a service that has tasks there which are as its
-/// present spec asks for, whichever version they were made from. What is not is left to its update,
-/// unless its own constraints do not allow it there either: it stayed by those of a spec between.
-fn outgrown<'a>(
+/// Returns the nodes that violate a service's constraints and run up-to-date tasks of it. An
+/// outdated task is left to the update, unless the node violates its own constraints too, which
+/// means that only an intermediate spec allowed it there.
+fn violating_nodes<'a>(
     view: &'a State,
     service: &'a Arc<Service>,
     now: Timestamp,
@@ -158,30 +154,30 @@ fn outgrown<'a>(
         .is_some_and(|p| !p.constraints.is_empty());
     let tasks = || view.tasks().of_service(service.id).filter(move |_| asks);
     let mut service_view = ServiceView::new(view, service, now);
-    service_view.learn(tasks());
+    service_view.cache_differences(tasks());
     tasks().filter(|t| t.is_active()).filter_map(move |t| {
         let node = view.nodes().get(t.node_id?)?;
-        let waits = service_view.is_outdated(t) && fit::constraints_hold(node, t.spec());
-        (!waits && !fit::constraints_hold(node, spec)).then_some(node.id)
+        let waits = service_view.is_outdated(t) && node_fit::constraints_hold(node, t.spec());
+        (!waits && !node_fit::constraints_hold(node, spec)).then_some(node.id)
     })
 }
 
-fn offers_differ(old: &Node, new: &Node) -> bool {
+fn eligibility_changed(old: &Node, new: &Node) -> bool {
     old.spec != new.spec
         || old.role != new.role
         || old.status.addr != new.status.addr
         || old.description != new.description
 }
 
-/// A task that does not fit where it is.
+/// A task that no longer fits its node.
 struct Eviction<'a> {
     task: &'a Arc<Task>,
-    /// Older tasks that take the room it would need: should one of them end, it may stay.
+    /// The older tasks that hold the resources it needs. If one of them ends, it may stay.
     crowded_by: Vec<&'a Arc<Task>>,
 }
 
-/// The tasks that do not fit, when older tasks keep what they have. `recent` are services of which
-/// an update may have yet to begin.
+/// Returns the tasks to evict from a node; older tasks keep their resources. `recent` lists the
+/// services whose update may not have started yet.
 fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> Vec<Eviction<'a>> {
     let mut tasks: Vec<_> = view
         .tasks()
@@ -195,17 +191,17 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
     let mut evictions = Vec::new();
     for task in tasks {
         let service = task.service_id.and_then(|id| view.services().get(id));
-        if service.is_some_and(|s| gives_up(s, node)) {
+        if service.is_some_and(|s| is_stopped_by_orchestrator(s, node)) {
             continue;
         }
         let is_recent = service.is_some_and(|s| recent.contains(&s.id));
-        let shares_room = |old: &Arc<Task>| old.node_id == task.node_id;
+        let shares_node = |old: &Arc<Task>| old.node_id == task.node_id;
         let crowded_by = if !may_stay(service, task, node, is_recent) {
             Vec::new()
-        } else if view.predecessor(task).is_some_and(shares_room) {
+        } else if view.predecessor(task).is_some_and(shares_node) {
             continue;
         } else if left.as_mut().is_none_or(|left| take(left, task)) {
-            kept.extend(Some(task).filter(|t| takes_room(t)));
+            kept.extend(Some(task).filter(|t| reserves_resources(t)));
             continue;
         } else {
             kept.clone()
@@ -215,16 +211,16 @@ fn evictions<'a>(view: &'a State, node: &Node, recent: &BTreeSet<ServiceId>) -> 
     evictions
 }
 
-/// Whether a service with a task per node wants none on this one, and stops what it has there.
-fn gives_up(service: &Service, node: &Node) -> bool {
+/// Whether the orchestrator stops this global service's task on the node anyway.
+fn is_stopped_by_orchestrator(service: &Service, node: &Node) -> bool {
     let is_global = service.spec.mode == ServiceMode::Global;
-    is_global && !fit::constraints_hold(node, &service.spec.task)
+    is_global && !node_fit::constraints_hold(node, &service.spec.task)
 }
 
-/// Whether the constraints of its service leave a task where it is, or what it was made with does
-/// and its update is not over. That of a recent spec has yet to begin.
+/// Whether the node satisfies the service's constraints, or the task's own constraints while the
+/// update is unfinished. `is_recent` means that the update may not have started.
 fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent: bool) -> bool {
-    let own = || fit::constraints_hold(node, task.spec());
+    let own = || node_fit::constraints_hold(node, task.spec());
     service.map_or_else(own, |service| {
         let status = service.update_status.as_ref().map(|s| s.state);
         let over = match status.unwrap_or_default() {
@@ -232,18 +228,19 @@ fn may_stay(service: Option<&Arc<Service>>, task: &Task, node: &Node, is_recent:
             UpdateState::Completed | UpdateState::RollbackCompleted => true,
             _ => false,
         };
-        // What runs something else was left by an update that went on over failures.
+        // An update with failure action `continue` can complete and leave outdated tasks behind.
         let left = || Difference::between(&task.service_spec, &service.spec) == Difference::Hard;
         let counts = || service.spec.mode.is_job() || !over || left();
-        fit::constraints_hold(node, &service.spec.task) || (own() && counts())
+        node_fit::constraints_hold(node, &service.spec.task) || (own() && counts())
     })
 }
 
-fn takes_room(task: &Task) -> bool {
+fn reserves_resources(task: &Task) -> bool {
     task.spec().reservations().is_some() || !task.assigned_generic_resources.is_empty()
 }
 
-/// Takes what the task holds out of what is left, or takes nothing.
+/// Subtracts the task's resources from `left`. Returns false, and changes nothing, if they do not
+/// fit.
 fn take(left: &mut Resources, task: &Task) -> bool {
     let mut next = left.clone();
     let spec: &TaskSpec = task.spec();

@@ -1,63 +1,63 @@
-//! Turns services into tasks: one reconciler over slots, where a service's mode is data.
+//! Turns services into tasks. One slot reconciler handles every service mode.
 //!
 //! Four stages share the shape `new(view)`, `observe(change)`, `plan(view, now)`:
 //!
-//! - [`Orchestrator`] makes, replaces, starts and stops tasks, and walks updates and rollbacks.
-//! - [`Reaper`] deletes records that nobody needs any more.
+//! - [`Orchestrator`] creates, replaces, starts and stops tasks, and runs updates and rollbacks.
+//! - [`Reaper`] deletes task records that are no longer needed.
 //! - [`Enforcer`] evicts tasks from nodes that no longer fit them.
-//! - [`Rebalancer`] moves tasks to nodes that joined or got room later.
+//! - [`Rebalancer`] moves tasks to nodes that joined or gained capacity.
 //!
-//! An event only says where to look again; every decision is made from the state. What is kept
-//! between calls is a cache that [`Orchestrator::new`] rebuilds, so a new leader needs no other
-//! way to start. Nothing here reads a clock, talks to a node or calls another stage.
+//! The stages are level-triggered: a change only marks what to reconcile, and every decision is
+//! derived from the cluster state. What they keep between calls is a cache that `new` rebuilds, so
+//! a new leader needs no recovery. They read no clock, contact no node and never call each other.
 //!
-//! The caller has three duties, in this order: give every change between two views to `observe`,
-//! call `plan` on the newer view, apply the plan's steps before the next `plan`. A step that is
-//! dropped because a guard failed needs no care: the change behind that is observed, and each
-//! stage remembers what its latest plan was decided from until it plans again. A plan
-//! that is thrown away as a whole (leadership lost) means that the stage is thrown away too.
+//! The caller must pass every change between two views to `observe`, call `plan` on the newer view,
+//! and apply the steps before the next `plan`. A step that is dropped because its guard failed
+//! needs no handling: the stage remembers the guards of its latest plan and observes the
+//! conflicting change. If a whole plan is discarded, as when leadership is lost, discard the stage
+//! too.
 
 mod budget;
 mod canary;
-mod deadline;
+mod dependencies;
 mod enforcer;
-mod fit;
-mod judge;
+mod inspector;
+mod job_deadline;
+mod job_schedule;
 mod mode;
-mod needs;
+mod node_fit;
 mod orchestrator;
+mod policies;
 mod reaper;
 mod rebalance;
 mod restart;
-mod schedule;
 mod service_view;
-mod settle;
 mod slot;
 mod slot_index;
-mod slot_reading;
+mod slot_reconciler;
 mod slot_step;
+mod slot_summary;
 mod spec_change;
 mod spec_diff;
 mod standby;
-mod terms;
-mod turn;
 mod update;
 mod update_number;
+mod update_plan;
 
 #[cfg(test)]
 mod tests;
 
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use canary::promote;
-pub use deadline::exceeded_deadline;
 pub use enforcer::Enforcer;
-pub use judge::Judge;
+pub use inspector::Judge;
+pub use job_deadline::exceeded_deadline;
+pub use job_schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use orchestrator::Orchestrator;
+pub use policies::PLACED_DEADLINE;
 pub use reaper::Reaper;
 pub use rebalance::{REQUEST_IDLE_MAX, Rebalancer};
 pub use restart::delayed_until;
-pub use schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use slot::records;
 pub use spec_change::{rescale, revise};
-pub use terms::PLACED_DEADLINE;
 pub use update::{UNPLACED_DEADLINE, abort};

@@ -10,30 +10,30 @@ use types::{
 };
 
 use crate::budget::{Budget, Guarded};
-use crate::deadline::Deadline;
-use crate::mode::{self, Want};
+use crate::job_deadline::Deadline;
+use crate::job_schedule::{self, RunState};
+use crate::mode::{self, SlotIntent};
 use crate::reaper;
-use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
-use crate::settle::settle;
-use crate::slot::{Slot, fits_nowhere, records, version_after};
+use crate::slot::{Slot, is_unschedulable, records, version_after};
 use crate::slot_index::{SlotIndex, SlotSummary};
+use crate::slot_reconciler::reconcile_slot;
 use crate::slot_step::SlotStep;
 use crate::update;
 
-/// What is to be looked at in a service.
+/// The parts of a service that need reconciling.
 #[derive(Debug)]
 enum Dirty {
     /// Every slot.
     All,
-    /// These slots, and the service as a whole as far as the slot index tells.
+    /// These slots, and the service-wide decisions that follow from the slot index.
     Slots(BTreeSet<SlotKey>),
 }
 
-/// What waits: a slot, of jobs in one of the runs, or a service as a whole.
-type Place = (ServiceId, Option<(Option<u64>, SlotKey)>);
+/// The key of a timer: a whole service, or one slot with its job run.
+type TimerKey = (ServiceId, Option<(Option<u64>, SlotKey)>);
 
-/// Makes, replaces, starts and stops the tasks of all services.
+/// The stage that creates, replaces, starts and stops the tasks of all services.
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     dirty: BTreeMap<ServiceId, Dirty>,
@@ -43,23 +43,23 @@ pub struct Orchestrator {
     /// Slots that wait for a task on a node that is down, or for the end of a task with a pinned
     /// volume. Any node, claim or setting may end that wait.
     stalled: BTreeSet<(ServiceId, SlotKey)>,
-    /// Whether one of those has changed.
+    /// Whether a node, claim or setting has changed since the last plan.
     is_stalled_stale: bool,
-    /// When to look again at what waits for a moment and not for a change.
-    alarms: Timers<Place>,
-    /// What the latest plan was decided from: also a change of it that changes no decision counts.
+    timers: Timers<TimerKey>,
+    /// The guards of the latest plan. Even an otherwise irrelevant change to one can drop a step.
     planned: Guarded,
-    /// The service that was last worked on: a huge one must not keep others waiting.
+    /// The service that was reconciled last. Round robin keeps a large one from starving the
+    /// others.
     last: Option<ServiceId>,
-    /// Nothing was looked at yet.
+    /// Whether the first plan is still to come.
     fresh: bool,
 }
 
-/// Tasks of services, with the numbers of their slots.
+/// Tasks by service, each with its slot number.
 type Grouped<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
 
 impl Orchestrator {
-    /// A stage that has everything to look at.
+    /// Creates the stage. Its first plan reconciles every service.
     pub fn new(view: &State, _now: Timestamp) -> Self {
         let services = view.services().iter().map(|s| s.id);
         Self {
@@ -69,7 +69,7 @@ impl Orchestrator {
         }
     }
 
-    /// Notes where to look again.
+    /// Marks the slots that a change affects.
     pub fn observe(&mut self, change: &Change) {
         match change {
             Change::Service(diff) => {
@@ -88,7 +88,7 @@ impl Orchestrator {
                 if task_matters(diff) || self.planned.tasks.contains(&diff.latest().id) =>
             {
                 let task = diff.latest();
-                // A service without an index is gone, or is going to be looked at whole.
+                // A service without an index is either removed or about to be fully reconciled.
                 let needs_nothing = |service: &ServiceId| {
                     (diff.new.is_none() || task.desired_state == TaskState::Remove)
                         && !self.slot_indexes.contains_key(service)
@@ -101,16 +101,16 @@ impl Orchestrator {
         }
     }
 
-    /// What to change now.
+    /// Plans the changes for the marked slots.
     pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
-        self.ring(now);
-        self.look_at_nodes(view);
+        self.fire_timers(now);
+        self.mark_nodes(view);
         if std::mem::take(&mut self.is_stalled_stale) {
             for (service, key) in std::mem::take(&mut self.stalled) {
                 self.mark(service, key);
             }
         }
-        let grouped = self.first_look(view);
+        let grouped = self.initial_scan(view);
         let mut work = Work {
             view,
             now,
@@ -132,7 +132,7 @@ impl Orchestrator {
         if !self.dirty.is_empty() {
             plan.wake(now);
         }
-        if let Some(at) = self.alarms.next() {
+        if let Some(at) = self.timers.next() {
             plan.wake(at);
         }
         plan
@@ -148,9 +148,9 @@ impl Orchestrator {
         }
     }
 
-    /// Marks what waited for this moment.
-    fn ring(&mut self, now: Timestamp) {
-        while let Some((service, slot)) = self.alarms.pop(now) {
+    /// Marks the slots and services whose timers have expired.
+    fn fire_timers(&mut self, now: Timestamp) {
+        while let Some((service, slot)) = self.timers.pop(now) {
             match slot {
                 Some((_, key)) => self.mark(service, key),
                 None => self.mark_whole(service),
@@ -158,10 +158,9 @@ impl Orchestrator {
         }
     }
 
-    /// All of the service is looked at anew, or the service is gone.
-    fn forget_alarms(&mut self, service: ServiceId) {
-        let alarms = &mut self.alarms;
-        alarms.clear_while((service, None), |(id, _)| *id == service);
+    fn clear_timers(&mut self, service: ServiceId) {
+        let timers = &mut self.timers;
+        timers.clear_while((service, None), |(id, _)| *id == service);
     }
 
     fn mark_whole(&mut self, service: ServiceId) {
@@ -170,8 +169,8 @@ impl Orchestrator {
             .or_insert_with(|| Dirty::Slots(BTreeSet::new()));
     }
 
-    /// Marks the slots that a change of these nodes may matter to.
-    fn look_at_nodes(&mut self, view: &State) {
+    /// Marks the slots that the changed nodes may affect.
+    fn mark_nodes(&mut self, view: &State) {
         if self.nodes.is_empty() {
             return;
         }
@@ -190,9 +189,9 @@ impl Orchestrator {
         }
     }
 
-    /// The first time, all tasks by service: read in one go, which is several times faster than
-    /// service by service. Tasks of services that are gone are looked at too.
-    fn first_look<'a>(&mut self, view: &'a State) -> Grouped<'a> {
+    /// Groups all tasks by service for the first plan. One scan is several times faster than a
+    /// lookup per service, and also finds the tasks of removed services.
+    fn initial_scan<'a>(&mut self, view: &'a State) -> Grouped<'a> {
         let mut grouped = Grouped::new();
         if std::mem::take(&mut self.fresh) {
             for task in view.tasks().iter() {
@@ -219,8 +218,8 @@ impl Orchestrator {
         let view = work.view;
         let Some(service) = view.services().get(id) else {
             self.slot_indexes.remove(&id);
-            self.forget_alarms(id);
-            return self.forget(id, dirty, work);
+            self.clear_timers(id);
+            return self.remove_service(id, dirty, work);
         };
         let mut service_view = ServiceView::new(view, service, work.now);
         let known = self.slot_indexes.remove(&id);
@@ -230,51 +229,51 @@ impl Orchestrator {
                 (slots.collect(), slot_index, SlotIndex::default())
             }
             (_, before) => {
-                self.forget_alarms(id);
+                self.clear_timers(id);
                 let slots = match work.grouped.remove(&id) {
                     Some(tasks) => Slot::sort_all(&service_view, tasks),
                     None => Slot::read_all(&service_view),
                 };
                 let mut slot_index = SlotIndex::default();
                 slot_index.has_earlier_runs =
-                    !schedule::open_earlier_runs(&service_view).is_empty();
+                    !job_schedule::open_earlier_runs(&service_view).is_empty();
                 (slots, slot_index, before.unwrap_or_default())
             }
         };
-        service_view.learn(slots.iter().flat_map(|s| s.records.iter().copied()));
-        let room = work.budget.left();
+        service_view.cache_differences(slots.iter().flat_map(|s| s.records.iter().copied()));
+        let remaining = work.budget.left();
         for slot in &slots {
             let before = slot_index.get(slot.key).or(before.get(slot.key)).copied();
-            let facts = self.visit(&service_view, slot, before, work);
-            slot_index.put(slot.key, facts);
+            let summary = self.visit(&service_view, slot, before, work);
+            slot_index.put(slot.key, summary);
         }
         self.fill(&service_view, &slot_index, work);
-        if !self.give_up(&service_view, &slot_index, work) {
-            let untouched = work.budget.left() == room;
+        if !self.scale_down(&service_view, &slot_index, work) {
+            let untouched = work.budget.left() == remaining;
             self.update(&service_view, &slot_index, untouched, work);
         }
         if slot_index.has_earlier_runs {
-            slot_index.has_earlier_runs = self.go_on_with_earlier_runs(&service_view, work);
+            slot_index.has_earlier_runs = self.reconcile_earlier_runs(&service_view, work);
         }
         self.slot_indexes.insert(id, slot_index);
     }
 
-    /// Settles the runs of a job that go on beside the present one. Whether there are any.
-    fn go_on_with_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
-        let runs = schedule::open_earlier_runs(present);
+    /// Reconciles the job runs that overlap the current one. Returns whether there are any.
+    fn reconcile_earlier_runs(&mut self, present: &ServiceView<'_>, work: &mut Work<'_>) -> bool {
+        let runs = job_schedule::open_earlier_runs(present);
         for (run, mode) in &runs {
             let service_view = present.of_run(*run, *mode);
-            let (mut slot_index, room) = (SlotIndex::default(), work.budget.left());
+            let (mut slot_index, remaining) = (SlotIndex::default(), work.budget.left());
             for slot in Slot::read_all(&service_view) {
-                let facts = self.visit(&service_view, &slot, None, work);
-                slot_index.put(slot.key, facts);
+                let summary = self.visit(&service_view, &slot, None, work);
+                slot_index.put(slot.key, summary);
             }
             self.fill(&service_view, &slot_index, work);
-            let untouched = work.budget.left() == room;
+            let untouched = work.budget.left() == remaining;
             // A run that keeps failing ends too, or their number would grow with every due time.
-            let over = schedule::is_over(&service_view, &slot_index)
+            let over = job_schedule::is_over(&service_view, &slot_index)
                 || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
-            for step in schedule::close(&service_view).filter(|_| over) {
+            for step in job_schedule::close(&service_view).filter(|_| over) {
                 if work.budget.is_spent() {
                     self.mark_whole(service_view.service.id);
                     break;
@@ -285,8 +284,8 @@ impl Orchestrator {
         !runs.is_empty()
     }
 
-    /// The service is gone: its tasks follow, and the records of those that were over go at once.
-    fn forget(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
+    /// Removes the tasks of a removed service. Finished tasks are deleted immediately.
+    fn remove_service(&mut self, id: ServiceId, dirty: Dirty, work: &mut Work<'_>) {
         let stays = |task: &&Arc<Task>| task.desired_state < TaskState::Remove;
         let mut slots = match dirty {
             Dirty::Slots(slots) => slots,
@@ -301,7 +300,7 @@ impl Orchestrator {
                     self.dirty.insert(id, Dirty::Slots(slots));
                     return;
                 }
-                // Its node would be told the whole task once more, only to forget it.
+                // Otherwise the node would be sent the whole task again, only to delete it.
                 if task.desired_state == TaskState::Shutdown && task.status.state.is_terminal() {
                     reaper::delete(task, &mut work.budget);
                     continue;
@@ -315,7 +314,7 @@ impl Orchestrator {
         }
     }
 
-    /// Settles one slot and says how it stands.
+    /// Reconciles one slot and returns its summary.
     fn visit<'a>(
         &mut self,
         service_view: &ServiceView<'a>,
@@ -325,38 +324,40 @@ impl Orchestrator {
     ) -> Option<SlotSummary> {
         let service = service_view.service.id;
         let place = (service, Some((service_view.run, slot.key)));
-        let want = mode::want(service_view, slot.key);
+        let intent = mode::intent(service_view, slot.key);
         if is_stalled(service_view, slot) {
             self.stalled.insert((service, slot.key));
         }
-        if want == Want::Keep
-            && let Some(facts) = SlotSummary::of_quiet(service_view, slot)
+        if intent == SlotIntent::Keep
+            && let Some(summary) = SlotSummary::of_steady(service_view, slot)
             && Deadline::of(service_view, slot.key).is_none()
         {
-            self.alarms.clear(place);
+            self.timers.clear(place);
             debug_assert_eq!(
-                facts,
-                SlotSummary::of(service_view, slot, want, before.as_ref())
+                summary,
+                SlotSummary::of(service_view, slot, intent, before.as_ref())
             );
-            debug_assert!(settle(service_view, slot, want, work.entropy).is_settled());
-            return Some(facts);
+            debug_assert!(reconcile_slot(service_view, slot, intent, work.entropy).is_settled());
+            return Some(summary);
         }
-        let mut facts = SlotSummary::of(service_view, slot, want, before.as_ref());
+        let mut summary = SlotSummary::of(service_view, slot, intent, before.as_ref());
         if work.budget.is_spent() {
             self.mark(service, slot.key);
-            facts.defer();
-            return slot.newest().map(|_| facts);
+            summary.defer();
+            return slot.newest().map(|_| summary);
         }
-        let settled = settle(service_view, slot, want, work.entropy);
-        self.alarms.set(place, settled.wake_at);
-        if !settled.step.actions.is_empty() {
-            facts.defer();
-            work.budget.push(settled.step);
-        } else if want == Want::Keep && !facts.held && mode::fills_at_sight(service_view, slot.key)
+        let slot_plan = reconcile_slot(service_view, slot, intent, work.entropy);
+        self.timers.set(place, slot_plan.wake_at);
+        if !slot_plan.step.actions.is_empty() {
+            summary.defer();
+            work.budget.push(slot_plan.step);
+        } else if intent == SlotIntent::Keep
+            && !summary.held
+            && mode::is_filled_when_empty(service_view, slot.key)
         {
             work.fill(service_view, slot);
         }
-        slot.newest().map(|_| facts)
+        slot.newest().map(|_| summary)
     }
 
     /// Fills numbered slots.
@@ -377,9 +378,9 @@ impl Orchestrator {
         }
     }
 
-    /// Gives up numbered slots that are too many, and what is left of empty ones. Whether there
-    /// were any.
-    fn give_up(
+    /// Removes surplus numbered slots, and the records of vacant ones. Returns whether there were
+    /// any.
+    fn scale_down(
         &mut self,
         service_view: &ServiceView<'_>,
         slot_index: &SlotIndex,
@@ -397,13 +398,12 @@ impl Orchestrator {
                 self.mark_whole(service_view.service.id);
                 break;
             }
-            work.give_up(service_view, &Slot::read(service_view, *key));
+            work.remove_slot(service_view, &Slot::read(service_view, *key));
         }
         !slots.is_empty()
     }
 
-    /// Takes the update of the service further.
-    /// `untouched` is whether none of its slots needs anything now.
+    /// Advances the service's update. `untouched` means that this plan changes none of its slots.
     fn update(
         &mut self,
         service_view: &ServiceView<'_>,
@@ -411,21 +411,21 @@ impl Orchestrator {
         untouched: bool,
         work: &mut Work<'_>,
     ) {
-        let turn = if !service_view.mode.is_job() {
+        let update_plan = if !service_view.mode.is_job() {
             update::next(service_view, slot_index)
         } else if work.budget.is_spent() {
-            // The tasks of a run are made before the next run begins.
+            // All tasks of a run are created before the next run starts.
             return self.mark_whole(service_view.service.id);
         } else {
             let run = RunState::of(service_view, slot_index, untouched);
             update::next_of_job(service_view, run)
         };
-        self.alarms
-            .set((service_view.service.id, None), turn.wake_at);
-        if let Some(step) = turn.status {
+        self.timers
+            .set((service_view.service.id, None), update_plan.wake_at);
+        if let Some(step) = update_plan.status {
             work.budget.push(step);
         }
-        for key in turn.unplaced {
+        for key in update_plan.unplaced {
             if work.budget.is_spent() {
                 return self.mark_whole(service_view.service.id);
             }
@@ -433,7 +433,7 @@ impl Orchestrator {
             let step = update::empty(service_view, &slot, work.entropy);
             work.budget.push(step);
         }
-        for key in turn.slots {
+        for key in update_plan.slots {
             if work.budget.is_spent() {
                 return self.mark_whole(service_view.service.id);
             }
@@ -454,7 +454,7 @@ struct Work<'a> {
 }
 
 impl Work<'_> {
-    /// Puts a task into an empty slot. What was displaced comes back as it was.
+    /// Creates a task in an empty slot. A preempted or evicted task is recreated with its old spec.
     fn fill<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         if slot.tasks().any(|t| service_view.is_wanted(t)) {
             return;
@@ -467,10 +467,10 @@ impl Work<'_> {
         self.budget.push(step.finish());
     }
 
-    /// Gives a slot up with all its records.
-    fn give_up<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
+    /// Removes a slot with all its records.
+    fn remove_slot<'a>(&mut self, service_view: &ServiceView<'a>, slot: &Slot<'a>) {
         let mut step = SlotStep::new(service_view, slot, self.entropy);
-        step.give_up();
+        step.remove_slot();
         self.budget.push(step.finish());
     }
 }
@@ -484,19 +484,19 @@ fn is_stalled(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     })
 }
 
-/// Whether a change of a task can change a decision. Tasks that come nearer to running cannot,
-/// but for READY, from where on pull credentials no longer matter.
+/// Whether a task change can affect a decision. Progress towards `Running` cannot, except for
+/// `Assigned` and `Ready`, after which placement preferences and pull credentials stop mattering.
 fn task_matters(diff: &Diff<Task>) -> bool {
     let (Some(old), Some(new)) = (&diff.old, &diff.new) else {
         return true;
     };
     let (was, is) = (old.status.state, new.status.state);
     let crossed = |state| was < state && is >= state;
-    // What fits nowhere has its turn in an update after all others.
+    // An update replaces unschedulable tasks last.
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
         || (was != is && is >= TaskState::Running)
-        || fits_nowhere(old) != fits_nowhere(new)
+        || is_unschedulable(old) != is_unschedulable(new)
         || crossed(TaskState::Ready)
         || crossed(TaskState::Assigned)
 }

@@ -1,24 +1,24 @@
-//! Whether a task still is what its service asks for.
+//! Compares a task's spec with its service's current spec.
 
 use types::container::PullOptions;
 use types::{Node, Runtime, ServiceSpec, Task, TaskSpec, TaskState};
 
-use crate::fit;
+use crate::node_fit;
 
-/// How the spec of a task's version differs from the service's present one. Number of replicas,
-/// update policies, names and labels of the service never make a difference.
+/// How a task's spec differs from the current one. The replica count, update policies, and the
+/// service's name and labels are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Difference {
-    /// Only in what a running task need not be replaced for.
+    /// A difference that does not always require replacing a running task.
     Soft {
-        /// Placement differs: a task may stay where the new one allows its node.
+        /// The placement differs. A task may stay if the new one allows its node.
         placement: bool,
-        /// Pull credentials differ: they no longer matter once the image is there.
+        /// The pull credentials differ, which matters only until the image is pulled.
         credentials: bool,
-        /// Affinities, strategy or priority differ: they no longer matter once it has a node.
-        wishes: bool,
+        /// The affinities, strategy or priority differ, which matters only until assignment.
+        preferences: bool,
     },
-    /// In what the task runs.
+    /// A difference in what the task runs.
     Hard,
 }
 
@@ -27,7 +27,7 @@ impl Difference {
     pub(crate) const NONE: Self = Self::Soft {
         placement: false,
         credentials: false,
-        wishes: false,
+        preferences: false,
     };
 
     /// Compares two specs of a service.
@@ -37,7 +37,7 @@ impl Difference {
             return Self::Hard;
         }
         let (had, has) = (&old.options, &new.options);
-        let wishes = had.affinities != has.affinities
+        let preferences = had.affinities != has.affinities
             || had.strategy != has.strategy
             || had.priority != has.priority;
         let TaskSpec {
@@ -58,13 +58,15 @@ impl Difference {
             && *force_update == new.force_update
             && *resource_references == new.resource_references;
         let credentials = *runtime != new.runtime;
-        if !same || (credentials && anonymous(runtime) != anonymous(&new.runtime)) {
+        if !same
+            || (credentials && without_credentials(runtime) != without_credentials(&new.runtime))
+        {
             return Self::Hard;
         }
         Self::Soft {
             placement: *placement != new.placement,
             credentials,
-            wishes,
+            preferences,
         }
     }
 
@@ -73,18 +75,18 @@ impl Difference {
         let Self::Soft {
             placement,
             credentials,
-            wishes,
+            preferences,
         } = self
         else {
             return true;
         };
         let has_image = (TaskState::Ready..=TaskState::Complete).contains(&task.status.state);
         let waits = task.status.state < TaskState::Assigned;
-        misplaced || (credentials && !has_image) || ((placement || wishes) && waits)
+        misplaced || (credentials && !has_image) || ((placement || preferences) && waits)
     }
 
-    /// Whether a task with this difference that ended for good is to be made anew: it runs
-    /// something else, or never had its image and may get it now.
+    /// Whether this difference justifies recreating a task that would not restart: the new task
+    /// runs something else, or may now be able to pull its image.
     pub(crate) fn revives(self, task: &Task) -> bool {
         let Self::Soft { credentials, .. } = self else {
             return true;
@@ -92,9 +94,9 @@ impl Difference {
         credentials && task.status.state == TaskState::Rejected
     }
 
-    /// Whether a task that runs what it should is where it should not be by now.
+    /// Whether only the placement requires a replacement, because it no longer allows the node.
     pub(crate) fn misplaces(self, node: Option<&Node>, new: &ServiceSpec) -> bool {
-        let fits = || node.is_some_and(|n| fit::constraints_hold(n, &new.task));
+        let fits = || node.is_some_and(|n| node_fit::constraints_hold(n, &new.task));
         matches!(
             self,
             Self::Soft {
@@ -106,7 +108,7 @@ impl Difference {
 }
 
 /// The runtime without pull credentials.
-fn anonymous(runtime: &Runtime) -> Runtime {
+fn without_credentials(runtime: &Runtime) -> Runtime {
     let mut copy = runtime.clone();
     if let Runtime::Container(container) = &mut copy {
         container.pull_options = None::<PullOptions>;

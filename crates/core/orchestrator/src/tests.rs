@@ -1,14 +1,14 @@
 //! Tests of the stages as a whole, on a small cluster in memory.
 
 mod canaries;
-mod cluster;
 mod enforcing;
-mod later;
+mod fixture;
 mod modes;
 mod monitoring;
 mod properties;
 mod races;
 mod restarts;
 mod schedules;
+mod spec_changes;
 mod updates;
 mod upstream;

@@ -1,9 +1,8 @@
 //! Rolling updates and rollbacks: which slots are replaced next, and when an update ends.
 //!
-//! Where an update stands is read from the tasks' spec versions and times and from the service's
-//! update status. A slot is outdated (its turn is to come), in flight (its new task has not run
-//! yet, or the monitor period or the delay after that is not over) or done; so a new leader goes on
-//! exactly where the old one stopped.
+//! An update's progress is derived from the tasks' spec versions and times, and from the service's
+//! update status, so a new leader resumes exactly where the old one stopped. A slot is outdated, in
+//! flight or done. It is in flight until its new task has run for the monitor period and the delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,25 +12,25 @@ use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, Upda
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 
 use crate::canary;
-use crate::needs;
+use crate::dependencies;
+use crate::job_schedule::{self, RunState};
+use crate::policies::{PLACED_DEADLINE, canary_limit, monitored};
 use crate::restart::wait_max;
-use crate::schedule::{self, RunState};
 use crate::service_view::ServiceView;
-use crate::slot::{Slot, fits_nowhere};
+use crate::slot::{Slot, is_unschedulable};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
 use crate::standby;
-use crate::terms::{PLACED_DEADLINE, canary_limit, monitored};
-use crate::turn::Turn;
+use crate::update_plan::UpdatePlan;
 
 /// How long a new task of an update may wait for a node. SwarmKit waits for ever; ten minutes
 /// are what Kubernetes gives a rollout.
 pub const UNPLACED_DEADLINE: Duration = Duration::from_secs(600);
 
-/// How long a new task of an update may take to run, depending on whether it has a node; as long
-/// as the service says, if it does. `old` are the tasks before it, oldest first: it may need what
-/// the last of them holds, and has at least half of the time once that one must have stopped.
-pub(crate) fn patience(
+/// Returns how long an update's new task may take to start, unless the service overrides it. `old`
+/// are its predecessors, oldest first. It may need the resources of the last one, so at least half
+/// of the default remains after that one must have stopped.
+pub(crate) fn progress_timeout(
     service_view: &ServiceView<'_>,
     placed: bool,
     old: &[&Arc<Task>],
@@ -53,30 +52,32 @@ pub(crate) fn patience(
     }
 }
 
-/// Decides what the update of a service needs.
-pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+/// Plans the next changes of a service's update.
+pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     match service_view.update_state() {
-        UpdateState::Updating | UpdateState::RollbackStarted => go_on(service_view, slot_index),
+        UpdateState::Updating | UpdateState::RollbackStarted => advance(service_view, slot_index),
         UpdateState::Completed | UpdateState::RollbackCompleted => {
             catch_up(service_view, slot_index)
         }
-        UpdateState::Unknown if slot_index.asks_for_update() => {
+        UpdateState::Unknown if slot_index.needs_update() => {
             begin(service_view, UpdateState::Updating, "update in progress")
         }
-        UpdateState::Unknown | UpdateState::Paused | UpdateState::RollbackPaused => Turn::default(),
+        UpdateState::Unknown | UpdateState::Paused | UpdateState::RollbackPaused => {
+            UpdatePlan::default()
+        }
     }
 }
 
-/// The same for a job, which has no slots to roll: another run with the spec asked for is all there
-/// is to an update. Without an end, clients that watch a rollback would wait for ever.
-pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Turn {
+/// Like [`next`], for a job, whose update is only a new run. The update must still be marked as
+/// complete, or clients that watch a rollback would wait forever.
+pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
     match service_view.update_state() {
         UpdateState::Updating | UpdateState::RollbackStarted => end(service_view),
-        _ => schedule::next(service_view, run),
+        _ => job_schedule::next(service_view, run),
     }
 }
 
-fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> Turn {
+fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     service.update_status = Some(UpdateStatus {
         state,
@@ -86,13 +87,13 @@ fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> T
         stated_origin: Some(UpdateOrigin::Asked),
         canary: CanaryPhase::Starting,
     });
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
-fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     let status = service_view.service.update_status.as_ref();
     if let Some(status) = status.filter(|s| !s.started_at.is_set()) {
-        // A rollback asked for without a time: from now on its tasks can be told apart.
+        // A requested rollback has no start time yet, which is needed to identify its tasks.
         return begin(service_view, status.state, &status.message);
     }
     let config = service_view.update_config();
@@ -100,7 +101,7 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
         return fail(service_view, config.failure_action, &reason);
     }
     let limit = canary_limit(service_view.service);
-    if limit.is_none() && !slot_index.is_outdated() && !slot_index.owes() {
+    if limit.is_none() && !slot_index.is_outdated() && !slot_index.has_deferred() {
         return finish(service_view, slot_index, &config);
     }
     let pause = config.delay.max(monitored(&config));
@@ -112,9 +113,9 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     let next_delay_over = cooling.last().map(|at| at.plus(pause));
     let deadline = slot_index.waiting().map(|(deadline, _)| deadline);
     let wakes = [next_delay_over, deadline].into_iter().flatten();
-    let turn = Turn {
+    let update_plan = UpdatePlan {
         wake_at: wakes.filter(|at| *at > service_view.now).min(),
-        ..turns(
+        ..select_slots(
             slot_index,
             &config,
             slot_index.waiting_count(),
@@ -123,33 +124,39 @@ fn go_on(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
     };
     let is_settled = slot_index.waiting_count() == 0 && cooling.is_empty();
     match limit {
-        Some(limit) => canary::restrain(service_view, slot_index, (limit, is_settled), turn),
-        None => turn,
+        Some(limit) => {
+            canary::limit_to_canaries(service_view, slot_index, (limit, is_settled), update_plan)
+        }
+        None => update_plan,
     }
 }
 
-/// Brings up to date what the latest update left as it was, such as the task of a node that was
-/// paused. Nobody asked for another update: there is no status, nothing is judged or rolled back,
-/// and what fails is followed as its restart policy says.
-fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Turn {
+/// Updates the slots that the last update skipped, such as that of a paused node. This is not a new
+/// update: it has no status, monitoring or rollback, and failures follow the restart policy.
+fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan {
     if !slot_index.is_outdated() {
-        return Turn::default();
+        return UpdatePlan::default();
     }
-    // Nobody is told of a task that waits in vain, so it must not hold up the others.
+    // A stuck task is not reported here, so it must not block the others.
     let may_run = |(deadline, key): &(Timestamp, SlotKey)| {
         let slot = Slot::read(service_view, *key);
-        *deadline > service_view.now && !slot.newest().is_some_and(|t| fits_nowhere(t))
+        *deadline > service_view.now && !slot.newest().is_some_and(|t| is_unschedulable(t))
     };
     let waiting: Vec<_> = slot_index.all_waiting().filter(may_run).collect();
-    Turn {
+    UpdatePlan {
         wake_at: waiting.first().map(|(deadline, _)| *deadline),
-        ..turns(slot_index, &service_view.update_config(), waiting.len(), 0)
+        ..select_slots(slot_index, &service_view.update_config(), waiting.len(), 0)
     }
 }
 
-/// The slots whose turn it is, when so many wait for a new task to run, and in so many others the
-/// pause after one ran is not over.
-fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling: usize) -> Turn {
+/// Selects the next slots to update. `waiting` slots have a new task that has not run yet, and
+/// `cooling` slots are in their monitor period or delay.
+fn select_slots(
+    slot_index: &SlotIndex,
+    config: &UpdateConfig,
+    waiting: usize,
+    cooling: usize,
+) -> UpdatePlan {
     let parallelism = match config.parallelism {
         0 => usize::MAX,
         n => usize::try_from(n).unwrap_or(usize::MAX),
@@ -157,29 +164,29 @@ fn turns(slot_index: &SlotIndex, config: &UpdateConfig, waiting: usize, cooling:
     let unplaced = slot_index
         .unplaced()
         .take(crate::budget::ACTIONS_PER_PLAN_MAX);
-    // Before that they would compete for the room of those that are under way.
-    let is_last = slot_index.in_turn().next().is_none() && waiting == 0;
-    Turn {
+    // Any earlier, unschedulable slots would compete for capacity with the slots in flight.
+    let is_last = slot_index.in_update_order().next().is_none() && waiting == 0;
+    UpdatePlan {
         unplaced: unplaced.filter(|_| is_last).collect(),
         slots: slot_index
-            .in_turn()
+            .in_update_order()
             .take(parallelism.saturating_sub(waiting + cooling))
             .take(crate::budget::ACTIONS_PER_PLAN_MAX)
             .collect(),
-        ..Turn::default()
+        ..UpdatePlan::default()
     }
 }
 
-/// Why the update has failed, if it has.
+/// Returns the reason if the update has failed.
 fn failure(
     service_view: &ServiceView<'_>,
     slot_index: &SlotIndex,
     config: &UpdateConfig,
 ) -> Option<String> {
     if service_view.update_state() == UpdateState::RollbackStarted
-        && let Some(why) = needs::removed(service_view.view, &service_view.service.spec)
+        && let Some(why) = dependencies::removed(service_view.view, &service_view.service.spec)
     {
-        // It was there when the rollback was decided on. No task of that spec could start.
+        // The dependency was removed after the rollback was planned, so no task could start.
         return Some(format!("because {why}"));
     }
     if config.failure_action == FailureAction::Continue {
@@ -190,8 +197,8 @@ fn failure(
         let ratio = failed.len() as f32 / slot_index.update_total().max(1) as f32;
         if ratio > config.max_failure_ratio {
             let ended = service_view.view.tasks().get(*task);
-            let how = ended.map_or_else(String::new, |t| format!(": {}", stands(t)));
-            let name = named(service_view, *key, *task);
+            let how = ended.map_or_else(String::new, |t| format!(": {}", describe_status(t)));
+            let name = task_name(service_view, *key, *task);
             return Some(format!(
                 "due to failure or early termination of task {name}{how}"
             ));
@@ -203,22 +210,22 @@ fn failure(
     }
     let slot = Slot::read(service_view, key);
     let task = slot.newest()?;
-    let waited = span(service_view.now.since(task.meta.created_at));
-    let (name, how) = (named(service_view, key, task.id), stands(task));
+    let waited = format_duration(service_view.now.since(task.meta.created_at));
+    let (name, how) = (task_name(service_view, key, task.id), describe_status(task));
     Some(format!(
         "because task {name} did not run within {waited}, {how}"
     ))
 }
 
-/// A task for people who look for it by its id or by its slot.
-fn named(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
+/// Formats a task's ID and slot name.
+fn task_name(service_view: &ServiceView<'_>, key: SlotKey, task: TaskId) -> String {
     format!(
         "{task} ({}.{key})",
         service_view.service.spec.annotations.name
     )
 }
 
-fn stands(task: &Task) -> String {
+fn describe_status(task: &Task) -> String {
     let (state, why) = (task.status.state, &task.status.err);
     if why.is_empty() {
         format!("it is {state}")
@@ -227,16 +234,16 @@ fn stands(task: &Task) -> String {
     }
 }
 
-/// A span of time for people: seconds up to two minutes, minutes beyond.
-fn span(time: Duration) -> String {
+/// Formats a duration in seconds up to two minutes, and in minutes above that.
+fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         secs @ ..120 => format!("{secs} seconds"),
         secs => format!("{} minutes", secs / 60),
     }
 }
 
-/// The step that rolls back the update under way, or pauses it if there is no way back. `reason`
-/// continues the words "update rolled back".
+/// Returns the step that rolls back the running update, or pauses it if it cannot be rolled back.
+/// `reason` completes the message "update rolled back".
 pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str) -> Option<Step> {
     let service_view = ServiceView::new(view, service, now);
     let is_under_way = service_view.update_state() == UpdateState::Updating;
@@ -244,12 +251,12 @@ pub fn abort(view: &State, service: &Arc<Service>, now: Timestamp, reason: &str)
 }
 
 /// Carries out the failure action.
-fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> Turn {
+fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     let back = service_view.update_state() == UpdateState::RollbackStarted;
     let previous = service.previous_spec.clone();
     let spec = previous.as_ref();
-    let removed = spec.and_then(|spec| needs::removed(service_view.view, spec));
+    let removed = spec.and_then(|spec| dependencies::removed(service_view.view, spec));
     let mut status = service.update_status.clone().unwrap_or_default();
     match (back, action, previous, removed) {
         (false, FailureAction::Rollback, Some(_), Some(why)) => {
@@ -264,7 +271,7 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
             status.state = UpdateState::RollbackStarted;
             status.started_at = service_view.next_update().0;
             status.stated_origin = Some(UpdateOrigin::Failure);
-            // At feature level 1 these words are all that says so.
+            // At feature level 1, only this message records the origin.
             status.message = format!("update rolled back {reason}");
         }
         (false, FailureAction::Rollback, None, _) => {
@@ -281,29 +288,33 @@ fn fail(service_view: &ServiceView<'_>, action: FailureAction, reason: &str) -> 
         }
     }
     service.update_status = Some(status);
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
-/// Every slot has its new task: the update is complete when the last one was watched.
-fn finish(service_view: &ServiceView<'_>, slot_index: &SlotIndex, config: &UpdateConfig) -> Turn {
+/// Completes the update once the last new task has passed its monitor period.
+fn finish(
+    service_view: &ServiceView<'_>,
+    slot_index: &SlotIndex,
+    config: &UpdateConfig,
+) -> UpdatePlan {
     debug_assert!(
-        !slot_index.is_outdated() && !slot_index.owes(),
+        !slot_index.is_outdated() && !slot_index.has_deferred(),
         "an update ends when no slot is left to it"
     );
     if let Some((deadline, _)) = slot_index.waiting() {
-        return Turn::wait(Some(deadline).filter(|d| *d > service_view.now));
+        return UpdatePlan::wait(Some(deadline).filter(|d| *d > service_view.now));
     }
     let until = slot_index
         .done()
         .next()
         .map(|at| at.plus(monitored(config)));
     if let Some(until) = until.filter(|at| *at > service_view.now) {
-        return Turn::wait(Some(until));
+        return UpdatePlan::wait(Some(until));
     }
     end(service_view)
 }
 
-fn end(service_view: &ServiceView<'_>) -> Turn {
+fn end(service_view: &ServiceView<'_>) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     debug_assert!(
         !service_view.update_state().is_over(),
@@ -311,7 +322,7 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
     );
     let status = service.update_status.get_or_insert_default();
     (status.state, status.message) = match service_view.update_state() {
-        // Who asks later how the update ended is told why it went back.
+        // Keep the reason for the rollback in the final message.
         UpdateState::RollbackStarted if status.origin() == Some(UpdateOrigin::Failure) => (
             UpdateState::RollbackCompleted,
             format!("rollback completed; {}", status.message),
@@ -323,11 +334,11 @@ fn end(service_view: &ServiceView<'_>) -> Turn {
         _ => (UpdateState::Completed, "update completed".to_owned()),
     };
     status.completed_at = service_view.now;
-    Turn::status(service)
+    UpdatePlan::status(service)
 }
 
-/// The step that empties a slot whose task fits nowhere. It is filled like any empty slot, with
-/// what the service asks for now, and counts as in flight only when that has a node.
+/// Returns the step that empties a slot whose task is unschedulable. The slot is then filled from
+/// the current spec, and counts as in flight only once the new task has a node.
 pub(crate) fn empty<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
@@ -339,7 +350,7 @@ pub(crate) fn empty<'a>(
     step.finish()
 }
 
-/// The step that gives a slot its new task.
+/// Returns the step that replaces a slot's task with one from the current spec.
 pub(crate) fn replace<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,

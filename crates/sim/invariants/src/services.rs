@@ -1,5 +1,4 @@
-//! What holds for every change of one service: where a rollback goes (O7), the numbers of its
-//! updates (O13), and its ports (W2, W4).
+//! Invariants of services: rollback targets (O7), update start times (O13) and ports (W2, W4).
 
 use std::sync::Arc;
 
@@ -9,15 +8,15 @@ use types::{Service, ServiceSpec};
 
 use crate::{Verdict, must};
 
-/// Checks one change of a service; `after` are the tables after its transaction.
+/// Checks one change of a service, given the state after its transaction.
 pub(crate) fn check(after: &State, diff: &Diff<Service>) -> Verdict {
     let Some(new) = &diff.new else {
         return Ok(());
     };
-    ports_are_its_own(after, new)?;
+    ports_are_unique(after, new)?;
     if let Some(old) = &diff.old {
-        goes_back_exactly(old, new)?;
-        numbers_rise(after, old, new)?;
+        rollback_restores_spec(old, new)?;
+        start_times_increase(after, old, new)?;
         keeps_its_ports(after, old, new)?;
     }
     Ok(())
@@ -28,9 +27,9 @@ fn rolls_back(service: &Service) -> bool {
     state == Some(UpdateState::RollbackStarted)
 }
 
-/// O7: a rollback restores the previous spec, and nothing else. Who says anything but what tasks
-/// are made from, or has it tried again, does not begin another.
-fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
+/// O7: a rollback restores exactly the previous spec. Resuming it, or changing settings that do not
+/// affect tasks, does not start a new rollback.
+fn rollback_restores_spec(old: &Service, new: &Service) -> Verdict {
     let asks_the_same = || {
         let adjusted = ServiceSpec {
             annotations: new.spec.annotations.clone(),
@@ -44,8 +43,8 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
     };
     let paused = old.update_status.as_ref().map(|u| u.state) == Some(UpdateState::RollbackPaused);
     let is_other = old.spec_version != new.spec_version;
-    let goes_on = (rolls_back(old) || paused) && (!is_other || asks_the_same());
-    let begins = rolls_back(new) && !goes_on;
+    let continues = (rolls_back(old) || paused) && (!is_other || asks_the_same());
+    let begins = rolls_back(new) && !continues;
     if !begins {
         return Ok(());
     }
@@ -66,9 +65,9 @@ fn goes_back_exactly(old: &Service, new: &Service) -> Verdict {
     Ok(())
 }
 
-/// O13: an update begins after the service was last written, and not after the transaction that
-/// says so. Its moment then tells its tasks from those of the update before.
-fn numbers_rise(after: &State, old: &Service, new: &Service) -> Verdict {
+/// O13: an update's start time is after the service's previous write, and not after the current
+/// transaction. It therefore separates the update's tasks from earlier ones.
+fn start_times_increase(after: &State, old: &Service, new: &Service) -> Verdict {
     let number = |s: &Service| s.update_status.as_ref().map(|u| u.started_at);
     let Some(begun) = number(new).filter(|at| at.is_set() && Some(*at) != number(old)) else {
         return Ok(());
@@ -90,7 +89,7 @@ fn mesh(service: &Service) -> impl Iterator<Item = &PortConfig> {
 }
 
 /// W2: a port of the routing mesh belongs to one service.
-fn ports_are_its_own(after: &State, service: &Arc<Service>) -> Verdict {
+fn ports_are_unique(after: &State, service: &Arc<Service>) -> Verdict {
     for port in mesh(service) {
         let same =
             |p: &PortConfig| (p.protocol, p.published_port) == (port.protocol, port.published_port);
@@ -108,8 +107,7 @@ fn ports_are_its_own(after: &State, service: &Arc<Service>) -> Verdict {
     Ok(())
 }
 
-/// W4: a port that the cluster chose stays, whoever leads and whatever else changes, unless
-/// another service asked for that very number.
+/// W4: an automatically assigned port never changes, unless another service requests it.
 fn keeps_its_ports(after: &State, old: &Service, new: &Service) -> Verdict {
     let chosen = |s: &Service| -> Vec<PortConfig> {
         let declared = s

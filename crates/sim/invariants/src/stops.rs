@@ -1,4 +1,4 @@
-//! Why a task that runs is told to stop (O12).
+//! A running task is stopped only for a valid reason (O12).
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
 use types::{Availability, Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState};
 
-use crate::desired::{constraints, reserved};
+use crate::convergence::{constraints, reserved};
 use crate::slots::records;
 use crate::{Verdict, must};
 
-/// O12: a task that runs is told to stop only for a reason that is there when it is told. A step
-/// may be older than a later one of the same transaction, so the tables before count as well. Who
-/// is to take over is looked for among those that are left.
+/// Checks that a reason exists when a running task is asked to stop. A later step of the
+/// transaction may have removed it, so the earlier state counts too. A successor must exist
+/// afterwards.
 pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Verdict {
     let (Some(old), Some(task)) = (&diff.old, &diff.new) else {
         return Ok(());
@@ -25,11 +25,12 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     }
     let reason = |state: &State| {
         let service = task.service_id.and_then(|s| state.services().get(s));
-        service.is_none_or(|s| service_lets_go(state, s, task)) || node_lets_go(state, task)
+        service.is_none_or(|s| service_justifies_stop(state, s, task))
+            || node_justifies_stop(state, task)
     };
     must!(
         crate::volumes::is_held(before, task)
-            || makes_room(before, task)
+            || is_preempted(before, task)
             || reason(before)
             || reason(after)
             || has_successor(after, task),
@@ -41,8 +42,8 @@ pub(crate) fn check((before, after): (&State, &State), diff: &Diff<Task>) -> Ver
     Ok(())
 }
 
-/// Whether the task ends for the sake of one that waits, is more urgent, and may displace it.
-fn makes_room(state: &State, task: &Task) -> bool {
+/// Whether a pending task validly preempts this one.
+fn is_preempted(state: &State, task: &Task) -> bool {
     let Some(Eviction::PreemptedBy(urgent)) = state.eviction(task) else {
         return false;
     };
@@ -52,8 +53,7 @@ fn makes_room(state: &State, task: &Task) -> bool {
         .is_some_and(|u| u.status.state == TaskState::Pending && may_displace(state, u, task))
 }
 
-/// Whether the cluster lets a task take the place of another: that one is of strictly lower
-/// priority, and somebody would put it elsewhere.
+/// Whether `urgent` may preempt `other`, which must have a lower priority and be reschedulable.
 pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
     let present = other.service_id.and_then(|s| state.services().get(s));
     let present = present.map_or(0, |s| s.spec.options.priority);
@@ -66,7 +66,7 @@ pub(crate) fn may_displace(state: &State, urgent: &Task, other: &Task) -> bool {
         && policy.condition != RestartCondition::None
 }
 
-fn node_lets_go(state: &State, task: &Task) -> bool {
+fn node_justifies_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     node.is_none_or(|n| {
         n.status.state == NodeState::Down
@@ -75,16 +75,15 @@ fn node_lets_go(state: &State, task: &Task) -> bool {
     })
 }
 
-/// Whether the constraints of its service forbid the task its node, or more is promised to tasks
-/// there than the node has.
+/// Whether the node violates the service's constraints or is overcommitted.
 fn no_longer_fits(state: &State, node: &Node, task: &Task) -> bool {
     let service = task.service_id.and_then(|s| state.services().get(s));
     let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
     !scheduler::constraint::check_all(&asked, node) || is_overbooked(state, node)
 }
 
-/// Whether the tasks of a node hold more than it has. Devices that are only counted are taken for
-/// too many.
+/// Whether a node's tasks reserve more than it has. Discrete resources that do not match exactly
+/// count as overcommitted.
 fn is_overbooked(state: &State, node: &Node) -> bool {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return false;
@@ -112,9 +111,8 @@ fn has_successor(state: &State, task: &Task) -> bool {
     others.any(|t| t.job_iteration == task.job_iteration && fills(t))
 }
 
-/// Whether the service has no use for the task where it is: it asks for another, for fewer, or for
-/// none there.
-fn service_lets_go(state: &State, service: &Service, task: &Task) -> bool {
+/// Whether the service no longer needs the task: it is outdated, surplus or past its deadline.
+fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool {
     let run = service.job_status.map(|j| j.iteration);
     let outdated = task.spec_version != Some(service.spec_version)
         && (task.service_spec.task != service.spec.task
@@ -150,7 +148,7 @@ fn is_overdue(state: &State, task: &Task) -> bool {
         })
 }
 
-/// Slots of a service that are taken, or were when their last task ended.
+/// Counts the slots of a service that are not being removed.
 fn slots(state: &State, service: &Service) -> u64 {
     let tasks = state.tasks().of_service(service.id);
     let kept = tasks.filter(|t| t.desired_state < TaskState::Remove);
@@ -172,7 +170,7 @@ mod tests {
     use super::*;
     use crate::testing::{applied, report, service, task, want};
 
-    fn born(n: u128, slot: u64) -> Action {
+    fn created(n: u128, slot: u64) -> Action {
         Action::NewTask(NewTask {
             id: task(n),
             service: service(),
@@ -214,7 +212,7 @@ mod tests {
         };
         let service = Service::new(service(), spec);
         let objects = [Object::from(node), Object::from(service)].map(Action::Create);
-        let tasks = [born(1, 1), born(2, 2), runs(1), runs(2)];
+        let tasks = [created(1, 1), created(2, 2), runs(1), runs(2)];
         let all = objects.into_iter().chain(tasks).collect();
         assert_eq!(apply(&mut state, all), Ok(()));
         state
@@ -234,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_stopped_for_nothing_is_seen() {
+    fn detects_unjustified_stop() {
         let mut state = two_that_run();
         let seen = apply(&mut state, vec![stop(1)]).map_err(|v| v.rule);
         assert_eq!(seen, Err("O12"));
@@ -247,7 +245,7 @@ mod tests {
         let scaled =
             |s: &State| edit_service(s, |s| s.mode = ServiceMode::Replicated { replicas: 1 });
         let updated = |s: &State| edit_service(s, |s| s.task.force_update = 1);
-        let followed = |_: &State| born(3, 1);
+        let followed = |_: &State| created(3, 1);
         let reasons: [&dyn Fn(&State) -> Action; 5] =
             [&drained, &down, &scaled, &updated, &followed];
         for reason in reasons {
@@ -259,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_that_was_taken_back_is_none() {
+    fn reverted_change_does_not_justify_stop() {
         let mut state = two_that_run();
         for replicas in [1, 2] {
             let scaled = edit_service(&state, |s| s.mode = ServiceMode::Replicated { replicas });

@@ -1,9 +1,9 @@
-//! What holds for every change of one task (O1, O2, O3) and for the node it goes to (O4).
+//! Invariants of a single task (O1, O2, O3) and of the node that it is assigned to (O4).
 
 use store::{Diff, State};
 use types::{Actor, Availability, GenericResource, Node, NodeState, Task, TaskState};
 
-use crate::desired::{clash, constraints, host_ports, reserved};
+use crate::convergence::{clash, constraints, host_ports, reserved};
 use crate::slots::inherits;
 use crate::{Verdict, must};
 
@@ -15,7 +15,7 @@ const ACTORS: [Actor; 5] = [
     Actor::Orchestrator,
 ];
 
-/// Checks one change of a task; `before` and `after` are the tables around its transaction.
+/// Checks one change of a task, given the states before and after its transaction.
 pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict {
     match (&diff.old, &diff.new) {
         (None, Some(new)) => {
@@ -35,8 +35,8 @@ pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict
             );
         }
         (Some(old), Some(new)) => {
-            moves_along_the_table(after, old, new)?;
-            stays_itself(old, new)?;
+            transition_is_valid(after, old, new)?;
+            identity_is_stable(old, new)?;
             has_a_node(new)?;
             if old.status.state < TaskState::Assigned && new.status.state == TaskState::Assigned {
                 fits(before, after, new)?;
@@ -57,7 +57,7 @@ pub(crate) fn check(before: &State, after: &State, diff: &Diff<Task>) -> Verdict
     Ok(())
 }
 
-fn moves_along_the_table(after: &State, old: &Task, new: &Task) -> Verdict {
+fn transition_is_valid(after: &State, old: &Task, new: &Task) -> Verdict {
     let (from, to) = (old.status.state, new.status.state);
     let node_removed = || old.node_id.is_some_and(|n| !after.nodes().contains(n));
     let given_up = to == TaskState::Orphaned && from < to && node_removed();
@@ -78,7 +78,7 @@ fn moves_along_the_table(after: &State, old: &Task, new: &Task) -> Verdict {
     Ok(())
 }
 
-fn stays_itself(old: &Task, new: &Task) -> Verdict {
+fn identity_is_stable(old: &Task, new: &Task) -> Verdict {
     let facts = |t: &Task| (t.id, t.service_id, t.slot, t.spec_version, t.job_iteration);
     must!(
         facts(old) == facts(new),
@@ -109,7 +109,7 @@ fn has_a_node(task: &Task) -> Verdict {
     Ok(())
 }
 
-/// O3 and O4 at the moment of assignment.
+/// Checks O3 and O4 when a task is assigned.
 fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     let node = task.node_id.and_then(|n| before.nodes().get(n));
     must!(
@@ -160,7 +160,7 @@ fn ports_are_free(after: &State, node: &Node, task: &Task) -> Verdict {
     Ok(())
 }
 
-/// What tasks on a node reserve is there.
+/// O4: the reservations on a node do not exceed its resources.
 fn capacity(after: &State, node: &Node) -> Verdict {
     let Some(has) = node.description.as_ref().map(|d| &d.resources) else {
         return Ok(());
@@ -245,13 +245,13 @@ mod tests {
     }
 
     #[test]
-    fn what_tasks_on_a_node_reserve_beyond_what_it_has_is_seen() {
+    fn detects_overcommitted_node() {
         assert_eq!(tasks_on_a_node(&[GPU, GPU]), Ok(()));
         assert_eq!(tasks_on_a_node(&[GPU, GPU, GPU]).unwrap_err().rule, "O4");
     }
 
     #[test]
-    fn a_named_unit_that_two_tasks_hold_is_seen() {
+    fn detects_shared_named_resource() {
         let unit = |value: &str| GenericResource::Named {
             kind: "gpu".into(),
             value: value.into(),

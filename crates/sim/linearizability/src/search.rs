@@ -1,13 +1,11 @@
-//! The search for an order.
+//! The depth-first search for a linearization.
 //!
-//! Depth first over configurations. From a configuration any operation may come next that was
-//! called before the first answer among those that are not placed yet: whatever was called later
-//! must come after the one answered there.
+//! The next operation can be any that was called before the earliest response among the remaining
+//! ones.
 //!
-//! Operations of unknown outcome may come anywhere or nowhere, which would make nearly every search
-//! hopeless. Where one can be left out or put off by one place without a difference to what
-//! follows, it is: every order has a form in which each of them stands right before an operation
-//! that needs it, and only those forms are looked at.
+//! Operations with unknown outcomes can come anywhere or nowhere, which would make most searches
+//! infeasible. But every valid order has an equivalent in which each of them directly precedes an
+//! operation that depends on it, so only those orders are searched.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +21,9 @@ pub(crate) struct Found {
 
 /// How a search ended.
 pub(crate) enum Verdict {
-    /// This order explains everything; places as given, not numbers by call.
+    /// A valid order, as indexes into the original list.
     Explained(Vec<usize>),
-    /// No order does.
+    /// No valid order exists.
     Impossible,
     /// Too many configurations.
     GaveUp,
@@ -35,11 +33,11 @@ pub(crate) enum Verdict {
 pub(crate) struct Search<'a, M: Model> {
     model: &'a M,
     calls: &'a Calls<'a, M::Input, M::Output>,
-    /// Operations with an answer, by call: their numbers.
+    /// The operations with a response, in call order.
     answered: Vec<usize>,
-    /// Operations without one, by call.
+    /// The operations without one, in call order.
     unknown: Vec<usize>,
-    /// The times of the answers in order, and places in `answered`.
+    /// The sorted response times, with indexes into `answered`.
     answers: Vec<(u64, usize)>,
     configurations_max: usize,
     configurations: usize,
@@ -47,15 +45,15 @@ pub(crate) struct Search<'a, M: Model> {
     longest: Longest<M::State>,
 }
 
-/// The best that was reached.
+/// The longest valid prefix found so far.
 #[derive(Debug, Clone)]
 pub(crate) struct Longest<S> {
-    /// Numbers by call.
+    /// The operations, numbered in call order.
     pub(crate) order: Vec<usize>,
     pub(crate) state: S,
-    /// Answers in a row, by time, that were explained.
+    /// The number of consecutive responses that it explains.
     pub(crate) answers: usize,
-    /// The first answer that was not.
+    /// The first response that it does not explain.
     pub(crate) stuck: Option<usize>,
 }
 
@@ -66,16 +64,16 @@ struct Configuration {
     unknown: Placed,
 }
 
-/// A configuration on the way down.
+/// A configuration on the search stack.
 struct Frame<S> {
     placed: Configuration,
     state: S,
-    /// Answers that are placed, in a row by time.
+    /// The number of consecutive responses that are ordered.
     answers: usize,
     /// The next operation to try: of those with an answer, then of those without.
     next: Next,
-    /// If an operation of unknown outcome came last: which, and the state before it.
-    doubtful: Option<(usize, S)>,
+    /// If the last operation has an unknown outcome: its index and the state before it.
+    last_unknown: Option<(usize, S)>,
 }
 
 #[derive(Clone, Copy)]
@@ -114,7 +112,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Searches, and tells the best order as well if there is none that explains all.
+    /// Runs the search, and also returns the longest valid prefix.
     pub(crate) fn run_to_longest(mut self) -> (Found, Longest<M::State>) {
         let found = self.search();
         (found, self.longest)
@@ -130,7 +128,7 @@ impl<'a, M: Model> Search<'a, M> {
             state: self.model.initial(),
             answers: 0,
             next: Next::Answered(0),
-            doubtful: None,
+            last_unknown: None,
         }];
         let mut order: Vec<usize> = Vec::new();
         let verdict = loop {
@@ -162,7 +160,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// The next configuration below this one that has not been looked at.
+    /// Returns the next unvisited child configuration.
     fn advance(&mut self, frame: &mut Frame<M::State>) -> Option<(usize, Frame<M::State>)> {
         let limit = self.answers[frame.answers].0;
         loop {
@@ -198,7 +196,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let operation = self.calls.get(self.answered[at]);
         let state = self.step(&frame.state, operation)?;
-        if self.needs_not(frame, operation, &state, false) {
+        if self.is_redundant(frame, operation, &state, false) {
             return None;
         }
         let placed = Configuration {
@@ -216,7 +214,7 @@ impl<'a, M: Model> Search<'a, M> {
             next: Next::Answered(placed.answered.first_missing()),
             placed,
             state,
-            doubtful: None,
+            last_unknown: None,
         })
     }
 
@@ -226,12 +224,15 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let operation = self.calls.get(self.unknown[at]);
         let state = self.step(&frame.state, operation)?;
-        let in_turn = frame.doubtful.as_ref().is_some_and(|(last, _)| *last < at);
-        if state == frame.state || self.needs_not(frame, operation, &state, in_turn) {
+        let in_turn = frame
+            .last_unknown
+            .as_ref()
+            .is_some_and(|(last, _)| *last < at);
+        if state == frame.state || self.is_redundant(frame, operation, &state, in_turn) {
             return None;
         }
         self.configurations += 1;
-        // Not noted as seen: it is looked at once from each configuration above it.
+        // Not memoized: it is visited once from each parent.
         Some(Frame {
             answers: frame.answers,
             next: Next::Answered(frame.placed.answered.first_missing()),
@@ -240,7 +241,7 @@ impl<'a, M: Model> Search<'a, M> {
                 unknown: frame.placed.unknown.with(at),
             },
             state,
-            doubtful: Some((at, frame.state.clone())),
+            last_unknown: Some((at, frame.state.clone())),
         })
     }
 
@@ -252,17 +253,16 @@ impl<'a, M: Model> Search<'a, M> {
         self.model.step(state, &operation.input, operation.output())
     }
 
-    /// Whether the operation leads to `after` as well without the unknown one before it, or with
-    /// that one behind it. Two unknown ones that can change places stand in the order of their
-    /// calls (`in_turn`).
-    fn needs_not(
+    /// Whether the preceding unknown operation is unnecessary here: omitting or postponing it also
+    /// leads to `after`. Two unknown operations that commute are kept in call order (`in_turn`).
+    fn is_redundant(
         &self,
         frame: &Frame<M::State>,
         operation: &Operation<M::Input, M::Output>,
         after: &M::State,
         in_turn: bool,
     ) -> bool {
-        let Some((doubtful, before)) = &frame.doubtful else {
+        let Some((last_unknown, before)) = &frame.last_unknown else {
             return false;
         };
         let Some(without) = self.step(before, operation) else {
@@ -271,8 +271,8 @@ impl<'a, M: Model> Search<'a, M> {
         if without == *after {
             return true;
         }
-        let doubtful = self.calls.get(self.unknown[*doubtful]);
-        !in_turn && self.step(&without, doubtful).as_ref() == Some(after)
+        let last_unknown = self.calls.get(self.unknown[*last_unknown]);
+        !in_turn && self.step(&without, last_unknown).as_ref() == Some(after)
     }
 
     fn note(&mut self, frame: &Frame<M::State>, order: &[usize]) {

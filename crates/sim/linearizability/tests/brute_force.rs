@@ -1,13 +1,12 @@
-//! The checker against one that knows nothing clever: it tries every order of every choice of what
-//! happened.
+//! Compares the checker with a brute-force search over all subsets and orders.
 
 use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, Seen, Touch};
 use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Model, Operation, Outcome, check};
 use proptest::prelude::*;
 
-/// Whether some choice of the unknown operations has some order that the model allows and that
-/// keeps whatever was answered before it was called before it. Written without a look at the crate.
+/// Whether some subset of the unknown operations has an order that satisfies the model and
+/// real-time precedence. Shares no search code with the crate.
 fn explicable<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> bool {
     let unknown: Vec<usize> = (0..history.len())
         .filter(|at| history[*at].output().is_none())
@@ -73,14 +72,14 @@ fn agrees<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> Re
     }
 }
 
-fn moments() -> impl Strategy<Value = (u64, u64)> {
+fn intervals() -> impl Strategy<Value = (u64, u64)> {
     (0..12_u64, 0..6_u64).prop_map(|(from, length)| (from, from + length))
 }
 
 fn operation<I: std::fmt::Debug, O: std::fmt::Debug>(
     what: impl Strategy<Value = (I, Option<O>)>,
 ) -> impl Strategy<Value = Operation<I, O>> {
-    (what, moments(), 0..4_u64).prop_map(|((input, output), (from, to), client)| Operation {
+    (what, intervals(), 0..4_u64).prop_map(|((input, output), (from, to), client)| Operation {
         client,
         invoked: from,
         input,
@@ -181,14 +180,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn registers_are_judged_as_by_trying_everything(
+    fn register_verdicts_match_brute_force(
         history in proptest::collection::vec(operation(of_register()), 0..7),
     ) {
         agrees(&Register, &history).map_err(TestCaseError::fail)?;
     }
 
     #[test]
-    fn objects_are_judged_as_by_trying_everything(
+    fn object_verdicts_match_brute_force(
         history in proptest::collection::vec(operation(of_objects()), 0..6),
         cluster_too in any::<bool>(),
     ) {
@@ -196,11 +195,10 @@ proptest! {
         agrees(&Objects { touch }, &history).map_err(TestCaseError::fail)?;
     }
 
-    /// Answers taken from a real order, so that most histories are good, and then perhaps one
-    /// answer is made another.
+    /// Takes responses from a real execution, then optionally corrupts one.
     #[test]
-    fn histories_of_a_real_register_are_good_and_bent_ones_are_judged_as_by_trying_everything(
-        asked in proptest::collection::vec((of_register(), moments(), any::<bool>()), 1..7),
+    fn accepts_real_histories_and_matches_brute_force_on_corrupted_ones(
+        asked in proptest::collection::vec((of_register(), intervals(), any::<bool>()), 1..7),
         bend in proptest::option::of((0..7_usize, 0..3_u64)),
     ) {
         let mut history = played(asked);
@@ -217,19 +215,19 @@ proptest! {
     }
 }
 
-/// What is asked of a register, and an answer.
+/// A request and its response.
 type Asked = (RegisterInput, Option<RegisterOutput>);
 
-/// Plays operations on a register, each at a moment within its time, and keeps what it answers.
+/// Executes each operation on a register within its time interval, and records the response.
 fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput, RegisterOutput>> {
-    let mut at_moment: Vec<_> = asked
+    let mut by_time: Vec<_> = asked
         .into_iter()
         .enumerate()
         .map(|(n, ((input, _), (from, to), late))| {
             (if late { to } else { from }, n, input, from, to)
         })
         .collect();
-    at_moment.sort_by_key(|(moment, n, ..)| (*moment, *n));
+    by_time.sort_by_key(|(time, n, ..)| (*time, *n));
     let mut state = None;
     let play = |(_, n, input, from, to): (u64, usize, RegisterInput, u64, u64)| {
         let answers = [
@@ -249,5 +247,5 @@ fn played(asked: Vec<(Asked, (u64, u64), bool)>) -> Vec<Operation<RegisterInput,
             outcome: Outcome::Returned { at: to, output },
         }
     };
-    at_moment.into_iter().map(play).collect()
+    by_time.into_iter().map(play).collect()
 }

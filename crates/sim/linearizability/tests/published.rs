@@ -1,6 +1,5 @@
-//! The checker against another one, on the 102 published histories of a real store that were
-//! recorded with partitions: Porcupine (`anishathalye/porcupine`, `test_data/jepsen`) says which of
-//! them are linearizable. The files are not ours, so they are looked for at `ETCD_HISTORIES`.
+//! Compares the checker with Porcupine (`anishathalye/porcupine`, `test_data/jepsen`) on its 102
+//! histories of etcd under partitions. The files are not included; set `ETCD_HISTORIES` to them.
 
 #![expect(clippy::unwrap_used, reason = "tests may fail")]
 
@@ -10,14 +9,14 @@ use std::path::PathBuf;
 use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Operation, Outcome, check};
 
-/// Those that the other checker accepts. There is no history 95.
+/// The histories that Porcupine accepts. There is no history 95.
 const LINEARIZABLE: [u32; 23] = [
     2, 5, 7, 18, 25, 31, 38, 45, 48, 49, 51, 53, 56, 67, 75, 76, 80, 87, 92, 98, 100, 101, 102,
 ];
 
 #[test]
 #[ignore = "needs the published histories at ETCD_HISTORIES"]
-fn published_histories_are_judged_as_by_another_checker() {
+fn verdicts_on_published_histories_match_porcupine() {
     let dir: PathBuf = std::env::var_os("ETCD_HISTORIES").unwrap().into();
     for number in (0..=102).filter(|number| *number != 95) {
         let file = dir.join(format!("etcd_{number:03}.log"));
@@ -36,10 +35,10 @@ fn read(text: &str) -> Vec<Operation<RegisterInput, RegisterOutput>> {
     let mut open: BTreeMap<u64, Operation<RegisterInput, RegisterOutput>> = BTreeMap::new();
     let mut all = Vec::new();
     for (at, line) in text.lines().enumerate() {
-        let Some((_, said)) = line.split_once(" - ") else {
+        let Some((_, description)) = line.split_once(" - ") else {
             continue;
         };
-        let fields: Vec<&str> = said.split('\t').collect();
+        let fields: Vec<&str> = description.split('\t').collect();
         let [client, kind, what, value] = fields[..] else {
             continue;
         };

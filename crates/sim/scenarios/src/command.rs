@@ -1,25 +1,24 @@
-//! What each command does. The text that it prints is the outcome that a script records.
+//! The script commands. Each returns the output that a script records.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use control::ControlError;
 use control::service::{self, Update};
 use scheduler::rebalance as planner;
 use store::{Action, Draft, Key};
+use test_cluster::{Behaviour, overlay_engine, ready_node, status_report};
 use types::entropy::SeededEntropy;
-use types::node::{EngineDescription, NodeDescription, NodeStatus, Platform, PluginDescription};
+use types::node::{NodeDescription, Platform};
 use types::options::Rebalancing;
 use types::{
-    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskId,
+    Availability, Cluster, Node, NodeId, NodeSpec, NodeState, Resources, ServiceSpec, TaskState,
 };
 
-use crate::agents::{Behaviour, Fate};
-use crate::declare::Declared;
-use crate::words::{number, pair, span, split};
+use crate::parse::{duration, number, pair, split};
+use crate::spec_builder::SpecBuilder;
 use crate::{World, show};
 
-/// Moves of a rebalance that names no number.
+/// The default move limit of `rebalance`.
 const MOVES_DEFAULT: u32 = 1_000;
 
 type Outcome = Result<String, String>;
@@ -27,7 +26,7 @@ type Outcome = Result<String, String>;
 /// Runs one command line.
 ///
 /// # Errors
-/// Why it is refused.
+/// Returns the reason if the command is invalid or rejected.
 pub fn run(world: &mut World, line: &str) -> Outcome {
     let words = split(line)?;
     let (verb, rest) = words.split_first().ok_or("no command")?;
@@ -40,9 +39,9 @@ pub fn run(world: &mut World, line: &str) -> Outcome {
         "volume" => crate::volumes::run(world, rest),
         "must-exist" => crate::volumes::must_exist(world, one(rest)?),
         "kill" => kill(world, one(rest)?),
-        "wait" => wait(world, span(one(rest)?)?),
+        "wait" => wait(world, duration(one(rest)?)?),
         "leader-change" => {
-            world.change_leader();
+            world.leader.restart(world.now);
             settled(world)
         }
         "at-rest" => at_rest(world),
@@ -77,10 +76,10 @@ fn wait(world: &mut World, time: Duration) -> Outcome {
     Ok(String::new())
 }
 
-/// Nothing is left to do, for this leader and for a new one.
+/// Reports whether both this leader and a new one would be idle.
 fn at_rest(world: &mut World) -> Outcome {
     world.settle()?;
-    Ok(if world.proposes_something() {
+    Ok(if world.leader.successor_has_work(world.now) {
         "no: a new leader would change something"
     } else {
         "yes"
@@ -123,21 +122,14 @@ fn add_node(world: &mut World, name: &str, attributes: &[String]) -> Result<(), 
             os: "linux".to_owned(),
         },
         resources,
-        engine: EngineDescription {
-            plugins: vec![PluginDescription::of_networks()],
-            ..EngineDescription::default()
-        },
+        engine: overlay_engine(),
         ..NodeDescription::default()
     };
     let node = Node {
-        description: Some(Arc::new(description)),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
-        ..Node::new(NodeId::random(&mut world.entropy), spec)
+        spec,
+        ..ready_node(NodeId::random(&mut world.entropy), description)
     };
-    world.act(vec![Action::Create(node.into())])
+    Ok(world.act(Action::Create(node.into()))?)
 }
 
 fn node(world: &mut World, words: &[String]) -> Outcome {
@@ -187,19 +179,22 @@ fn cluster(world: &mut World, words: &[String]) -> Outcome {
 
 fn image(world: &mut World, words: &[String]) -> Outcome {
     let (name, words) = words.split_first().ok_or("takes a name")?;
-    let mut behaviour = Behaviour::default();
+    let (mut behaviour, mut timing) = (Behaviour::Runs, world.agents.timing);
     for word in words {
         match pair(word) {
-            ("pull", time) => behaviour.pull = span(time)?,
-            ("start", time) => behaviour.start = span(time)?,
-            ("stop", time) => behaviour.stop = span(time)?,
-            ("missing", _) => behaviour.fate = Fate::Missing,
-            ("fails", time) => behaviour.fate = Fate::Fails(span(time)?),
-            ("completes", time) => behaviour.fate = Fate::Completes(span(time)?),
+            ("pull", time) => timing.pull = duration(time)?,
+            ("start", time) => timing.start = duration(time)?,
+            ("stop", time) => timing.stop = duration(time)?,
+            ("missing", _) => behaviour = Behaviour::Missing,
+            ("fails", time) => (behaviour, timing.run) = (Behaviour::Crashes, duration(time)?),
+            ("completes", time) => {
+                (behaviour, timing.run) = (Behaviour::Completes, duration(time)?)
+            }
             (other, _) => return Err(format!("{other} is nothing an image does")),
         }
     }
-    world.agents.set(name, behaviour);
+    world.agents.set_behaviour(name, behaviour);
+    world.agents.set_timing(name, timing);
     Ok(String::new())
 }
 
@@ -211,9 +206,9 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
     };
     match verb.as_str() {
         "create" => {
-            let mut declared = Declared::new(name);
-            declared.apply(words)?;
-            create(world, declared.spec)?;
+            let mut builder = SpecBuilder::new(name);
+            builder.apply(words)?;
+            create(world, builder.spec)?;
         }
         "update" => {
             let spec = changed(world, name, words)?;
@@ -226,7 +221,7 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
         }
         "remove" => {
             let id = world.service(name)?.id;
-            world.act(vec![Action::Remove(Key::Service(id))])?;
+            world.act(Action::Remove(Key::Service(id)))?;
         }
         "plan" => return plan(world, name, words),
         other => return Err(format!("service {other} is no command")),
@@ -236,20 +231,17 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
 
 fn changed(world: &World, name: &str, words: &[String]) -> Result<ServiceSpec, String> {
     let spec = ServiceSpec::clone(&world.service(name)?.spec);
-    let mut declared = Declared { spec };
-    declared.apply(words)?;
-    Ok(declared.spec)
+    let mut builder = SpecBuilder { spec };
+    builder.apply(words)?;
+    Ok(builder.spec)
 }
 
-/// Makes a change as the control API does.
+/// Applies a change through the control API.
 pub(crate) fn edit<T>(
     world: &mut World,
     change: impl FnOnce(&mut Draft, &mut SeededEntropy) -> Result<T, ControlError>,
 ) -> Result<(), String> {
-    let mut draft = Draft::new(&world.state, world.now);
-    change(&mut draft, &mut world.entropy).map_err(|e| e.to_string())?;
-    let (tx, ..) = draft.finish();
-    world.act(tx.actions)
+    world.write(change).map(drop).map_err(|e| e.to_string())
 }
 
 fn create(world: &mut World, spec: ServiceSpec) -> Result<(), String> {
@@ -264,25 +256,26 @@ fn update(world: &mut World, update: Update) -> Result<(), String> {
     edit(world, |draft, _| service::update(draft, update, now))
 }
 
-/// What a change would do; a name that is not known is a new service.
+/// Prints a dry run of a change. An unknown name is a new service.
 fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
     let mut draft = Draft::new(&world.state, world.now);
     let drafted = if let Ok(known) = world.service(name) {
         let to = Update::to(known, changed(world, name, words)?);
         service::update(&mut draft, to, world.now)
     } else {
-        let mut declared = Declared::new(name);
-        declared.apply(words)?;
+        let mut builder = SpecBuilder::new(name);
+        builder.apply(words)?;
         let mut entropy = world.entropy.clone();
-        service::create(&mut draft, declared.spec, world.now, &mut entropy)
+        service::create(&mut draft, builder.spec, world.now, &mut entropy)
     };
     let planned = drafted.map_err(|e| e.to_string())?;
     Ok(show::simulation(world, &planned.spec))
 }
 
 fn kill(world: &mut World, name: &str) -> Outcome {
-    let id: TaskId = show::task(world, name)?.id;
-    world.fail(id)?;
+    let task = show::task(world, name)?;
+    let error = Some("task: killed by the script");
+    world.act(status_report(task, TaskState::Failed, error, world.now))?;
     settled(world)
 }
 

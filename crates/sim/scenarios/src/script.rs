@@ -1,15 +1,12 @@
-//! `.swarm` files: commands behind `> `, below each the lines that it printed.
+//! Runs `.swarm` files. Commands start with `> `, and their output is indented below them.
 
-use crate::World;
-use crate::command;
+use crate::{command, new_world};
 
-/// What marks a command.
 const PROMPT: &str = "> ";
 
-/// What marks printed lines.
 const INDENT: &str = "  ";
 
-/// A command that printed something else than was recorded.
+/// A command whose output differs from the recording.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mismatch {
     /// Line of the command in the file, from 1.
@@ -22,7 +19,7 @@ pub struct Mismatch {
     pub printed: String,
 }
 
-/// Runs a script and says where it went another way than recorded.
+/// Runs a script, and returns the commands whose output differs from the recording.
 pub fn run(text: &str) -> Vec<Mismatch> {
     let mut found = Vec::new();
     play(text, |mismatch| found.push(mismatch));
@@ -35,7 +32,7 @@ pub fn rewrite(text: &str) -> String {
 }
 
 fn play(text: &str, mut differs: impl FnMut(Mismatch)) -> String {
-    let mut world = World::new();
+    let mut world = new_world();
     let mut out = String::new();
     let mut lines = text.lines().enumerate().peekable();
     while let Some((at, line)) = lines.next() {
@@ -86,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_recorded_as_refused() {
+    fn records_invalid_commands_as_refused() {
         let recorded = rewrite("> dance\n> service create web replicas=x\n");
         assert!(
             recorded.contains("refused: dance is no command"),

@@ -1,16 +1,16 @@
-//! Moves made by the real stages: services never have fewer tasks than their update policy
-//! allows, moves end, and what they led to is left alone, whoever leads.
+//! Rebalancing with the real stages respects the update policy, terminates, and is stable across
+//! leader changes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 
 use std::time::Duration;
 
 use proptest::prelude::*;
-use scenarios::World;
+use scenarios::{World, new_world};
 use scheduler::rebalance::{Scope, plan};
 use types::TaskState;
 
-/// A service: replicas, parallelism, start-first, levels itself.
+/// A service: replicas, parallelism, start-first and automatic rebalancing.
 type Shape = (u64, u64, bool, bool);
 
 fn words(shape: &Shape) -> String {
@@ -26,7 +26,7 @@ fn command(world: &mut World, line: &str) -> String {
 
 /// Two nodes with settled services, then some more nodes and maybe a request to use them.
 fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
-    let mut world = World::new();
+    let mut world = new_world();
     command(&mut world, "nodes 2");
     for (at, shape) in shapes.iter().enumerate() {
         command(
@@ -47,7 +47,7 @@ fn crowded(shapes: &[Shape], joined: u64, asked: bool) -> World {
     world
 }
 
-fn is_level(world: &World, shapes: &[Shape], overall: bool) -> bool {
+fn is_balanced(world: &World, shapes: &[Shape], overall: bool) -> bool {
     let all = || world.state.services().iter();
     let auto = |name: &str| shapes[name[1..].parse::<usize>().unwrap()].3;
     let services = all().filter(|s| overall || auto(&s.spec.annotations.name));
@@ -61,7 +61,7 @@ fn is_level(world: &World, shapes: &[Shape], overall: bool) -> bool {
 
 #[test]
 fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
-    let mut world = World::new();
+    let mut world = new_world();
     command(&mut world, "nodes 2");
     command(&mut world, "cluster history=1");
     command(
@@ -80,9 +80,9 @@ fn tasks_are_not_moved_in_vain_to_a_node_where_they_kept_failing() {
     let there = world.state.tasks().on_node(nodes[0]);
     let there = there.filter(|t| t.is_runnable()).count();
     assert_eq!(there, 0, "the scheduler leaves the node alone");
-    let tables = world.state.version();
+    let version = world.state.version();
     world.run(Duration::from_secs(60)).unwrap();
-    assert_eq!(world.state.version(), tables, "and so do moves");
+    assert_eq!(world.state.version(), version, "and so do moves");
 }
 
 proptest! {
@@ -101,7 +101,7 @@ proptest! {
         let mut world = crowded(&shapes, joined, asked);
         for seconds in leader_changes {
             world.run(Duration::from_secs(seconds)).unwrap();
-            world.change_leader();
+            world.leader.restart(world.now);
         }
         world.run(Duration::from_secs(600)).unwrap();
         for (at, (replicas, parallelism, first, _)) in shapes.iter().enumerate() {
@@ -109,10 +109,10 @@ proptest! {
             let allowed = if *first { *replicas } else { replicas.saturating_sub(*parallelism) };
             prop_assert!(least >= allowed, "s{at} had {least} of {replicas} tasks");
         }
-        prop_assert!(is_level(&world, &shapes, asked), "a second plan proposes nothing");
-        let tables = world.state.version();
-        world.change_leader();
+        prop_assert!(is_balanced(&world, &shapes, asked), "a second plan proposes nothing");
+        let version = world.state.version();
+        world.leader.restart(world.now);
         world.run(Duration::from_secs(600)).unwrap();
-        prop_assert_eq!(world.state.version(), tables, "nothing moves to and fro");
+        prop_assert_eq!(world.state.version(), version, "nothing moves to and fro");
     }
 }

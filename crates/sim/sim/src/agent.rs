@@ -1,24 +1,31 @@
-//! One agent: the real worker, its database, its connection to a manager, and a node on which
-//! containers behave as their image says.
+//! A simulated agent: the real task lifecycle, its database and its connection to a manager.
+
+pub(crate) mod assignments;
+pub(crate) mod engine;
+pub(crate) mod volume_work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
-use sim_keys::Identity;
-use sim_script::params::{MS, SEC};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
 use worker::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 
+use crate::agent::engine::Container;
 use crate::bugs::Bug;
-use crate::node::Thing;
+use crate::script::params::{MS, SEC};
+use crate::security::Identity;
 use crate::show::short;
 use crate::world::{AgentEvent, Event, World};
 
-/// How long an agent waits for an answer (the shell's number).
+/// The RPC timeout, as in the real agent.
 const CALL_TIMEOUT: u64 = 5 * SEC;
+
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(8))
+    .with_increment(Duration::from_millis(100));
 
 /// What an agent sends to a manager over a link.
 #[derive(Debug)]
@@ -34,11 +41,11 @@ pub(crate) enum ToManager {
 /// What a manager sends to an agent over a link.
 #[derive(Debug)]
 pub(crate) enum ToAgent {
-    /// A session message of the session of this name, with the node's record and the root.
+    /// A session message: the session ID, the node object and the root certificate.
     Session(String, Arc<Node>, Vec<u8>),
     Certificate(Identity),
-    /// Assignments of a stream, which has this number among those of the link, made when the
-    /// tables were at this version.
+    /// An assignments message. `generation` numbers the link's streams, and `version` is that of
+    /// the cluster state behind the message.
     Assignments {
         generation: u64,
         version: u64,
@@ -55,29 +62,29 @@ pub(crate) enum ToAgent {
 pub(crate) struct Link {
     pub(crate) id: u64,
     pub(crate) manager: usize,
-    /// Who was asked, and passes calls on.
+    /// The manager that the agent dialled, which forwards calls to the leader.
     pub(crate) via: usize,
     /// The session, once it is open.
     pub(crate) session: Option<String>,
     pub(crate) since: u64,
-    /// Number of the present assignments stream.
+    /// The number of the current assignments stream.
     pub(crate) generation: u64,
     /// Calls that wait for an answer.
-    open_calls: BTreeMap<u64, Waits>,
-    /// Messages arrive in the order they were sent.
+    open_calls: BTreeMap<u64, PendingCall>,
+    /// The latest arrival time in each direction, which keeps messages in order.
     pub(crate) arrives: u64,
     arrives_there: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Waits {
+pub(crate) enum PendingCall {
     Session,
     Heartbeat,
     Report(u64),
 }
 
-/// A command under way.
-pub(crate) struct Doing {
+/// An executor command in progress.
+pub(crate) struct PendingCommand {
     pub(crate) attempt: Attempt,
     pub(crate) command: Command,
 }
@@ -88,32 +95,32 @@ pub(crate) struct Agent {
     pub(crate) worker: Option<Worker>,
     pub(crate) boot: u64,
     pub(crate) link: Option<Link>,
-    pub(crate) things: BTreeMap<TaskId, Thing>,
-    pub(crate) doing: BTreeMap<TaskId, Doing>,
+    pub(crate) containers: BTreeMap<TaskId, Container>,
+    pub(crate) pending: BTreeMap<TaskId, PendingCommand>,
     pub(crate) paused_until: u64,
     /// The container engine does not answer until then.
     pub(crate) engine_down_until: u64,
     /// Its node object was removed by an operator.
     pub(crate) removed: bool,
-    /// It never comes back when everything heals.
+    /// It stays down after the faults end.
     pub(crate) lost: bool,
     /// When its certificate is due to be renewed.
     pub(crate) renew_at: u64,
-    /// The cluster wants it to have another certificate.
+    /// The cluster requires it to renew its certificate.
     pub(crate) certificate_differs: bool,
-    /// Secrets and configs that it was sent and not told to forget.
+    /// The secrets and configs that it holds.
     pub(crate) files: BTreeSet<ItemId>,
-    /// Since when it has had some that no task of it needs.
+    /// Those that none of its tasks needs, and since when.
     pub(crate) idle_files: BTreeMap<ItemId, u64>,
-    /// The message that the next one builds on; none until a connection brings a complete set.
+    /// The ID of the last applied message. `None` until the connection delivers a complete set.
     chain: Option<String>,
-    /// Version of the tables behind what it was told last.
-    pub(crate) told: u64,
-    /// What it reported last.
+    /// The cluster state version of its latest assignments.
+    pub(crate) assignments_version: u64,
+    /// Its latest status report.
     reported: Vec<(TaskId, TaskStatus)>,
     db: BTreeMap<TaskId, StoredTask>,
     unsynced: Vec<Write>,
-    back_off: u64,
+    backoff: Backoff,
     wake: Option<u64>,
     pub(crate) description: Arc<NodeDescription>,
 }
@@ -144,7 +151,7 @@ impl Agent {
 impl World {
     pub(crate) fn new_agent(&mut self, node: NodeId) -> usize {
         let at = self.agents.len();
-        let renew_at = self.renewal_moment(node);
+        let renew_at = self.renewal_time(node);
         let resources = Resources {
             nano_cpus: 4_000_000_000,
             memory_bytes: 8 << 30,
@@ -157,7 +164,7 @@ impl World {
                 os: "linux".into(),
             },
             resources,
-            engine: own_engine(self.traffic_keys.is_played),
+            engine: own_engine(self.traffic_keys.is_enabled),
             tls_info: self.identities.trust.as_ref().and_then(|t| t.report(node)),
             ..NodeDescription::default()
         };
@@ -166,8 +173,8 @@ impl World {
             worker: None,
             boot: 0,
             link: None,
-            things: BTreeMap::new(),
-            doing: BTreeMap::new(),
+            containers: BTreeMap::new(),
+            pending: BTreeMap::new(),
             paused_until: 0,
             engine_down_until: 0,
             removed: false,
@@ -177,11 +184,11 @@ impl World {
             files: BTreeSet::new(),
             idle_files: BTreeMap::new(),
             chain: None,
-            told: 0,
+            assignments_version: 0,
             reported: Vec::new(),
             db: BTreeMap::new(),
             unsynced: Vec::new(),
-            back_off: 0,
+            backoff: RECONNECT,
             wake: None,
             description: Arc::new(description),
         });
@@ -192,12 +199,12 @@ impl World {
     pub(crate) fn boot_agent(&mut self, at: usize) {
         if self
             .host_on(at)
-            .is_some_and(|h| self.hosts[h].safe.is_locked())
+            .is_some_and(|h| self.hosts[h].keyring.is_locked())
         {
             return;
         }
         let agent = &mut self.agents[at];
-        if agent.worker.is_some() || agent.removed || (agent.lost && self.calm) {
+        if agent.worker.is_some() || agent.removed || (agent.lost && self.healed) {
             return;
         }
         agent.boot += 1;
@@ -207,14 +214,14 @@ impl World {
         agent.worker = Some(Worker::new(agent.db.values().cloned()));
         let count = agent.db.len();
         self.note(("a", at), 11, || format!("starts with {count} tasks"));
-        self.work(at, Input::Tick);
+        self.feed_worker(at, Input::Tick);
         let lag = self.rng.between(0, 500 * MS);
         self.agent_later(at, lag, AgentEvent::Found);
         self.agent_later(at, 10 * MS, AgentEvent::Connect);
         self.agent_later(at, renewal, AgentEvent::Certificate);
     }
 
-    /// The agent's process ends; what it started goes on.
+    /// Kills the agent's process. Its containers keep running.
     pub(crate) fn kill_agent(&mut self, at: usize) {
         self.drop_link(at, false);
         self.forget_credentials(at);
@@ -222,11 +229,11 @@ impl World {
         let agent = &mut self.agents[at];
         agent.worker = None;
         agent.unsynced.clear();
-        let doing = std::mem::take(&mut agent.doing);
+        let pending = std::mem::take(&mut agent.pending);
         if half {
-            // Commands under way had their effect; nobody heard of it.
-            for (task, doing) in doing {
-                self.execute(at, task, &doing.command);
+            // The commands in progress take effect, but their results are lost.
+            for (task, pending) in pending {
+                self.execute(at, task, &pending.command);
             }
         }
         self.note(("a", at), 12, || "is killed".into());
@@ -258,10 +265,10 @@ impl World {
             AgentEvent::Wake => {
                 if self.agents[at].wake.is_some_and(|w| w <= self.now) {
                     self.agents[at].wake = None;
-                    self.work(at, Input::Tick);
+                    self.feed_worker(at, Input::Tick);
                 }
             }
-            AgentEvent::Found => self.found(at),
+            AgentEvent::Found => self.report_containers(at),
             AgentEvent::Flush => {
                 let mut writes = std::mem::take(&mut self.agents[at].unsynced);
                 if self.bug == Some(Bug::StartAgain) {
@@ -278,24 +285,24 @@ impl World {
                 }
             }
             AgentEvent::Done(task, attempt) => self.done(at, task, attempt),
-            AgentEvent::Certificate => self.look_at_certificate(at),
+            AgentEvent::Certificate => self.renew_certificate_if_due(at),
         }
     }
 
-    /// What the executor finds on the node when the agent starts.
-    fn found(&mut self, at: usize) {
+    /// Reports the existing containers to an agent that has started.
+    fn report_containers(&mut self, at: usize) {
         if self.agents[at].engine_down_until > self.now {
             return self.agent_later(at, SEC, AgentEvent::Found);
         }
         if self.bug == Some(Bug::ForgetRemains) && self.agents[at].db.is_empty() {
-            return self.work(at, Input::Found(Vec::new()));
+            return self.feed_worker(at, Input::Found(Vec::new()));
         }
-        let found = self.agents[at].things.keys().copied().collect();
-        self.work(at, Input::Found(found));
+        let found = self.agents[at].containers.keys().copied().collect();
+        self.feed_worker(at, Input::Found(found));
     }
 
-    /// One input of the worker, and its effects.
-    pub(crate) fn work(&mut self, at: usize, input: Input) {
+    /// Passes an input to the task lifecycle and performs its effects.
+    pub(crate) fn feed_worker(&mut self, at: usize, input: Input) {
         let now = self.time();
         let Some(worker) = self.agents[at].worker.as_mut() else {
             return;
@@ -306,7 +313,7 @@ impl World {
                     task,
                     attempt,
                     command,
-                } => self.launch(at, task, Doing { attempt, command }),
+                } => self.launch(at, task, PendingCommand { attempt, command }),
                 Effect::Persist(write) => {
                     let agent = &mut self.agents[at];
                     agent.unsynced.push(write);
@@ -346,7 +353,7 @@ impl World {
         let Some(chosen) = self.rng.pick(&known) else {
             return;
         };
-        // The manager that is asked passes the call on to the leader it knows of.
+        // The dialled manager forwards the call to the leader that it knows.
         let process = self.hosts[chosen].process.as_ref();
         let leader = process.and_then(|p| p.consensus.status().leader);
         let manager = leader.map_or(chosen, |id| usize::try_from(id.get() - 1).unwrap_or(0));
@@ -363,11 +370,15 @@ impl World {
             arrives_there: 0,
         });
         let description = self.agents[at].description.clone();
-        self.call(at, Some(Waits::Session), ToManager::Open(at, description));
+        self.call(
+            at,
+            Some(PendingCall::Session),
+            ToManager::Open(at, description),
+        );
     }
 
     /// Sends a call to the manager of the link, and waits for its answer if there is one.
-    pub(crate) fn call(&mut self, at: usize, waits: Option<Waits>, call: ToManager) {
+    pub(crate) fn call(&mut self, at: usize, waits: Option<PendingCall>, call: ToManager) {
         let number = self.number();
         let delay = self.agent_delay();
         let now = self.now;
@@ -387,17 +398,16 @@ impl World {
         }
     }
 
-    /// How long a message takes: once everything is healed, never so long that heartbeats are
-    /// missed.
+    /// Draws a message delay. After the faults end, it is too short to miss heartbeats.
     fn agent_delay(&mut self) -> u64 {
         let delay = self.rng.between(50, self.params.agent_delay_max);
-        match self.rng.chance(50) && !self.calm {
+        match self.rng.chance(50) && !self.healed {
             true => delay * 10,
             false => delay,
         }
     }
 
-    /// Whether a message passes. A stream never loses one and goes on: the connection is dead then.
+    /// Whether a message is delivered. As with TCP, losing one breaks the connection.
     fn passes_link(&mut self, at: usize, manager: usize, link: u64) -> bool {
         if self.agent_cut.contains(&(at, manager)) {
             self.dead_links.insert(link);
@@ -405,7 +415,6 @@ impl World {
         !self.dead_links.contains(&link)
     }
 
-    /// A manager's message leaves for an agent.
     pub(crate) fn send_to_agent(&mut self, from: usize, at: usize, link: u64, answer: ToAgent) {
         let delay = self.agent_delay();
         if !self.passes_link(at, from, link) {
@@ -420,32 +429,31 @@ impl World {
         self.after(when - now, Event::ToAgent(at, link, Box::new(answer)));
     }
 
-    /// The session ends, and the agent tries again after a pause.
+    /// Ends the session. With `again`, the agent reconnects after a backoff.
     pub(crate) fn drop_link(&mut self, at: usize, again: bool) {
-        let told = self.rng.chance(7_000);
+        let notifies = self.rng.chance(7_000);
         if self.agents[at].link.is_none() {
             return;
         }
-        if told {
+        if notifies {
             self.call(at, None, ToManager::Closed);
         }
         let Some(link) = self.agents[at].link.take() else {
             return;
         };
         if link.session.is_some() {
-            self.agents[at].back_off = 0;
+            self.agents[at].backoff.reset();
             self.note(("a", at), 14, || {
                 format!("lost its session with m{}", link.manager)
             });
-            self.work(at, Input::Disconnected);
+            self.feed_worker(at, Input::Disconnected);
             if self.bug == Some(Bug::StopWhenAlone) {
                 self.forget_everything(at);
             }
         }
         if again {
-            let agent = &mut self.agents[at];
-            agent.back_off = (100 * MS + agent.back_off * 2).min(8 * SEC);
-            let pause = self.rng.under(self.agents[at].back_off);
+            let delay = self.agents[at].backoff.next_delay();
+            let pause = self.rng.under(delay.as_micros() as u64);
             self.agent_later(at, pause.max(MS), AgentEvent::Connect);
         }
     }
@@ -457,7 +465,7 @@ impl World {
             results_in: "1".into(),
             ..worker::Assignments::default()
         };
-        self.work(at, Input::Assignments(message));
+        self.feed_worker(at, Input::Assignments(message));
     }
 
     pub(crate) fn at_agent(&mut self, at: usize, link: u64, answer: ToAgent) {
@@ -487,20 +495,21 @@ impl World {
                     Some(_) => {}
                     None => self.session_opens(at, name),
                 }
-                self.hear_of_root(at, &root);
-                self.hear_of_itself(at, &record);
+                self.on_root_certificate(at, &root);
+                self.on_node_object(at, &record);
             }
             ToAgent::Certificate(new) => self.new_certificate(at, new),
             ToAgent::Assignments { .. } => {}
             ToAgent::Heartbeat(period) => {
-                side.open_calls.retain(|_, w| *w != Waits::Heartbeat);
+                side.open_calls.retain(|_, w| *w != PendingCall::Heartbeat);
                 let us = u64::try_from(period.as_micros()).unwrap_or(u64::MAX);
                 self.agent_later(at, us, AgentEvent::Heartbeat(link));
             }
             ToAgent::Reported(report, _) if report > u64::MAX / 2 => {}
             ToAgent::Reported(report, accepted) => {
-                side.open_calls.retain(|_, w| *w != Waits::Report(report));
-                self.work(at, Input::Reported { report, accepted });
+                side.open_calls
+                    .retain(|_, w| *w != PendingCall::Report(report));
+                self.feed_worker(at, Input::Reported { report, accepted });
             }
             ToAgent::Refused(why) => {
                 self.note(("a", at), 15, || format!("is refused: {why}"));
@@ -537,7 +546,7 @@ impl World {
         if fits {
             self.check_generation(at, version);
         }
-        self.work(at, Input::Assignments(message));
+        self.feed_worker(at, Input::Assignments(message));
     }
 
     fn session_opens(&mut self, at: usize, name: String) {
@@ -545,14 +554,14 @@ impl World {
         let Some(link) = self.agents[at].link.as_mut() else {
             return;
         };
-        link.open_calls.retain(|_, w| *w != Waits::Session);
+        link.open_calls.retain(|_, w| *w != PendingCall::Session);
         link.session = Some(name);
         link.since = now;
         let (id, manager) = (link.id, link.manager);
         self.agents[at].chain = None;
         self.note(("a", at), 16, || format!("has a session with m{manager}"));
         self.mark("session");
-        self.work(at, Input::Connected);
+        self.feed_worker(at, Input::Connected);
         self.open_assignments_stream(at);
         self.heartbeat(at, id);
     }
@@ -576,7 +585,11 @@ impl World {
     fn heartbeat(&mut self, at: usize, link: u64) {
         let current = self.agents[at].link.as_ref().is_some_and(|l| l.id == link);
         if let Some(session) = self.session_name(at).filter(|_| current) {
-            self.call(at, Some(Waits::Heartbeat), ToManager::Heartbeat(session));
+            self.call(
+                at,
+                Some(PendingCall::Heartbeat),
+                ToManager::Heartbeat(session),
+            );
         }
     }
 
@@ -590,10 +603,10 @@ impl World {
             format!("reports {}", all.join(", "))
         });
         self.agents[at].reported = statuses.clone();
-        let waits = Waits::Report(report);
+        let waits = PendingCall::Report(report);
         if self.bug == Some(Bug::ForgetReports) && report.is_multiple_of(7) {
             let accepted = true;
-            return self.work(at, Input::Reported { report, accepted });
+            return self.feed_worker(at, Input::Reported { report, accepted });
         }
         self.call(
             at,
@@ -602,7 +615,7 @@ impl World {
         );
     }
 
-    /// An agent says again what it said last, and something of a task that nobody knows.
+    /// Repeats the agent's last report, and adds a status for an unknown task.
     pub(crate) fn repeat_reports(&mut self, at: usize) {
         let Some(session) = self.session_name(at) else {
             return;
@@ -619,7 +632,7 @@ impl World {
         self.call(at, None, ToManager::Report(session, report, statuses));
     }
 
-    /// An agent stops nothing that is to run.
+    /// O6: an agent never stops a task that should run.
     pub(crate) fn check_stop(&mut self, at: usize, task: TaskId) {
         let agent = &self.agents[at];
         let ended = agent.worker.as_ref().is_some_and(|w| {
@@ -637,7 +650,7 @@ impl World {
     }
 }
 
-/// What an engine says of itself under our agent.
+/// Returns the engine description that swarmd's agent reports.
 fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
     let label = types::node::OWN_AGENT_LABEL.into();
@@ -649,7 +662,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
     engine
 }
 
-/// A message in the words of the worker.
+/// Converts a dispatcher message for the task lifecycle.
 fn assignments(message: Assignments) -> worker::Assignments {
     let changes = message.changes.into_iter().map(|change| match change {
         AssignmentChange::Update(Item::Task(t)) => Change::UpdateTask(t),

@@ -1,20 +1,19 @@
-//! Clients that read and watch, and what they may see (R10, R11).
+//! Clients that read and watch (R10, R11).
 //!
-//! Every read and every write has a version, so what a linearizable history must look like needs
-//! no search: a read sees at least the newest version that anybody was told of before it began.
+//! Every read and write has a version, so checking linearizability needs no search: a read must see
+//! at least the latest version that any client had received when it started.
 
 use consensus::{Input, ReadId};
 use leadership::FeedReader;
-use sim_script::params::{MS, SEC};
 use store::Resume;
 
 use crate::bugs::Bug;
+use crate::script::params::{MS, SEC};
 use crate::world::{Event, World};
 
-/// Clients that watch.
 const WATCHERS: usize = 2;
 
-/// What clients know.
+/// The state of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     /// Newest version that any read has returned.
@@ -24,7 +23,7 @@ pub(crate) struct Clients {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Watcher {
-    /// Whom it asks, and which start of it.
+    /// The manager that it watches, and that manager's start count.
     at: usize,
     start: u64,
     /// Version up to which it has seen everything.
@@ -32,7 +31,7 @@ struct Watcher {
 }
 
 impl Clients {
-    /// They begin anew with a cluster that was restored at this version.
+    /// Resets the clients after the cluster was restored at this version.
     pub(crate) fn rewind(&mut self, version: u64) {
         self.read = version;
         self.watchers.iter_mut().for_each(|w| w.seen = version);
@@ -47,14 +46,14 @@ impl World {
         }
     }
 
-    /// A client reads from somebody who believes to lead.
+    /// Reads from every manager that believes it is the leader.
     pub(crate) fn client_reads(&mut self) {
-        if !self.calm {
+        if !self.healed {
             let pause = self.rng.between(MS, self.params.read_max);
             self.after(pause, Event::Read);
         }
         let now = self.now;
-        let leads = |h: &crate::host::Host| {
+        let leads = |h: &crate::manager::host::Host| {
             h.paused_until <= now && h.process.as_ref().is_some_and(|p| p.leadership.is_some())
         };
         let leaders: Vec<_> = (0..self.hosts.len())
@@ -82,7 +81,7 @@ impl World {
         id
     }
 
-    /// A read barrier of a client was answered; false if it was of somebody else.
+    /// Handles the result of a read barrier. Returns false if no client requested it.
     pub(crate) fn read_confirmed(&mut self, at: usize, id: ReadId, leads: bool) -> bool {
         let Some(process) = self.process(at) else {
             return true;
@@ -107,7 +106,7 @@ impl World {
         true
     }
 
-    /// A client that watches takes what is new, from another manager if its own is gone.
+    /// Delivers new commits to a watcher, which switches to another manager if its own is gone.
     pub(crate) fn watch(&mut self, at: usize) {
         let pause = self.rng.between(MS, 2 * SEC);
         self.after(pause, Event::Watch(at));
@@ -134,8 +133,8 @@ impl World {
         if version <= watcher.seen {
             return;
         }
-        let news = FeedReader::after(watcher.seen).take(&process.feed);
-        match news {
+        let changes = FeedReader::after(watcher.seen).take(&process.feed);
+        match changes {
             Resume::Compacted => {
                 self.mark("watch is told that it missed something");
                 self.clients.watchers[at].seen = version;
@@ -145,7 +144,7 @@ impl World {
                 let mut seen = watcher.seen;
                 for commit in commits.iter().skip(skip) {
                     let verdict = self.oracle.watched(seen, commit);
-                    self.judge(verdict);
+                    self.record_verdict(verdict);
                     seen = commit.version;
                 }
                 self.clients.watchers[at].seen = seen;

@@ -1,46 +1,45 @@
-//! What operators do: the functions of the control API, called on the leader's speculative head as
-//! the shell calls them.
+//! Operator actions. They call the control API on the leader's head, as the manager does.
 
 use std::sync::Arc;
 
 use control::crud;
 use control::rebalance::Asked;
-use sim_script::edits::{self, Edited};
-use sim_script::params::MS;
-use sim_script::rng::Rng;
-use sim_script::schedule::{Act, Step};
-use sim_script::spec_text;
 use store::{Action, Draft, Object, State, Step as StoreStep};
 use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
 use wire::swarm::v1::RebalanceRequest;
 
 use crate::bugs::Bug;
-use crate::host::Waiter;
-use crate::identity::signs_as_before;
+use crate::manager::host::Waiter;
+use crate::script::edits::{self, Edited};
+use crate::script::params::MS;
+use crate::script::rng::Rng;
+use crate::script::schedule::{Act, Step};
+use crate::script::spec_text;
+use crate::security::node_certificates::check_signer_unchanged;
 use crate::world::World;
 
-/// What operators remember.
+/// The state of the simulated operator.
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
     serial: u64,
     names: u64,
     /// Replicas of services before they were scaled to zero.
     before: Vec<(types::ServiceId, u64)>,
-    /// What is to be taken back later: the cluster has not come to rest before.
-    to_take_back: usize,
+    /// The number of temporary changes still to revert. The cluster has not converged until then.
+    pending_reverts: usize,
 }
 
 impl Operator {
-    /// Whether nothing is left to be taken back.
+    /// Whether all temporary changes are reverted.
     pub(crate) fn is_done(&self) -> bool {
-        self.to_take_back == 0
+        self.pending_reverts == 0
     }
 }
 
 impl World {
-    /// Creates what every cluster has, where it is missing.
-    pub(crate) fn plant(&mut self, at: usize) {
+    /// Creates the cluster object and the initial nodes, unless they exist.
+    pub(crate) fn create_initial_objects(&mut self, at: usize) {
         let (clock, mut rng) = (self.clock(at), self.rng.clone());
         let (params, cluster) = (self.params.clone(), self.identities.cluster);
         let managers = self.hosts.iter().map(|h| h.node);
@@ -54,7 +53,7 @@ impl World {
         let mut draft = Draft::new(&head, clock);
         let mut cluster = edits::cluster(&mut rng, cluster, &params);
         if let Some(trust) = &self.identities.trust {
-            trust.found(&mut cluster);
+            trust.install_first_root(&mut cluster);
         }
         let mut actions = vec![Action::Create(Object::from(cluster))];
         let create =
@@ -78,19 +77,19 @@ impl World {
             let known = process.and_then(|p| p.waiters.values().next_back().copied());
             if let Some((_, Waiter::Api { serial, hash })) = known {
                 let verdict = self.oracle.acknowledged(serial, hash);
-                self.judge(verdict);
+                self.record_verdict(verdict);
             }
         }
         self.wake_pipeline(at, 0);
         serial
     }
 
-    /// An operator does something, if there is a leader to tell.
+    /// Performs an operator action, if there is a leader.
     pub(crate) fn operate(&mut self, step: &Step) {
-        let takes_back = matches!(step.act, Act::ScaleToZero | Act::DrainAll) && step.ms == 0;
-        if takes_back {
-            self.operator.to_take_back = self.operator.to_take_back.saturating_sub(1);
-        } else if self.calm {
+        let reverts = matches!(step.act, Act::ScaleToZero | Act::DrainAll) && step.ms == 0;
+        if reverts {
+            self.operator.pending_reverts = self.operator.pending_reverts.saturating_sub(1);
+        } else if self.healed {
             return;
         }
         match step.act {
@@ -101,14 +100,14 @@ impl World {
         let Some(at) = self.leader() else {
             return self.mark("operator finds no leader");
         };
-        // Services of a scenario are made at different moments, and their ids are drawn.
+        // A `service` step has no `how`, so its time seeds the IDs.
         let mut rng = match step.act {
             Act::Service => Rng::new(step.at),
             _ => Rng::new(step.how),
         };
         match step.act {
-            Act::ScaleToZero => self.scale_there_and_back(at, step),
-            Act::DrainAll => self.drain_there_and_back(at, step),
+            Act::ScaleToZero => self.scale_to_zero_and_back(at, step),
+            Act::DrainAll => self.drain_and_reactivate(at, step),
             Act::SetAvailability => self.set_availability(at, &mut rng),
             Act::Relabel => self.relabel(at, &mut rng),
             Act::Rebalance => self.rebalance(at),
@@ -137,7 +136,7 @@ impl World {
         }
     }
 
-    /// The newest tables of a leader, committed or not.
+    /// Returns a leader's head, or an empty state if the manager does not lead.
     pub(crate) fn head(&mut self, at: usize) -> State {
         let head = self.leading(at).map(|l| l.core.head().clone());
         head.unwrap_or_default()
@@ -152,10 +151,13 @@ impl World {
         if let Some(service) = &some {
             self.mark_edit(step.act, service);
         }
-        let room = (services.len() as u64) < self.params.services_max || services.is_empty();
+        let has_capacity =
+            (services.len() as u64) < self.params.services_max || services.is_empty();
         let replicas_max = self.params.replicas_max;
         self.edit(at, |draft| match (step.act, &some) {
-            (Act::Create, _) if room => edits::create(draft, rng, (number, replicas_max), clock),
+            (Act::Create, _) if has_capacity => {
+                edits::create(draft, rng, (number, replicas_max), clock)
+            }
             (Act::Scale, Some(s)) => edits::scale_to(draft, s, rng.between(0, replicas_max), clock),
             (Act::Update | Act::UpdateTwice, Some(s)) => edits::update(draft, rng, s, clock),
             (Act::RollBack | Act::RollBackTwice, Some(s)) => edits::roll_back(draft, s, clock),
@@ -172,14 +174,14 @@ impl World {
     }
 
     fn mark_edit(&mut self, act: Act, service: &Service) {
-        let (updates, goes_back) = (edits::is_updating(service), edits::is_rolling_back(service));
+        let (updates, rolls_back) = (edits::is_updating(service), edits::is_rolling_back(service));
         match act {
             Act::Update | Act::UpdateTwice => {
                 self.mark_if(updates, "update during an update");
-                self.mark_if(goes_back, "update during a rollback");
+                self.mark_if(rolls_back, "update during a rollback");
             }
             Act::RollBack | Act::RollBackTwice => {
-                self.mark_if(goes_back, "rollback during a rollback");
+                self.mark_if(rolls_back, "rollback during a rollback");
                 self.mark_if(updates, "rollback during an update");
             }
             Act::RemoveService => self.mark_if(updates, "service removed during its update"),
@@ -187,8 +189,8 @@ impl World {
         }
     }
 
-    /// Everything is scaled to zero, and back after a while.
-    fn scale_there_and_back(&mut self, at: usize, step: &Step) {
+    /// Scales all services to zero, and back later.
+    fn scale_to_zero_and_back(&mut self, at: usize, step: &Step) {
         let (clock, head) = (self.clock(at), self.head(at));
         let back = step.ms == 0;
         let counts: Vec<_> = if back {
@@ -205,7 +207,7 @@ impl World {
         };
         self.mark_if(!back, "every service scaled to zero");
         if !back {
-            self.take_back_later(step);
+            self.revert_later(step);
         }
         for (id, count) in counts {
             if let Some(service) = head.services().get(id) {
@@ -214,12 +216,12 @@ impl World {
         }
     }
 
-    /// Every node is drained, and active again after a while.
-    fn drain_there_and_back(&mut self, at: usize, step: &Step) {
+    /// Drains all nodes, and reactivates them later.
+    fn drain_and_reactivate(&mut self, at: usize, step: &Step) {
         let back = step.ms == 0;
         self.mark_if(!back, "every node drained");
         if !back {
-            self.take_back_later(step);
+            self.revert_later(step);
         }
         let to = match back {
             true => Availability::Active,
@@ -230,8 +232,8 @@ impl World {
         }
     }
 
-    fn take_back_later(&mut self, step: &Step) {
-        self.operator.to_take_back += 1;
+    fn revert_later(&mut self, step: &Step) {
+        self.operator.pending_reverts += 1;
         self.act_later(step.ms.max(1) * MS, step.act, 0);
     }
 
@@ -249,7 +251,7 @@ impl World {
         }
     }
 
-    /// Changes what operators say of a node.
+    /// Updates a node's spec.
     fn edit_node(&mut self, at: usize, node: &Node, edit: impl FnOnce(&mut NodeSpec)) {
         let members = self.log_members(at);
         let (id, version, mut spec) = (node.id.to_string(), node.meta.version, node.spec.clone());
@@ -259,7 +261,7 @@ impl World {
         });
     }
 
-    // Machines that come and go.
+    // Nodes that join, leave and change roles.
 
     fn churn(&mut self, at: usize, step: &Step, rng: &mut Rng) {
         match step.act {
@@ -285,7 +287,7 @@ impl World {
 
     fn join(&mut self, at: usize, role: NodeRole, rng: &mut Rng) {
         let machines = self.agents.iter().filter(|a| !a.removed).count();
-        let full = role == NodeRole::Manager && self.room_for_managers() == 0;
+        let full = role == NodeRole::Manager && self.free_manager_seats() == 0;
         if machines > 24 || full {
             return;
         }
@@ -303,9 +305,9 @@ impl World {
         if self.identities.trust.is_some() {
             new.certificate = self.identities.record(given);
         }
-        let tables = self.process(at).map(|p| p.state.clone());
+        let cluster_state = self.process(at).map(|p| p.state.clone());
         self.edit(at, |draft| {
-            signs_as_before(draft, &tables.unwrap_or_default())?;
+            check_signer_unchanged(draft, &cluster_state.unwrap_or_default())?;
             crud::create(draft, new, State::nodes).map(drop)
         });
         self.new_agent(id);
@@ -320,15 +322,15 @@ impl World {
     }
 
     fn join_token(&self, at: usize, role: NodeRole) -> Option<String> {
-        let tables = &self.hosts[at].process.as_ref()?.state;
-        let tokens = &tables.cluster()?.root_ca.join_tokens;
+        let cluster_state = &self.hosts[at].process.as_ref()?.state;
+        let tokens = &cluster_state.cluster()?.root_ca.join_tokens;
         Some(match role {
             NodeRole::Worker => tokens.worker.clone(),
             NodeRole::Manager => tokens.manager.clone(),
         })
     }
 
-    /// Join tokens change; somebody remembers those before.
+    /// Rotates the join tokens, and keeps the old ones for the intruder.
     fn rotate_tokens(&mut self, at: usize, rng: &mut Rng) {
         for role in [NodeRole::Worker, NodeRole::Manager] {
             let before = self.join_token(at, role);
@@ -342,7 +344,7 @@ impl World {
         let ready =
             |n: &&Arc<Node>| n.spec.desired_role == NodeRole::Worker && n.description.is_some();
         let workers: Vec<_> = head.nodes().iter().filter(ready).cloned().collect();
-        if let Some(worker) = rng.pick(&workers).filter(|_| self.room_for_managers() > 0) {
+        if let Some(worker) = rng.pick(&workers).filter(|_| self.free_manager_seats() > 0) {
             self.edit_node(at, &worker, |spec| spec.desired_role = NodeRole::Manager);
             self.mark("a worker is to be a manager");
         }
@@ -412,7 +414,7 @@ impl World {
         }
     }
 
-    /// Tasks are to be moved to where they are better placed.
+    /// Requests a rebalance.
     fn rebalance(&mut self, at: usize) {
         let (clock, head) = (self.clock(at), self.head(at));
         let Ok(asked) = Asked::read(&head, &RebalanceRequest::default()) else {
@@ -428,7 +430,7 @@ impl World {
         }
     }
 
-    /// New join tokens, and every node is asked for a new certificate.
+    /// Rotates the join tokens and all node certificates.
     fn rotate_everything(&mut self, at: usize, rng: &mut Rng) {
         self.rotate_tokens(at, rng);
         for node in self.head(at).nodes().iter() {
@@ -438,13 +440,12 @@ impl World {
         self.mark("tokens and all certificates rotated");
     }
 
-    /// The machine of a removed node leaves with it, in one go for simplicity: it is not asked
-    /// about any more.
+    /// Shuts down a removed node's machine immediately, for simplicity. Later checks ignore it.
     pub(crate) fn machine_leaves(&mut self, node: NodeId) {
         if let Some(at) = self.agents.iter().position(|a| a.node == node) {
             self.agents[at].removed = true;
             self.kill_agent(at);
-            self.agents[at].things.clear();
+            self.agents[at].containers.clear();
             self.identities.hold(node, None);
             self.mark("node removed");
         }

@@ -10,7 +10,7 @@ use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::{Placement, RestartCondition};
 use types::{Availability, Resources, ServiceSpec, Task, TaskId, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, update_config};
 
 fn memory(bytes: i64) -> Resources {
     Resources {
@@ -38,7 +38,7 @@ fn a_node_that_shrinks_keeps_its_oldest_tasks_and_loses_the_rest() {
     let mut c = Cluster::new(1, spec);
     offer(&mut c, 0, memory(300));
     c.settle();
-    c.full = true;
+    c.leader.placer.full = true;
     offer(&mut c, 0, memory(150));
     c.settle();
     assert_eq!(c.running().len(), 1);
@@ -46,7 +46,7 @@ fn a_node_that_shrinks_keeps_its_oldest_tasks_and_loses_the_rest() {
 }
 
 #[test]
-fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
+fn replacement_of_evicted_task_waits_and_is_not_an_attempt() {
     let mut spec = replicated(1);
     spec.task.restart = restart(RestartCondition::Any, 1);
     spec.task.placement = Some(Placement {
@@ -55,7 +55,7 @@ fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
     });
     let mut c = Cluster::new(4, spec);
     c.settle();
-    c.stop_time = Duration::from_secs(20);
+    c.agents.timing.stop = Duration::from_secs(20);
     for moves in 1..=3 {
         let there = c.running()[0].node_id;
         let at = c.nodes.iter().position(|n| Some(*n) == there);
@@ -68,15 +68,15 @@ fn what_follows_an_evicted_task_waits_for_its_container_and_is_no_attempt() {
 }
 
 #[test]
-fn no_task_goes_for_lack_of_room_once_an_older_one_ended() {
+fn eviction_is_dropped_when_an_older_task_frees_capacity() {
     let mut spec = replicated(2);
     spec.task.resources.reservations = Some(memory(100));
     let mut c = Cluster::new(1, spec);
     offer(&mut c, 0, memory(200));
     c.settle();
-    c.full = true;
+    c.leader.placer.full = true;
     offer(&mut c, 0, memory(150));
-    let steps = c.enforcer.plan(&c.state.clone(), c.now).steps;
+    let steps = c.plan_evictions().steps;
     assert_eq!(steps.len(), 1);
     let oldest = c.running()[0].id;
     c.fail(oldest);
@@ -87,12 +87,12 @@ fn no_task_goes_for_lack_of_room_once_an_older_one_ended() {
 }
 
 #[test]
-fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it() {
+fn tasks_not_reached_by_paused_update_keep_their_own_constraints() {
     let mut spec = replicated(3);
     spec.update = update_config(1);
     let mut c = Cluster::new(1, spec);
     c.settle();
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.update(|s| {
         set_image(s, "bad");
         s.task.placement = Some(Placement {
@@ -101,7 +101,7 @@ fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it
         });
         s.options.progress_deadline = Some(Duration::from_secs(5));
     });
-    c.full = true;
+    c.leader.placer.full = true;
     c.run(Duration::from_secs(10));
     assert_eq!(c.update_state(), UpdateState::Paused);
     assert_eq!(c.running().len(), 2);
@@ -111,7 +111,7 @@ fn what_a_paused_update_has_not_reached_stays_where_its_own_constraints_allow_it
     assert_eq!(c.running().len(), 2);
 }
 
-/// Two tasks on one node, where they may be as long as it is not in zone b.
+/// Creates two tasks on one node, with a constraint that excludes zone b.
 fn outside_of_zone_b() -> Cluster {
     let mut spec = replicated(2);
     spec.task.placement = Some(types::task::Placement {
@@ -129,7 +129,7 @@ fn into_zone_b(node: &mut types::Node) {
 }
 
 #[test]
-fn a_label_that_goes_moves_the_tasks_but_not_on_a_paused_node() {
+fn label_change_evicts_tasks_unless_the_node_is_paused() {
     for (availability, moved) in [(Availability::Active, 2), (Availability::Pause, 0)] {
         let mut c = outside_of_zone_b();
         c.edit_node(0, |n| {
@@ -142,7 +142,7 @@ fn a_label_that_goes_moves_the_tasks_but_not_on_a_paused_node() {
 }
 
 #[test]
-fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
+fn task_remaining_on_drained_node_must_still_fit() {
     let mut c = outside_of_zone_b();
     c.update(|s| {
         s.update = Some(UpdateConfig {
@@ -159,11 +159,11 @@ fn what_stays_on_a_drained_node_for_lack_of_another_has_to_fit_there() {
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// The update that comes next starts first and finds no place for its tasks.
+/// The last update is start-first, and its tasks are unschedulable.
 #[test]
-fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_one_allows_it() {
+fn evicts_task_that_only_an_intermediate_spec_allowed() {
     let mut c = outside_of_zone_b();
-    c.images.insert("slow".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("slow", Behaviour::Slow);
     c.update(|s| {
         set_image(s, "slow");
         s.task.placement = None;
@@ -188,11 +188,11 @@ fn what_stayed_by_a_spec_between_is_moved_when_neither_its_own_nor_the_present_o
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// While the other spec held, the node was judged by it; nothing about the node changes later.
+/// The node changes while the intermediate spec is current, and not afterwards.
 #[test]
-fn what_a_rollback_comes_back_to_is_moved_though_it_was_made_from_an_earlier_version() {
+fn rollback_evicts_misplaced_tasks_of_an_older_equivalent_version() {
     let mut c = outside_of_zone_b();
-    // The tasks stay: nothing of them is another.
+    // A service label does not replace the tasks.
     c.update(|s| drop(s.annotations.labels.insert("a".into(), "b".into())));
     c.settle();
     c.update(|s| s.task.placement = None);
@@ -205,7 +205,7 @@ fn what_a_rollback_comes_back_to_is_moved_though_it_was_made_from_an_earlier_ver
 }
 
 #[test]
-fn tasks_that_a_rollback_comes_back_to_are_moved_from_nodes_that_changed_meanwhile() {
+fn rollback_evicts_tasks_from_nodes_that_changed() {
     let mut c = outside_of_zone_b();
     c.update(|s| s.task.placement = None);
     c.settle();
@@ -217,7 +217,7 @@ fn tasks_that_a_rollback_comes_back_to_are_moved_from_nodes_that_changed_meanwhi
     assert_eq!(c.evicted().len(), 2);
 }
 
-/// The task of a standalone container that asks for what no node has.
+/// Creates a standalone container's task that reserves more than any node has.
 fn standalone(c: &mut Cluster, state: TaskState) -> TaskId {
     let mut spec = ServiceSpec::default();
     spec.task.runtime = types::standalone::runtime("busybox");
@@ -241,7 +241,7 @@ fn a_standalone_container_stays_on_a_node_that_no_longer_fits() {
 }
 
 #[test]
-fn the_task_of_a_standalone_container_goes_by_itself_when_it_has_ended() {
+fn deletes_ended_task_of_standalone_container() {
     for (state, is_kept_a_while) in [(TaskState::Complete, false), (TaskState::Failed, true)] {
         let mut c = Cluster::new(1, replicated(0));
         let task = standalone(&mut c, state);

@@ -1,4 +1,4 @@
-//! What a bad version costs, and a node that rejects a task.
+//! The monitor period of updates, and retries of rejected tasks.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use types::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
 use types::{Availability, TaskId, TaskState};
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A service on two nodes with the default policies, but for `edit`.
+/// Creates a service on two nodes. `edit` changes its default update policy.
 fn service(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Cluster {
     let mut spec = replicated(replicas);
     edit(spec.update.insert(UpdateConfig::default()));
@@ -24,7 +24,7 @@ fn start_first(config: &mut UpdateConfig) {
 }
 
 fn newest(c: &Cluster) -> TaskId {
-    c.created.last().unwrap().2
+    c.created().last().unwrap().2
 }
 
 fn running(c: &Cluster) -> Vec<TaskId> {
@@ -46,7 +46,7 @@ fn a_version_that_dies_within_the_monitor_period_costs_one_replica() {
 }
 
 #[test]
-fn an_update_that_goes_on_over_failures_waits_for_no_judgement() {
+fn update_with_continue_skips_the_monitor_period() {
     let mut c = service(3, |u| u.failure_action = FailureAction::Continue);
     c.update(|s| set_image(s, "v2"));
     c.settle();
@@ -60,13 +60,13 @@ fn start_first_keeps_the_old_task_for_a_version_that_dies_within_the_monitor_per
     c.update(|s| set_image(s, "v2"));
     c.run(4 * SECOND);
     assert_eq!(running(&c).len(), 2);
-    c.images.insert("v2".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v2", Behaviour::Crashes);
     c.run(120 * SECOND);
     assert_eq!((c.update_state(), running(&c)), (UpdateState::Paused, old));
 }
 
 #[test]
-fn a_drained_task_goes_on_until_a_successor_has_proved_itself() {
+fn drained_task_runs_until_successor_passes_monitoring() {
     let mut c = service(1, |u| {
         start_first(u);
         u.monitor = Some(3_600 * SECOND);
@@ -89,25 +89,25 @@ fn a_rejected_task_is_tried_on_another_node_at_once_and_on_the_same_after_the_de
         let mut spec = replicated(1);
         spec.task.restart = restart(RestartCondition::Any, 0);
         let mut c = Cluster::new(1, spec);
-        c.images.insert("v1".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v1", Behaviour::Slow);
         c.settle();
         if moves {
             c.add_node();
             c.set_availability(0, Availability::Pause);
         }
         c.act(c.report(c.tasks()[0], TaskState::Rejected));
-        c.images.clear();
+        c.agents.set_behaviour("v1", Behaviour::Runs);
         c.run(SECOND / 2);
         assert_eq!(c.running().len(), usize::from(moves));
     }
 }
 
 #[test]
-fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
+fn repeated_rejections_back_off_across_nodes() {
     for history in [0, 2, 5, -1] {
         let mut c = Cluster::new(20, replicated(1));
         c.set_history(history);
-        c.images.insert("v1".to_owned(), Behaviour::Missing);
+        c.agents.set_behaviour("v1", Behaviour::Missing);
         for _ in 0..40 {
             // As the scheduler does, leave out the nodes that have rejected it.
             let tried: Vec<_> = c.tasks().iter().filter_map(|t| t.node_id).collect();
@@ -118,6 +118,6 @@ fn what_every_node_rejects_is_not_hurried_through_all_of_them() {
             }
             c.run(SECOND / 4);
         }
-        assert!(c.created.len() <= 7, "{history}: {}", c.created.len());
+        assert!(c.created().len() <= 7, "{history}: {}", c.created().len());
     }
 }

@@ -1,5 +1,5 @@
-//! What holds for every mode whatever happens: checked after every transaction by the cluster
-//! itself (tasks per slot) and here (updates, bounds, convergence, idempotence).
+//! Property tests for all modes: updates, limits, convergence and idempotence. The fixture also
+//! checks the number of tasks per slot after every transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState, Timestamp};
 
-use super::cluster::{Behaviour, Cluster, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, restart, set_image, spec, update_config};
 
 const NODES: usize = 4;
 
@@ -58,7 +58,7 @@ const IMAGES: [&str; 5] = ["v0", "v1", "v2", "v3", "v9"];
 
 fn behave(c: &mut Cluster, behaviour: Behaviour) {
     for image in IMAGES {
-        c.images.insert(image.to_owned(), behaviour);
+        c.agents.set_behaviour(image, behaviour);
     }
 }
 
@@ -130,7 +130,7 @@ fn heal(c: &mut Cluster) {
             Behaviour::Runs
         },
     );
-    // What an update paused for may be long over: the user asks again.
+    // The cause of the pause is gone, so the user resumes the update.
     if matches!(c.update_state(), UpdateState::Paused) {
         c.update(|_| {});
     }
@@ -192,7 +192,7 @@ fn check_converged(c: &mut Cluster, history: i64) {
 }
 
 #[test]
-fn a_task_that_outlives_those_tried_beside_it_stays_with_their_history() {
+fn history_keeps_running_task_older_than_its_failed_successors() {
     let mut spec = spec(ServiceMode::Replicated { replicas: 4 });
     spec.update = update_config(1).map(|config| UpdateConfig {
         order: UpdateOrder::StartFirst,
@@ -214,10 +214,10 @@ fn a_task_that_outlives_those_tried_beside_it_stays_with_their_history() {
     assert_eq!(c.in_state(TaskState::Rejected).len(), 2);
 }
 
-/// When tasks were made, by slot.
+/// Returns the creation times of the tasks in each slot.
 fn by_slot(c: &Cluster) -> BTreeMap<SlotKey, Vec<Timestamp>> {
     let mut slots: BTreeMap<_, Vec<Timestamp>> = BTreeMap::new();
-    for (at, slot, _) in &c.created {
+    for (at, slot, _) in c.created() {
         slots.entry(*slot).or_default().push(*at);
     }
     slots
@@ -270,7 +270,7 @@ proptest! {
         for event in events.iter().filter(|e| !matches!(e, Event::Update(_) | Event::Scale(_))) {
             happen(&mut c, event);
         }
-        prop_assert!(c.slots_in_flight_max <= config.parallelism as usize);
+        prop_assert!(c.leader.monitor.slots_in_flight_max <= config.parallelism as usize);
     }
 
     #[test]
@@ -287,7 +287,7 @@ proptest! {
         spec.task.restart.iter_mut().for_each(|r| r.window = window);
         let mut c = Cluster::new(2, spec);
         c.set_history(history);
-        c.images.insert("v1".to_owned(), Behaviour::Crashes);
+        c.agents.set_behaviour("v1", Behaviour::Crashes);
         for wait in leader_changes {
             c.run(Duration::from_millis(wait));
             c.change_leader();
@@ -296,7 +296,7 @@ proptest! {
         let slots = by_slot(&c);
         prop_assert!(slots.len() <= wanted(&c));
         for (slot, times) in slots {
-            // The first task of a slot is no restart.
+            // The first task of a slot is not a restart.
             let restarts = &times[1..];
             match window {
                 None => prop_assert_eq!(restarts.len() as u64, max, "{:?}", slot),

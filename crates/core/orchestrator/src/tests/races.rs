@@ -1,4 +1,4 @@
-//! What happens between a plan and its application: the tables change, and nothing is forgotten.
+//! Races in which the cluster state changes between planning and applying a step.
 
 use std::time::Duration;
 
@@ -10,17 +10,17 @@ use types::{
     Availability, Node, NodeState, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
 };
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_step_dropped_by_a_change_that_decides_nothing_is_planned_again() {
+fn step_dropped_by_irrelevant_change_is_replanned() {
     let mut c = Cluster::new(1, replicated(1));
     c.settle();
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 0 });
     let plan = c.plan();
-    // The task says something about itself that matters to nobody.
+    // This report changes the task's version but affects no decision.
     let task = c.running()[0].clone();
     let report = c.report(&task, TaskState::Running);
     c.act(report);
@@ -30,7 +30,7 @@ fn a_step_dropped_by_a_change_that_decides_nothing_is_planned_again() {
 }
 
 #[test]
-fn a_scale_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_scale_down_stops_no_task() {
     let mut c = Cluster::new(2, replicated(3));
     c.settle();
     let before: Vec<_> = c.running().iter().map(|t| t.id).collect();
@@ -46,13 +46,13 @@ fn a_scale_that_is_taken_back_at_once_costs_no_task() {
 #[test]
 fn a_record_whose_deletion_was_dropped_is_deleted_later() {
     let mut c = Cluster::new(1, replicated(1));
-    c.full = true;
+    c.leader.placer.full = true;
     c.settle();
     let task = c.tasks()[0].clone();
     c.remove_service();
     let plan = c.plan();
     c.apply(plan.steps);
-    let deletion = c.reaper.plan(&c.state.clone(), c.now);
+    let deletion = c.plan_deletions();
     let report = c.report(&task, TaskState::Pending);
     c.act(report);
     assert_eq!(c.apply(deletion.steps), 1, "the step is dropped");
@@ -77,13 +77,13 @@ fn an_eviction_that_was_dropped_is_made_later() {
     });
     c.settle();
     move_to("two", &mut c);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     assert_eq!(evictions.steps.len(), 1);
     let task = c.running()[0].clone();
     let report = c.report(&task, TaskState::Running);
     c.act(report);
     assert_eq!(c.apply(evictions.steps), 1, "the step is dropped");
-    let again = c.enforcer.plan(&c.state.clone(), c.now);
+    let again = c.plan_evictions();
     assert_eq!(again.steps.len(), 1);
 }
 
@@ -124,14 +124,14 @@ fn a_job_slot_that_completes_after_all_is_not_run_again() {
     c.act(complete);
     assert_eq!(c.apply(plan.steps), 1, "the second run is dropped");
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 1);
+    assert_eq!(c.created().len(), 1);
 }
 
 #[test]
-fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
+fn slot_on_drained_node_is_in_flight_until_stop_is_applied() {
     let mut c = Cluster::new(2, spec(ServiceMode::Global));
     c.settle();
-    c.images.insert("v2".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| {
         s.update = update_config(1);
         set_image(s, "v2");
@@ -144,15 +144,15 @@ fn a_slot_whose_node_is_drained_is_in_flight_until_its_task_was_told_to_stop() {
     let report = c.report(&task, TaskState::Ready);
     c.act(report);
     assert_eq!(c.apply(plan.steps), 1, "the stop is dropped");
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     c.settle();
     let next = c.in_state(TaskState::Preparing)[0].node_id;
     assert_ne!(next, task.node_id, "the update goes on");
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
 #[test]
-fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
+fn job_slot_with_surplus_task_is_busy_until_stop_is_applied() {
     let mode = ServiceMode::ReplicatedJob {
         max_concurrent: 1,
         total_completions: 3,
@@ -160,7 +160,7 @@ fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
     let mut c = Cluster::new(2, spec(mode));
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
-    c.images.insert("v1".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     let at = c.nodes.iter().position(|n| Some(*n) == first.node_id);
     c.set_node_state(at.unwrap(), NodeState::Down);
     c.run(10 * SECOND);
@@ -175,7 +175,7 @@ fn a_job_slot_with_a_task_too_many_is_busy_until_that_was_told_to_stop() {
     c.check_concurrency();
     c.settle();
     c.check_concurrency();
-    assert!(c.created.len() > 2, "the job goes on");
+    assert!(c.created().len() > 2, "the job goes on");
 }
 
 #[test]
@@ -194,10 +194,10 @@ fn a_task_that_ends_while_it_is_about_to_be_moved_is_replaced_only_if_its_policy
     c.act(complete);
     assert_eq!(c.apply(plan.steps), 1, "the move is dropped");
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 1, "it is done for good");
+    assert_eq!(c.created().len(), 1, "it is done for good");
 }
 
-/// A change of the service's record that is no new spec.
+/// Changes the service without changing its spec.
 fn edit_service(c: &mut Cluster, edit: impl FnOnce(&mut Service)) {
     let mut service = Service::clone(c.get());
     edit(&mut service);
@@ -215,7 +215,7 @@ fn ids_running(c: &Cluster) -> Vec<TaskId> {
 }
 
 #[test]
-fn a_drain_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_drain_stops_no_task() {
     for spec in [replicated(2), spec(ServiceMode::Global)] {
         let mut c = Cluster::new(2, spec);
         c.settle();
@@ -259,7 +259,7 @@ fn no_task_is_made_for_a_node_that_is_drained_by_then() {
     assert_eq!(c.running().len(), 1, "the slot was not used up");
 }
 
-/// A service that starts first, whose new task has just proved itself beside the old one.
+/// Creates a start-first service whose new task has just passed its monitor period.
 fn taken_over() -> (Cluster, TaskId, TaskId) {
     let mut spec = replicated(1);
     spec.update = update_config(1);
@@ -268,7 +268,7 @@ fn taken_over() -> (Cluster, TaskId, TaskId) {
     let mut c = Cluster::new(1, spec);
     c.settle();
     let old = c.running()[0].id;
-    c.images.insert("v2".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| set_image(s, "v2"));
     c.settle();
     let new = c.in_state(TaskState::Preparing)[0].clone();
@@ -279,7 +279,7 @@ fn taken_over() -> (Cluster, TaskId, TaskId) {
 }
 
 #[test]
-fn an_update_that_is_rolled_back_at_once_does_not_stop_what_it_goes_back_to() {
+fn immediate_rollback_keeps_the_old_task() {
     let (mut c, old, _) = taken_over();
     let plan = c.plan();
     c.roll_back();
@@ -309,14 +309,14 @@ fn into_zone_two(node: &mut Node) {
 }
 
 #[test]
-fn a_constraint_that_is_taken_back_at_once_costs_no_task() {
+fn reverted_constraint_stops_no_task() {
     let mut c = Cluster::new(1, replicated(1));
     c.settle();
     let before = ids_running(&c);
     c.update(outside_of_zone_two);
     c.settle();
     c.edit_node(0, into_zone_two);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     c.roll_back();
     assert_eq!(c.apply(evictions.steps), 1, "the eviction is dropped");
     c.settle();
@@ -324,16 +324,16 @@ fn a_constraint_that_is_taken_back_at_once_costs_no_task() {
 }
 
 #[test]
-fn an_eviction_dropped_by_a_change_of_the_service_that_decides_nothing_is_made_later() {
+fn eviction_dropped_by_irrelevant_service_change_is_replanned() {
     let mut spec = replicated(1);
     outside_of_zone_two(&mut spec);
     let mut c = Cluster::new(1, spec);
     c.settle();
     c.edit_node(0, into_zone_two);
-    let evictions = c.enforcer.plan(&c.state.clone(), c.now);
+    let evictions = c.plan_evictions();
     edit_service(&mut c, |s| s.update_status = None);
     assert_eq!(c.apply(evictions.steps), 1, "the eviction is dropped");
-    let again = c.enforcer.plan(&c.state.clone(), c.now);
+    let again = c.plan_evictions();
     assert_eq!(again.steps.len(), 1);
 }
 
@@ -344,7 +344,7 @@ fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
         total_completions: 1,
     };
     let mut c = Cluster::new(2, spec(mode));
-    c.stop_time = 600 * SECOND;
+    c.agents.timing.stop = 600 * SECOND;
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
     c.set_availability(place_of(&c, &first), Availability::Drain);
@@ -362,7 +362,7 @@ fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
 }
 
 #[test]
-fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
+fn unwanted_job_slot_is_busy_until_stop_is_applied() {
     let mode = |max_concurrent, total_completions| ServiceMode::ReplicatedJob {
         max_concurrent,
         total_completions,
@@ -374,10 +374,10 @@ fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
     edit_service(&mut c, |s| {
         s.job_status.get_or_insert_default().iteration = 1
     });
-    c.images.insert("v1".into(), Behaviour::Slow);
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     c.settle();
     let [first, second] = [0, 1].map(|n| c.in_state(TaskState::Preparing)[n].clone());
-    // The first one makes room for something urgent, and its slot is empty.
+    // The first task is preempted, which empties its slot.
     c.act(Action::Desire {
         task: first.id,
         state: TaskState::Shutdown,
@@ -390,5 +390,5 @@ fn a_job_slot_that_is_wanted_no_more_is_busy_until_its_task_was_told_to_stop() {
     c.check_concurrency();
     c.settle();
     c.check_concurrency();
-    assert_eq!(c.created.len(), 3, "the job goes on");
+    assert_eq!(c.created().len(), 3, "the job goes on");
 }

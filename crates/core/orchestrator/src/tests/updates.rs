@@ -12,7 +12,7 @@ use types::{
     ServiceSpec, TaskState,
 };
 
-use super::cluster::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 use crate::PLACED_DEADLINE;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ fn service(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Cluster {
     spec.update = Some(config);
     spec.rollback = update_config(1);
     let mut c = Cluster::new(3, spec);
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.settle();
     c
 }
@@ -44,17 +44,17 @@ fn all_run(c: &Cluster, image: &str, count: usize) {
 fn an_update_replaces_every_slot_once_with_no_more_in_flight_than_allowed() {
     for parallelism in [1, 2, 0] {
         let mut c = service(6, |u| u.parallelism = parallelism);
-        c.stop_time = SECOND;
+        c.agents.timing.stop = SECOND;
         c.update(to("v2"));
         c.run(30 * SECOND);
         all_run(&c, "v2", 6);
-        assert_eq!(c.created.len(), 12);
+        assert_eq!(c.created().len(), 12);
         let expected = if parallelism == 0 {
             6
         } else {
             parallelism as usize
         };
-        assert_eq!(c.slots_in_flight_max, expected);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, expected);
         assert_eq!(c.update_state(), UpdateState::Completed);
         assert_eq!(c.update_message(), "update completed");
     }
@@ -65,29 +65,32 @@ fn the_delay_passes_between_one_slot_and_the_next_also_across_leaders() {
     let mut c = service(3, |u| u.delay = 10 * SECOND);
     c.update(to("v2"));
     c.run(9 * SECOND);
-    assert_eq!(c.created.len(), 4);
+    assert_eq!(c.created().len(), 4);
     c.change_leader();
     c.run(Duration::from_millis(900));
     assert_eq!(
-        c.created.len(),
+        c.created().len(),
         4,
         "a new leader does not start the delay again or skip it"
     );
     c.run(Duration::from_millis(200));
-    assert_eq!(c.created.len(), 5);
+    assert_eq!(c.created().len(), 5);
 }
 
 #[test]
 fn a_leader_change_at_every_step_repeats_no_slot_and_skips_none() {
     let mut c = service(8, |u| u.parallelism = 2);
-    c.stop_time = SECOND;
+    c.agents.timing.stop = SECOND;
     c.update(to("v2"));
     for _ in 0..200 {
         c.change_leader();
         c.run(Duration::from_millis(250));
     }
     all_run(&c, "v2", 8);
-    assert_eq!((c.created.len(), c.slots_in_flight_max), (16, 2));
+    assert_eq!(
+        (c.created().len(), c.leader.monitor.slots_in_flight_max),
+        (16, 2)
+    );
     assert_eq!(c.update_state(), UpdateState::Completed);
 }
 
@@ -134,7 +137,7 @@ fn a_rollback_that_fails_pauses_whatever_its_failure_action() {
         set_image(s, "bad");
         s.rollback = s.update;
     });
-    c.images.insert("v1".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("v1", Behaviour::Crashes);
     let rollback = UpdateConfig {
         failure_action: FailureAction::Rollback,
         ..update_config(1).unwrap()
@@ -161,7 +164,7 @@ fn without_a_previous_spec_a_rollback_becomes_a_pause_that_says_so() {
 }
 
 #[test]
-fn continue_goes_on_through_failures() {
+fn continue_ignores_failures() {
     let mut c = service(4, |u| u.failure_action = FailureAction::Continue);
     c.update(to("bad"));
     c.run(30 * SECOND);
@@ -206,14 +209,14 @@ fn a_task_that_fails_after_its_monitor_period_does_not_fail_the_update() {
 #[test]
 fn start_first_keeps_the_old_task_until_the_new_one_runs() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(10 * SECOND);
     all_run(&c, "v1", 3);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(30 * SECOND);
     all_run(&c, "v2", 3);
-    assert_eq!(c.created.len(), 6);
+    assert_eq!(c.created().len(), 6);
 }
 
 #[test]
@@ -222,7 +225,7 @@ fn start_first_with_a_bad_image_never_stops_an_old_task() {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Rollback;
     });
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     let before: Vec<_> = c.running().iter().map(|t| t.id).collect();
     c.update(to("gone"));
     c.run(60 * SECOND);
@@ -234,11 +237,11 @@ fn start_first_with_a_bad_image_never_stops_an_old_task() {
 #[test]
 fn start_first_drains_by_starting_the_replacement_first() {
     let mut c = service(3, |u| u.order = UpdateOrder::StartFirst);
-    c.full = true;
+    c.leader.placer.full = true;
     c.set_availability(0, types::Availability::Drain);
     c.run(5 * SECOND);
     assert_eq!(c.running().len(), 3);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(5 * SECOND);
     assert_eq!(c.slots_running(), [1, 2, 3]);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
@@ -247,7 +250,7 @@ fn start_first_drains_by_starting_the_replacement_first() {
 #[test]
 fn an_update_that_cannot_be_placed_pauses_with_the_reason() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(590));
     assert_eq!(c.update_state(), UpdateState::Updating);
@@ -260,7 +263,7 @@ fn an_update_that_cannot_be_placed_pauses_with_the_reason() {
 }
 
 #[test]
-fn what_does_not_run_is_updated_first() {
+fn idle_slots_are_updated_first() {
     let mut c = service(4, |u| u.parallelism = 1);
     let broken = c.running()[2].clone();
     c.fail(broken.id);
@@ -283,7 +286,7 @@ fn changing_only_the_number_of_replicas_replaces_nothing() {
     });
     c.run(5 * SECOND);
     assert_eq!(
-        (c.created.len(), c.update_state()),
+        (c.created().len(), c.update_state()),
         (5, UpdateState::Unknown)
     );
 }
@@ -302,7 +305,7 @@ fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
         });
     });
     c.run(5 * SECOND);
-    assert_eq!(c.created.len(), 3);
+    assert_eq!(c.created().len(), 3);
     c.update(|s| {
         let placement = s.task.placement.as_mut().unwrap();
         placement.constraints = vec!["node.role==manager".to_owned()];
@@ -314,7 +317,7 @@ fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
 #[test]
 fn affinities_strategy_and_priority_reach_the_tasks_that_wait_and_no_others() {
     let mut c = service(2, |u| u.parallelism = 0);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
     c.settle();
     let edits: [fn(&mut ServiceOptions); 3] = [
@@ -323,17 +326,17 @@ fn affinities_strategy_and_priority_reach_the_tasks_that_wait_and_no_others() {
         |o| o.priority = 9,
     ];
     for edit in edits {
-        let before = c.created.len();
+        let before = c.created().len();
         c.update(|s| edit(&mut s.options));
         c.run(SECOND);
-        assert_eq!(c.created.len(), before + 2);
+        assert_eq!(c.created().len(), before + 2);
         let waiting = c.in_state(TaskState::Pending);
         assert_eq!(waiting.len(), 2);
         let options = &c.get().spec.options;
         let asked = |t: &&std::sync::Arc<types::Task>| t.service_spec.options == *options;
         assert!(waiting.iter().all(asked));
     }
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(10 * SECOND);
     all_run(&c, "v1", 4);
     assert_eq!(c.update_state(), UpdateState::Completed);
@@ -349,7 +352,7 @@ fn a_global_service_is_updated_node_by_node_and_a_paused_node_keeps_what_it_has(
     c.set_availability(0, types::Availability::Pause);
     c.update(to("v2"));
     c.run(20 * SECOND);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     assert_eq!(c.update_state(), UpdateState::Completed);
     let images = c.images_running();
     let old = images.values().filter(|i| *i == "v1").count();
@@ -370,15 +373,15 @@ fn a_node_that_takes_tasks_again_is_brought_up_to_date_and_nothing_else_is_touch
         c.update(to("v2"));
         c.run(20 * SECOND);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let made = c.created.len();
-        c.images.insert("v2".to_owned(), Behaviour::Missing);
+        let created = c.created().len();
+        c.agents.set_behaviour("v2", Behaviour::Missing);
         c.set_availability(0, Availability::Active);
         c.run(20 * SECOND);
         all_run(&c, "v2", 2);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        let tried = c.created.len() - made;
+        let tried = c.created().len() - created;
         assert!((2..10).contains(&tried), "{tried} in 20 seconds");
-        c.images.insert("v2".to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour("v2", Behaviour::Runs);
         c.run(120 * SECOND);
         all_run(&c, "v2", 3);
         assert_eq!(c.update_state(), UpdateState::Completed);
@@ -395,10 +398,13 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
     c.update(to("v2"));
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     (0..2).for_each(|at| c.set_availability(at, Availability::Active));
     c.run(20 * SECOND);
-    assert_eq!((c.running().len(), c.slots_in_flight_max), (2, 1));
+    assert_eq!(
+        (c.running().len(), c.leader.monitor.slots_in_flight_max),
+        (2, 1)
+    );
     c.now = c.now.plus(PLACED_DEADLINE);
     c.run(SECOND);
     assert_eq!(c.running().len(), 1, "the second one waits no longer");
@@ -406,15 +412,15 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
 }
 
 #[test]
-fn an_update_goes_on_while_old_tasks_take_the_time_to_stop_that_they_may() {
+fn update_waits_for_long_stop_grace_periods() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let container = spec.task.container_mut().unwrap();
     container.stop_grace_period = Some(Duration::from_secs(1_800));
     let mut c = Cluster::new(2, spec);
-    c.tasks_per_node = 1;
+    c.leader.placer.tasks_per_node = Some(1);
     c.settle();
-    c.stop_time = Duration::from_secs(900);
+    c.agents.timing.stop = Duration::from_secs(900);
     c.update(|s| s.task.container_mut().unwrap().image = "v2".to_owned());
     for _ in 0..25 {
         c.now = c.now.plus(100 * SECOND);
@@ -429,11 +435,11 @@ fn a_task_that_was_given_longer_to_stop_is_waited_for_when_that_is_rolled_back()
     let mut c = Cluster::new(1, replicated(1));
     c.run(30 * SECOND);
     let old = c.running()[0].id;
-    c.stop_time = 200 * SECOND;
+    c.agents.timing.stop = 200 * SECOND;
     c.update(|s| s.task.container_mut().unwrap().stop_grace_period = Some(300 * SECOND));
     c.run(10 * SECOND);
     // The successor has not started, and ends at once.
-    c.stop_time = Duration::ZERO;
+    c.agents.timing.stop = Duration::ZERO;
     c.roll_back();
     c.run(150 * SECOND);
     assert!(matches!(c.in_state(TaskState::Running)[..], [only] if only.id == old));
@@ -449,7 +455,7 @@ fn a_slot_whose_new_task_lost_its_node_stays_in_flight_however_little_history_is
     c.set_history(0);
     c.settle();
     for image in ["v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour(image, Behaviour::Slow);
     }
     c.update(to("v2"));
     c.settle();
@@ -460,7 +466,7 @@ fn a_slot_whose_new_task_lost_its_node_stays_in_flight_however_little_history_is
     c.settle();
     c.set_availability(2, Availability::Drain);
     c.settle();
-    assert_eq!(c.slots_in_flight_max, 2);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 2);
 }
 
 #[test]
@@ -477,17 +483,17 @@ fn a_node_lost_during_an_update_does_not_stop_it() {
 #[test]
 fn an_update_that_may_fail_waits_past_its_deadline_without_spinning() {
     let mut c = service(2, |u| u.failure_action = FailureAction::Continue);
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(700));
     assert_eq!(c.update_state(), UpdateState::Updating);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(10 * SECOND);
     all_run(&c, "v2", 2);
 }
 
 #[test]
-fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
+fn manual_rollback_respects_parallelism() {
     let mut c = service(3, |_| {});
     c.update(to("v2"));
     c.run(10 * SECOND);
@@ -495,22 +501,21 @@ fn a_rollback_that_a_user_asks_for_is_walked_like_an_update() {
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     all_run(&c, "v1", 3);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
-/// What the simulator suspected: while the first new task of a slot was stopped before it ran (its
-/// node was drained), the slot is in flight until the one after it runs.
+/// The first new task is stopped by a drain, so the slot is in flight until the next one runs.
 #[test]
 fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
     for leaders in [false, true] {
         let mut c = service(4, |_| {});
-        c.images.insert("v2".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v2", Behaviour::Slow);
         c.update(to("v2"));
         c.settle();
         let first = c.tasks().into_iter().find(|t| t.spec_version != Some(0));
         let node = first.unwrap().node_id;
         let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
-        c.full = true;
+        c.leader.placer.full = true;
         c.set_availability(at, types::Availability::Drain);
         for _ in 0..20 {
             c.run(SECOND);
@@ -518,19 +523,19 @@ fn a_slot_whose_new_task_was_stopped_before_it_ran_is_still_in_flight() {
                 c.change_leader();
             }
         }
-        assert_eq!(c.slots_in_flight_max, 1);
-        c.full = false;
-        c.images.remove("v2");
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
+        c.leader.placer.full = false;
+        c.agents.set_behaviour("v2", Behaviour::Runs);
         c.run(60 * SECOND);
-        assert_eq!(c.slots_in_flight_max, 1);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
         assert_eq!(c.update_state(), UpdateState::Completed);
     }
 }
 
 #[test]
-fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
+fn monitors_successor_of_task_stopped_before_running() {
     let mut c = service(4, |_| {});
-    c.images.insert("bad".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("bad", Behaviour::Slow);
     c.update(to("bad"));
     c.settle();
     let first = c.tasks().into_iter().find(|t| t.spec_version != Some(0));
@@ -538,21 +543,21 @@ fn the_task_that_follows_one_stopped_before_it_ran_is_judged_in_its_place() {
     let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
     c.set_availability(at, types::Availability::Drain);
     c.settle();
-    c.images.insert("bad".to_owned(), Behaviour::Crashes);
+    c.agents.set_behaviour("bad", Behaviour::Crashes);
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
 }
 
 #[test]
-fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
+fn unschedulable_replica_does_not_block_update() {
     for (action, leaders) in [
         (FailureAction::Pause, false),
         (FailureAction::Rollback, true),
         (FailureAction::Continue, false),
     ] {
         let mut c = service(3, |u| u.failure_action = action);
-        c.stop_time = SECOND;
-        c.tasks_per_node = 1;
+        c.agents.timing.stop = SECOND;
+        c.leader.placer.tasks_per_node = Some(1);
         c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
         c.run(20 * SECOND);
         assert_eq!(c.running().len(), 3);
@@ -565,30 +570,30 @@ fn a_replica_that_fits_nowhere_holds_up_no_update_of_the_others() {
         }
         all_run(&c, "v2", 3);
         assert_eq!(c.update_state(), UpdateState::Completed);
-        assert_eq!(c.slots_in_flight_max, 1);
+        assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
         let waiting = c.in_state(TaskState::Pending);
         assert_eq!(waiting.len(), 1);
         assert_eq!(waiting[0].service_spec, c.get().spec);
-        assert_eq!(c.created.len(), 8, "one for each slot and update");
+        assert_eq!(c.created().len(), 8, "one for each slot and update");
         c.run(Duration::from_secs(700));
         assert_eq!(c.update_state(), UpdateState::Completed);
-        c.tasks_per_node = 2;
+        c.leader.placer.tasks_per_node = Some(2);
         c.run(10 * SECOND);
         all_run(&c, "v2", 4);
     }
 }
 
 #[test]
-fn an_update_that_is_asked_for_again_has_its_time_again() {
+fn resuming_resets_the_progress_deadline() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(to("v2"));
     c.run(Duration::from_secs(610));
     assert_eq!(c.update_state(), UpdateState::Paused);
     c.update(|_| {});
     c.run(Duration::from_secs(590));
     assert_eq!(c.update_state(), UpdateState::Updating);
-    c.full = false;
+    c.leader.placer.full = false;
     c.run(30 * SECOND);
     all_run(&c, "v2", 2);
 }
@@ -597,7 +602,7 @@ fn an_update_that_is_asked_for_again_has_its_time_again() {
 fn the_progress_deadline_of_the_service_replaces_the_default() {
     for (deadline, paused_after, going_after) in [(30, 31, 29), (1_200, 1_201, 1_199)] {
         let mut c = service(2, |_| {});
-        c.full = true;
+        c.leader.placer.full = true;
         c.update(|s| {
             set_image(s, "v2");
             s.options.progress_deadline = Some(Duration::from_secs(deadline));
@@ -618,7 +623,7 @@ fn the_progress_deadline_of_the_service_replaces_the_default() {
 #[test]
 fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back() {
     let mut c = service(2, |_| {});
-    c.full = true;
+    c.leader.placer.full = true;
     c.update(|s| {
         set_image(s, "v2");
         s.options.progress_deadline = Some(Duration::ZERO);
@@ -627,7 +632,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
     assert_eq!(c.update_state(), UpdateState::Updating);
 
     let mut c = service(2, |u| u.failure_action = FailureAction::Rollback);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(|s| {
         set_image(s, "v2");
         s.options.progress_deadline = Some(Duration::from_secs(20));
@@ -644,7 +649,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
 }
 
 #[test]
-fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
+fn start_first_update_continues_after_drain_and_reactivation() {
     let mut spec = replicated(2);
     let mut config = update_config(2).unwrap();
     config.order = UpdateOrder::StartFirst;
@@ -660,7 +665,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
     c.update(to("v3"));
     c.settle();
     for image in ["v0", "v1", "v3"] {
-        c.images.insert(image.to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour(image, Behaviour::Slow);
     }
     c.settle();
     c.update(to("v0"));
@@ -668,7 +673,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
     c.set_availability(0, types::Availability::Drain);
     c.settle();
     for image in ["v0", "v1", "v3"] {
-        c.images.insert(image.to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour(image, Behaviour::Runs);
     }
     c.set_availability(0, types::Availability::Active);
     c.set_availability(1, types::Availability::Active);
@@ -682,7 +687,7 @@ fn a_start_first_update_goes_on_after_its_node_was_drained_and_is_back() {
 fn an_update_ends_although_its_tasks_were_stopped_and_may_not_be_replaced() {
     for action in [FailureAction::Continue, FailureAction::Pause] {
         let mut c = service(1, |u| u.failure_action = action);
-        c.images.insert("v2".to_owned(), Behaviour::Slow);
+        c.agents.set_behaviour("v2", Behaviour::Slow);
         c.update(|s| {
             s.task.restart = restart(RestartCondition::None, 0);
             set_image(s, "v2");
@@ -697,7 +702,7 @@ fn an_update_ends_although_its_tasks_were_stopped_and_may_not_be_replaced() {
 }
 
 #[test]
-fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
+fn alternating_updates_reach_every_slot() {
     let mut spec = spec(ServiceMode::Global);
     let mut config = update_config(2).unwrap();
     config.order = UpdateOrder::StartFirst;
@@ -710,7 +715,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
     c.update(to("v0"));
     c.settle();
     for image in ["v0", "v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Missing);
+        c.agents.set_behaviour(image, Behaviour::Missing);
     }
     c.settle();
     let failed = c.in_state(TaskState::Running)[0].id;
@@ -721,7 +726,7 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
         c.settle();
     }
     for image in ["v0", "v1", "v2"] {
-        c.images.insert(image.to_owned(), Behaviour::Runs);
+        c.agents.set_behaviour(image, Behaviour::Runs);
     }
     if c.update_state() == UpdateState::Paused {
         c.update(|_| {});
@@ -730,9 +735,9 @@ fn an_update_that_goes_to_and_fro_leaves_no_slot_behind() {
     all_run(&c, "v2", 4);
 }
 
-/// What ends before its turn is replaced by its like first: the update owes the slot its turn then.
+/// A task that ends early is first restarted with its old spec, which defers the slot's update.
 #[test]
-fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
+fn rollback_continues_when_all_outdated_tasks_fail() {
     let mut c = service(6, |u| u.parallelism = 2);
     c.update(to("v2"));
     c.run(30 * SECOND);
@@ -749,13 +754,13 @@ fn a_rollback_is_not_over_when_everything_that_it_is_to_replace_ends_at_once() {
         assert!(!over || back == 6, "over with {back} of 6 slots");
     }
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
 }
 
-/// The old tasks end while their replacements are on their way, and a rollback makes them the
-/// current ones: what is on its way is replaced slot by slot all the same.
+/// The old tasks end while their replacements are starting, and a rollback makes the old spec
+/// current. The replacements must still be rolled back one slot at a time.
 #[test]
-fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
+fn rollback_respects_parallelism_when_only_replacements_remain() {
     let mut c = service(2, |u| {
         u.parallelism = 2;
         u.order = UpdateOrder::StartFirst;
@@ -767,33 +772,33 @@ fn a_rollback_takes_its_turns_where_only_replacements_are_left() {
     };
     c.update(|s| s.task.restart = Some(at_once));
     c.run(10 * SECOND);
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(to("v2"));
     c.settle();
     let old: Vec<_> = c.running().iter().map(|t| t.id).collect();
     assert_eq!((old.len(), c.in_state(TaskState::Preparing).len()), (2, 2));
     c.roll_back();
     old.into_iter().for_each(|id| c.fail(id));
-    let before = c.created.len();
+    let before = c.created().len();
     for _ in 0..3 {
         let plan = c.plan();
         c.apply(plan.steps);
-        assert!(c.created.len() <= before + 1, "no agent has run anything");
+        assert!(c.created().len() <= before + 1, "no agent has run anything");
     }
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     all_run(&c, "v1", 2);
 }
 
-/// What failed beside the old task is not tried beside it again once the order is another.
+/// After the order changes to stop-first, a failed task is not retried alongside the old one.
 #[test]
-fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again() {
+fn switch_to_stop_first_stops_old_task_before_retry() {
     let mut c = service(1, |u| {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Continue;
     });
     c.expect_overlap();
-    c.images.insert("v2".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("v2", Behaviour::Missing);
     c.update(to("v2"));
     c.settle();
     assert_eq!(c.running().len(), 1);
@@ -805,12 +810,12 @@ fn a_service_that_starts_first_no_more_stops_the_old_task_before_it_tries_again(
         let live = |t: &&&std::sync::Arc<types::Task>| t.desired_state == TaskState::Running;
         assert!(c.tasks().iter().filter(live).count() <= 1);
     }
-    c.images.insert("v2".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v2", Behaviour::Runs);
     c.run(30 * SECOND);
     all_run(&c, "v2", 1);
 }
 
-/// A service whose present spec asks for a config. Updates [`to`] another image do without it.
+/// Creates a service that uses a config. An update [`to`] another image drops the config.
 fn service_with_config(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> (Cluster, ConfigId) {
     let mut c = service(replicas, edit);
     let id = ConfigId::random(&mut c.entropy);
@@ -852,7 +857,7 @@ fn an_update_is_not_rolled_back_to_a_spec_whose_config_was_removed() {
     all_run(&c, "v1", 2);
 }
 
-/// It is removed after the rollback was decided on and before that is written.
+/// The config is removed after the rollback is planned, but before it is applied.
 #[test]
 fn a_rollback_to_a_spec_whose_config_was_removed_meanwhile_replaces_nothing() {
     for action in [FailureAction::Pause, FailureAction::Continue] {
@@ -891,7 +896,7 @@ fn a_rollback_to_a_spec_whose_config_was_removed_meanwhile_replaces_nothing() {
 }
 
 #[test]
-fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_spec() {
+fn paused_update_uses_new_spec_when_old_cannot_start() {
     let (mut c, config) = service_with_config(3, |u| u.delay = SECOND);
     c.update(to("bad"));
     c.run(30 * SECOND);
@@ -899,7 +904,7 @@ fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_sp
     c.act(Action::Remove(Key::Config(config)));
     c.run(5 * SECOND);
     all_run(&c, "v1", 2);
-    c.images.insert("bad".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("bad", Behaviour::Runs);
     let victim = c.running()[0].clone();
     c.fail(victim.id);
     c.run(10 * SECOND);
@@ -911,9 +916,9 @@ fn what_cannot_be_replaced_by_its_like_while_an_update_is_paused_gets_the_new_sp
 }
 
 #[test]
-fn attempts_of_a_paused_update_do_not_count_for_the_like_of_a_drained_task() {
+fn attempts_of_paused_update_do_not_block_a_drain() {
     let mut c = service(2, |u| u.order = UpdateOrder::StartFirst);
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(|s| {
         set_image(s, "gone");
         s.task.restart = restart(RestartCondition::Any, 1);
@@ -938,7 +943,7 @@ fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stop
     });
     let mut c = Cluster::new(3, global);
     c.settle();
-    c.images.insert("v2".to_owned(), Behaviour::Slow);
+    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.update(to("v2"));
     c.run(SECOND);
     let new = c.in_state(TaskState::Preparing)[0].node_id;
@@ -946,42 +951,42 @@ fn an_update_does_not_wait_for_a_node_that_was_paused_when_its_new_task_had_stop
     c.set_availability(at, Availability::Drain);
     c.run(SECOND);
     c.set_availability(at, Availability::Pause);
-    c.images.insert("v2".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v2", Behaviour::Runs);
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     all_run(&c, "v2", 2);
 }
 
 #[test]
-fn a_drained_task_moves_to_its_like_although_an_update_that_cannot_run_goes_on() {
+fn drained_task_moves_with_old_spec_after_failed_update() {
     let mut c = service(2, |u| {
         u.order = UpdateOrder::StartFirst;
         u.failure_action = FailureAction::Continue;
     });
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(|s| {
         set_image(s, "gone");
         s.task.restart = restart(RestartCondition::Any, 1);
     });
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
-    let before = c.created.len();
-    // The like takes a while to start.
-    c.images.insert("v1".to_owned(), Behaviour::Slow);
+    let before = c.created().len();
+    // The replacement with the old spec is slow to start.
+    c.agents.set_behaviour("v1", Behaviour::Slow);
     c.set_availability(0, Availability::Drain);
     c.run(10 * SECOND);
-    c.images.insert("v1".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("v1", Behaviour::Runs);
     c.run(60 * SECOND);
     all_run(&c, "v1", 2);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
-    let made = c.created.len() - before;
-    assert!(made < 10, "{made} tasks");
+    let created = c.created().len() - before;
+    assert!(created < 10, "{created} tasks");
 }
 
 #[test]
-fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
+fn drained_task_with_unusable_spec_runs_until_new_spec_runs() {
     let (mut c, config) = service_with_config(3, |u| u.order = UpdateOrder::StartFirst);
-    c.images.insert("gone".to_owned(), Behaviour::Missing);
+    c.agents.set_behaviour("gone", Behaviour::Missing);
     c.update(to("gone"));
     c.run(30 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
@@ -990,7 +995,7 @@ fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
     c.set_availability(0, Availability::Drain);
     c.run(5 * SECOND);
     all_run(&c, "v1", 3);
-    c.images.insert("gone".to_owned(), Behaviour::Runs);
+    c.agents.set_behaviour("gone", Behaviour::Runs);
     c.run(60 * SECOND);
     let running = c.running();
     assert_eq!(running.len(), 3);
@@ -998,21 +1003,21 @@ fn a_drained_task_whose_like_cannot_start_goes_on_until_the_new_spec_runs() {
 }
 
 #[test]
-fn a_drained_task_whose_like_cannot_start_has_its_turn_in_the_update() {
+fn drained_task_with_unusable_spec_waits_for_the_update() {
     let (mut c, config) = service_with_config(3, |u| u.order = UpdateOrder::StartFirst);
     c.update(to("v2"));
     c.act(Action::Remove(Key::Config(config)));
     c.set_availability(0, Availability::Drain);
-    c.slots_in_flight_max = 0;
+    c.leader.monitor.slots_in_flight_max = 0;
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Completed);
     all_run(&c, "v2", 3);
-    assert_eq!(c.slots_in_flight_max, 1);
+    assert_eq!(c.leader.monitor.slots_in_flight_max, 1);
     assert!(c.running().iter().all(|t| t.node_id != Some(c.nodes[0])));
 }
 
 #[test]
-fn what_is_displaced_while_an_update_is_paused_comes_back_as_it_was() {
+fn task_preempted_during_paused_update_keeps_its_spec() {
     let mut c = service(4, |_| {});
     c.update(to("bad"));
     c.run(20 * SECOND);
@@ -1037,7 +1042,7 @@ fn what_is_displaced_while_an_update_is_paused_comes_back_as_it_was() {
 }
 
 #[test]
-fn an_update_tells_its_tasks_from_earlier_ones_although_the_clock_is_behind_the_tables() {
+fn update_identifies_its_tasks_despite_a_lagging_clock() {
     let mut c = service(2, |_| {});
     c.run(10 * SECOND);
     let earlier: Vec<_> = c.tasks().iter().map(|t| t.id).collect();
@@ -1047,6 +1052,6 @@ fn an_update_tells_its_tasks_from_earlier_ones_although_the_clock_is_behind_the_
     assert!(c.tasks().len() > earlier.len());
     let update = crate::update_number::UpdateNumber::of(c.get());
     for task in c.tasks() {
-        assert_eq!(update.has_made(task), !earlier.contains(&task.id));
+        assert_eq!(update.has_created(task), !earlier.contains(&task.id));
     }
 }

@@ -1,44 +1,45 @@
-//! Named objects with ids and versions: created while their name is free, updated by whoever knows
-//! the present version, removed by id, read by name.
+//! Named objects with IDs and versions, and optimistic concurrency for updates.
 //!
-//! Ids and versions are made by the cluster, so a client whose call ended without an answer does
-//! not know them. A state says what is known of them ([`Fact`]); the next answer that names them
-//! settles it. Versions of a name only grow, also over a removal.
+//! The cluster assigns IDs and versions, so they are unknown after a call without a response. The
+//! state records what is known ([`Knowledge`]) until a later response names them. The versions of a
+//! name only increase, even across a removal.
 
 use std::collections::BTreeSet;
 
 use crate::{Model, Operation};
 
-/// Objects of which none exists in the beginning.
+/// An initially empty collection of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Objects {
     /// Who raises versions.
+    // RENAME: version_writers
     pub touch: Touch,
 }
 
 /// Who raises the versions of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+// RENAME: VersionWriters
 pub enum Touch {
     /// Only the operations of the history.
     OnlyClients,
-    /// The cluster too, at any time, without changing the value. A refusal because of a stale
-    /// version then always has an explanation.
+    /// The cluster too, at any time and without changing the value. A rejection for a stale version
+    /// is then always valid.
     ClusterToo,
 }
 
-/// What is asked.
+/// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectsInput {
-    /// To make an object.
+    /// Creates an object.
     Create {
         /// Its name.
         name: String,
         /// Its value.
         value: String,
     },
-    /// To change an object.
+    /// Updates an object.
     Update {
-        /// Its name; the key, it is not sent.
+        /// Its name, which is the key and is not sent.
         name: String,
         /// Its id.
         id: String,
@@ -47,21 +48,21 @@ pub enum ObjectsInput {
         /// The new value.
         value: String,
     },
-    /// To remove an object.
+    /// Removes an object.
     Remove {
-        /// Its name; the key, it is not sent.
+        /// Its name, which is the key and is not sent.
         name: String,
         /// Its id.
         id: String,
     },
-    /// What has this name.
+    /// Reads an object by name.
     Read {
         /// The name.
         name: String,
     },
 }
 
-/// What is answered.
+/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectsOutput {
     /// It was created or updated.
@@ -75,16 +76,17 @@ pub enum ObjectsOutput {
     Removed,
     /// The name is taken.
     Taken,
-    /// The object has another version.
+    /// The object has a different version.
     Stale,
     /// There is no object with this id.
     Missing,
-    /// What has the name.
+    /// The object with the name, if any.
     Found(Option<Seen>),
 }
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ObservedObject
 pub struct Seen {
     /// Id.
     pub id: String,
@@ -94,27 +96,27 @@ pub struct Seen {
     pub value: String,
 }
 
-/// What is known of something.
+/// Partial knowledge of a value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fact<T: Ord> {
-    /// It is this.
+pub enum Knowledge<T: Ord> {
+    /// The value is known.
     Known(T),
-    /// It is none of these.
+    /// These values are ruled out.
     Not(BTreeSet<T>),
 }
 
-/// What has a name.
+/// An object in the model's state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Object {
     /// Its id.
-    pub id: Fact<String>,
+    pub id: Knowledge<String>,
     /// Its version; nothing is known where the cluster raises versions.
-    pub version: Fact<u64>,
+    pub version: Knowledge<u64>,
     /// Its value.
     pub value: String,
 }
 
-/// What is known of a name.
+/// The state of one name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ObjectsState {
     /// The object that has it.
@@ -125,7 +127,7 @@ pub struct ObjectsState {
 
 // === impl Fact ===
 
-impl<T: Ord + Clone> Fact<T> {
+impl<T: Ord + Clone> Knowledge<T> {
     fn open() -> Self {
         Self::Not(BTreeSet::new())
     }
@@ -137,7 +139,7 @@ impl<T: Ord + Clone> Fact<T> {
         }
     }
 
-    /// The fact with the knowledge that it is not this, `None` if it is known to be.
+    /// Rules out a value. Returns `None` if it is known to be the actual one.
     fn but_not(&self, value: &T) -> Option<Self> {
         match self {
             Self::Known(known) => (known != value).then(|| self.clone()),
@@ -153,15 +155,15 @@ impl<T: Ord + Clone> Fact<T> {
 // === impl ObjectsState ===
 
 impl ObjectsState {
-    /// With an object whose id and version are known.
+    /// Returns a state whose object has a known ID and version.
     fn stored(id: &str, version: u64, value: &str, touch: Touch) -> Self {
         let version_fact = match touch {
-            Touch::OnlyClients => Fact::Known(version),
-            Touch::ClusterToo => Fact::open(),
+            Touch::OnlyClients => Knowledge::Known(version),
+            Touch::ClusterToo => Knowledge::open(),
         };
         Self {
             object: Some(Object {
-                id: Fact::Known(id.to_owned()),
+                id: Knowledge::Known(id.to_owned()),
                 version: version_fact,
                 value: value.to_owned(),
             }),
@@ -184,7 +186,7 @@ impl Objects {
     fn has_version(self, state: &ObjectsState, object: &Object, version: u64) -> bool {
         match (self.touch, &object.version) {
             (Touch::ClusterToo, _) => version >= state.floor,
-            (Touch::OnlyClients, Fact::Known(known)) => *known == version,
+            (Touch::OnlyClients, Knowledge::Known(known)) => *known == version,
             (Touch::OnlyClients, open) => version > state.floor && open.may_be(&version),
         }
     }
@@ -203,8 +205,8 @@ impl Objects {
                 .then(|| ObjectsState::stored(id, *version, value, self.touch)),
             None => Some(ObjectsState {
                 object: Some(Object {
-                    id: Fact::open(),
-                    version: Fact::open(),
+                    id: Knowledge::open(),
+                    version: Knowledge::open(),
                     value: value.to_owned(),
                 }),
                 floor: state.floor,
@@ -235,8 +237,8 @@ impl Objects {
                 .then(|| ObjectsState::stored(id, *version, value, self.touch)),
             None => Some(ObjectsState {
                 object: Some(Object {
-                    id: Fact::Known(id.clone()),
-                    version: Fact::open(),
+                    id: Knowledge::Known(id.clone()),
+                    version: Knowledge::open(),
                     value: value.to_owned(),
                 }),
                 floor: match self.touch {
@@ -248,7 +250,7 @@ impl Objects {
         }
     }
 
-    /// After the refusal of an update because its object does not have the version it expected.
+    /// Returns the state after an update was rejected for a stale version.
     fn stale(
         self,
         state: &ObjectsState,
@@ -258,11 +260,11 @@ impl Objects {
     ) -> Option<ObjectsState> {
         let version = match self.touch {
             Touch::OnlyClients => object.version.but_not(&expected)?,
-            Touch::ClusterToo => Fact::open(),
+            Touch::ClusterToo => Knowledge::open(),
         };
         Some(ObjectsState {
             object: Some(Object {
-                id: Fact::Known(id.to_owned()),
+                id: Knowledge::Known(id.to_owned()),
                 version,
                 value: object.value.clone(),
             }),
@@ -270,7 +272,7 @@ impl Objects {
         })
     }
 
-    /// After the answer that nothing has this id: the name is free, or something else has it.
+    /// Returns the state after an ID was not found: the name is free, or has a different ID.
     fn missing(state: &ObjectsState, id: &String) -> Option<ObjectsState> {
         let Some(object) = &state.object else {
             return Some(state.clone());
@@ -380,12 +382,12 @@ impl Model for Objects {
             return format!("nothing (versions up to {} were seen)", state.floor);
         };
         let id = match &object.id {
-            Fact::Known(id) => id.clone(),
-            Fact::Not(_) => "of unknown id".to_owned(),
+            Knowledge::Known(id) => id.clone(),
+            Knowledge::Not(_) => "of unknown id".to_owned(),
         };
         let version = match &object.version {
-            Fact::Known(version) => version.to_string(),
-            Fact::Not(_) => format!("not told, {} was seen before", state.floor),
+            Knowledge::Known(version) => version.to_string(),
+            Knowledge::Not(_) => format!("not told, {} was seen before", state.floor),
         };
         format!("{} ({id}, version {version})", object.value)
     }

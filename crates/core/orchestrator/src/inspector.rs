@@ -1,0 +1,81 @@
+//! Exposes the orchestrator's view of a service's tasks to code that reports status.
+
+use std::sync::Arc;
+
+use store::State;
+use types::{Service, SlotKey, Task, Timestamp};
+
+use crate::job_deadline::Deadline;
+use crate::mode::{intent, takes_updates};
+use crate::service_view::ServiceView;
+use crate::slot::Slot;
+use crate::slot_index::SlotSummary;
+use crate::slot_reconciler::is_completed;
+
+/// Classifies the tasks of one service by the orchestrator's rules.
+#[derive(Debug)]
+// RENAME: TaskInspector
+pub struct Judge<'a> {
+    service_view: ServiceView<'a>,
+}
+
+impl<'a> Judge<'a> {
+    /// Creates an inspector, comparing each spec version of `tasks` with the current spec once.
+    pub fn new(view: &'a State, service: &'a Arc<Service>, tasks: &[&Arc<Task>]) -> Self {
+        // None of the answers depends on the time.
+        let mut service_view = ServiceView::new(view, service, Timestamp::ZERO);
+        service_view.cache_differences(tasks.iter().copied());
+        Self { service_view }
+    }
+
+    /// Whether an unfinished task must be replaced to match its service. Changes that need no
+    /// restart, such as a new placement that still allows its node, do not count.
+    pub fn is_outdated(&self, task: &Task) -> bool {
+        self.service_view.is_outdated(task)
+    }
+
+    /// Whether an update still has to replace the task. Updates of a global service skip paused
+    /// nodes and complete without them.
+    pub fn awaits_update(&self, task: &Task) -> bool {
+        self.is_outdated(task) && takes_updates(&self.service_view, SlotKey::of(task))
+    }
+
+    /// Returns the last task of a slot that neither the restart policy nor an update will refill.
+    /// Returns `None` for other slots, for completed job slots, and for a global service's slots on
+    /// paused nodes.
+    pub fn last_of_ended(&self, key: SlotKey) -> Option<&'a Arc<Task>> {
+        if !self.service_view.service.spec.mode.is_job() && !takes_updates(&self.service_view, key)
+        {
+            return None;
+        }
+        let slot = Slot::read(&self.service_view, key);
+        let summary = SlotSummary::of(
+            &self.service_view,
+            &slot,
+            intent(&self.service_view, key),
+            None,
+        );
+        let is_filled = slot.tasks().any(|t| self.service_view.is_wanted(t));
+        let is_updatable = summary.outdated.is_some() || summary.deferred;
+        let last = slot.newest()?;
+        let deadline = Deadline::of(&self.service_view, key);
+        let has_expired = deadline.is_some_and(|deadline| deadline.at <= last.meta.updated_at);
+        let stays = (summary.held || has_expired)
+            && !is_filled
+            && !is_updatable
+            && !is_completed(&self.service_view, &slot);
+        (stays && last.status.state.is_terminal()).then_some(last)
+    }
+
+    /// Returns the failed replacement of an outdated task, if there will be no further attempt.
+    pub fn failed_successor(&self, task: &Task) -> Option<&'a Arc<Task>> {
+        let service_view = &self.service_view;
+        let slot = Slot::read(service_view, SlotKey::of(task));
+        let last = slot.newest()?;
+        let is_final = last.status.has_failed()
+            && !service_view.is_wanted(last)
+            && !service_view.predates_update(last)
+            && !service_view.is_outdated(last);
+        is_final.then_some(last)
+    }
+}

@@ -1,0 +1,235 @@
+//! Scheduled jobs: when the next run of a job begins.
+//!
+//! A run is one iteration of the job. `last_execution` is the latest due time that was run or
+//! skipped. It is committed with that decision, so a new leader neither repeats nor misses a due
+//! time. Iteration 0 is the time before the first run; it has tasks only if the job ran before it
+//! had a schedule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use calendar::Calendar;
+use store::{Action, Step};
+use types::options::{Concurrency, MissedRuns, Schedule};
+use types::service::JobStatus;
+use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
+
+use crate::job_deadline::has_expired;
+use crate::policies::{iteration, retention, runs_beside_others, runs_overlap, schedule};
+use crate::service_view::ServiceView;
+use crate::slot::{Slot, retries_with_current_spec};
+use crate::slot_index::SlotIndex;
+use crate::update_plan::UpdatePlan;
+
+/// A run that would start more than this after its due time counts as missed. A leader change takes
+/// seconds, and must not cause a miss.
+pub const ON_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The failed attempts in a slot after which a run yields to the next one. A single failure must
+/// not cost a long run its progress.
+const FAILURES_MIN: usize = 2;
+
+/// The state of a job run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RunState {
+    /// The run is in progress.
+    Active,
+    /// No task is running, and only retries of repeatedly failing tasks remain.
+    Failing,
+    /// The run has finished.
+    Over,
+}
+
+impl RunState {
+    /// Returns the state of the selected run. `untouched` means that this plan changes no slot.
+    pub(crate) fn of(service_view: &ServiceView<'_>, index: &SlotIndex, untouched: bool) -> Self {
+        if untouched && is_over(service_view, index) {
+            Self::Over
+        } else if untouched && index.failing() > 0 && index.failing() == index.busy() {
+            Self::Failing
+        } else {
+            Self::Active
+        }
+    }
+}
+
+/// Whether a slot of a job is between two attempts, after repeated failures.
+pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let works = |t: &Arc<Task>| t.is_runnable() && t.desired_state > TaskState::Ready;
+    if service_view.run.is_none() || slot.tasks().any(works) {
+        return false;
+    }
+    // The next attempt counts towards the history limit, and the last failure is always kept.
+    let kept = retention(service_view.view).map_or(usize::MAX, |limit| limit.saturating_sub(1));
+    let failures = slot.tasks().filter(|t| t.status.has_failed()).count();
+    failures >= kept.clamp(1, FAILURES_MIN)
+}
+
+/// Whether an outdated task is replaced because it is still held back, or cannot start.
+pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool {
+    let is_stuck = task.status.state < TaskState::Starting && !task.status.err.is_empty();
+    retries_with_current_spec(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
+}
+
+/// Returns when the next run is due, or `None` if there is no schedule or no further due time.
+pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
+    let schedule = schedule(service)?;
+    let calendar = Calendar::of(schedule).ok()?;
+    calendar.next_after(now.max(handled_until(service)))
+}
+
+/// Returns the job status after a service is updated to `spec`, or `None` if it is not a job.
+///
+/// An update reruns a job unless it has a schedule. A scheduled job runs only when it is due or
+/// `force_update` changes. A changed schedule applies from `now`, so earlier due times are not
+/// treated as missed.
+pub fn job_after_update(before: &Service, spec: &ServiceSpec, now: Timestamp) -> Option<JobStatus> {
+    if !spec.mode.is_job() {
+        return None;
+    }
+    let had = before.job_status.unwrap_or_default();
+    let again = JobStatus {
+        iteration: before.job_status.map_or(0, |j| j.iteration + 1),
+        last_execution: now,
+    };
+    let old = &before.spec;
+    let Some(schedule) = &spec.options.schedule else {
+        // Cancelling a schedule does not start a run.
+        let is_cancelled = old.options.schedule.is_some() && old.task == spec.task;
+        return Some(if is_cancelled { had } else { again });
+    };
+    let due = |s: &Schedule| (s.cron.clone(), s.time_zone.clone());
+    Some(if old.task.force_update != spec.task.force_update {
+        again
+    } else if old.options.schedule.as_ref().map(due) != Some(due(schedule)) {
+        JobStatus {
+            last_execution: now,
+            ..had
+        }
+    } else {
+        had
+    })
+}
+
+/// Whether a job has a schedule, or had one that was cancelled before it was ever due.
+pub fn runs_only_when_due(service: &Service) -> bool {
+    let had_one = service
+        .previous_spec
+        .as_ref()
+        .is_some_and(|spec| spec.options.schedule.is_some());
+    let was_never_due = service.job_status.is_some_and(|job| job.iteration == 0);
+    schedule(service).is_some() || (had_one && was_never_due)
+}
+
+/// Whether the service waits for the first run of its schedule.
+pub(crate) fn is_before_first_run(service_view: &ServiceView<'_>) -> bool {
+    service_view.run == Some(0)
+        && runs_only_when_due(service_view.service)
+        && !tasks_of_run(service_view).any(|_| true)
+}
+
+/// Returns all records of the selected run.
+fn tasks_of_run<'a>(service_view: &ServiceView<'a>) -> impl Iterator<Item = &'a Arc<Task>> {
+    let (tasks, run) = (service_view.view.tasks(), service_view.run);
+    let tasks = tasks.of_service(service_view.service.id);
+    tasks.filter(move |t| t.job_iteration == run)
+}
+
+/// Whether a task belongs to an unfinished run that may overlap later ones.
+pub(crate) fn is_of_open_run(task: &Task) -> bool {
+    task.desired_state <= TaskState::Complete && runs_beside_others(task)
+}
+
+/// Returns the unfinished earlier runs, each with its latest mode.
+pub(crate) fn open_earlier_runs(service_view: &ServiceView<'_>) -> Vec<(u64, ServiceMode)> {
+    if !runs_overlap(service_view.service) {
+        return Vec::new();
+    }
+    let present = iteration(service_view.service);
+    let tasks = service_view
+        .view
+        .tasks()
+        .of_service(service_view.service.id);
+    let earlier = tasks.filter(|t| t.job_iteration < present && is_of_open_run(t));
+    let mut runs: BTreeMap<u64, &Task> = BTreeMap::new();
+    for task in earlier {
+        let newest = task
+            .job_iteration
+            .map(|run| runs.entry(run).or_insert(task));
+        if let Some(newest) = newest.filter(|n| n.spec_version < task.spec_version) {
+            *newest = task;
+        }
+    }
+    let mode = |(run, newest): (u64, &Task)| (run, newest.service_spec.mode);
+    runs.into_iter().map(mode).collect()
+}
+
+/// Whether a job run has finished.
+pub(crate) fn is_over(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> bool {
+    let begun = match service_view.mode {
+        ServiceMode::ReplicatedJob {
+            total_completions, ..
+        } => {
+            slot_index.held() >= total_completions
+                || is_before_first_run(service_view)
+                || has_expired(service_view)
+        }
+        _ => true,
+    };
+    begun && slot_index.busy() == 0
+}
+
+/// Starts or skips the run that is due. A run that keeps failing does not block it.
+pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan {
+    let service = service_view.service;
+    let Some(schedule) = schedule(service) else {
+        return UpdatePlan::default();
+    };
+    // Validation rejects invalid schedules.
+    let Ok(calendar) = Calendar::of(schedule) else {
+        return UpdatePlan::default();
+    };
+    let after = handled_until(service);
+    let last_due = calendar.last_until(service_view.now);
+    let Some(due) = last_due.filter(|due| *due > after) else {
+        // Attempts that take long could otherwise cover every due time.
+        let was_blocking = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
+        if run == RunState::Failing && last_due.is_some_and(was_blocking) {
+            let mut next = Service::clone(service);
+            next.job_status.get_or_insert_default().iteration += 1;
+            return UpdatePlan::status(next);
+        }
+        return UpdatePlan::wait(calendar.next_after(service_view.now.max(after)));
+    };
+    let over = run != RunState::Active;
+    let beside = schedule.concurrency == Concurrency::Allow;
+    if beside && !over && !tasks_of_run(service_view).all(|t| runs_beside_others(t)) {
+        // A run that started under a different policy cannot overlap, so it must finish first.
+        return UpdatePlan::wait(calendar.next_after(service_view.now));
+    }
+    let missed = service_view.now.since(due) > ON_TIME_MAX && schedule.missed == MissedRuns::Skip;
+    let is_blocked = !over && schedule.concurrency == Concurrency::Forbid;
+    let mut next = Service::clone(service);
+    let job = next.job_status.get_or_insert_default();
+    job.iteration += u64::from(!missed && !is_blocked);
+    job.last_execution = due;
+    UpdatePlan::status(next)
+}
+
+/// Returns the time up to which all due times were run or skipped.
+fn handled_until(service: &Service) -> Timestamp {
+    let last = service.job_status.unwrap_or_default().last_execution;
+    last.max(service.meta.created_at)
+}
+
+/// Shuts down the remaining tasks of a finished run, so that it no longer counts as open.
+pub(crate) fn close(service_view: &ServiceView<'_>) -> impl Iterator<Item = Step> {
+    let open = tasks_of_run(service_view).filter(|t| is_of_open_run(t));
+    open.map(|task| {
+        Step::unguarded(Action::Desire {
+            task: task.id,
+            state: TaskState::Shutdown,
+        })
+    })
+}

@@ -1,0 +1,26 @@
+//! The node checks that the orchestrator needs. The scheduler applies all other filters.
+
+use scheduler::constraint;
+use types::node::Membership;
+use types::{Availability, Node, NodeState, TaskSpec};
+
+/// Whether the node satisfies all placement constraints. An invalid constraint never matches, but
+/// validation rejects those.
+pub(crate) fn constraints_hold(node: &Node, spec: &TaskSpec) -> bool {
+    let placement = spec.placement.as_ref();
+    placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
+}
+
+/// Whether a global service keeps a task on this node.
+pub(crate) fn keeps_task(node: &Node, spec: &TaskSpec) -> bool {
+    node.status.state != NodeState::Down
+        && node.spec.availability != Availability::Drain
+        && node.spec.membership == Membership::Accepted
+        && constraints_hold(node, spec)
+}
+
+/// Whether any node that is not down accepts new tasks and satisfies the constraints.
+pub(crate) fn has_available_node(view: &store::State, spec: &TaskSpec) -> bool {
+    let mut nodes = view.nodes().iter();
+    nodes.any(|node| node.spec.availability == Availability::Active && keeps_task(node, spec))
+}

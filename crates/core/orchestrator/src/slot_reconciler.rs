@@ -1,0 +1,426 @@
+//! The slot reconciler, shared by all service modes.
+//!
+//! A slot is settled when it has one current task, one outdated task that waits for the update, or
+//! a last task that ended and may not be restarted. Scaling and updates are decided for the whole
+//! service, in `mode` and `update`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::Step;
+use types::{Entropy, Task, TaskState, Timestamp};
+
+use crate::job_deadline::Deadline;
+use crate::job_schedule;
+use crate::mode::SlotIntent;
+use crate::policies::{PLACED_DEADLINE, monitored, schedule};
+use crate::restart::{Candidate, delay, is_done, may_restart, start_at};
+use crate::service_view::{ServiceView, TaskCondition};
+use crate::slot::{Slot, age, ended_by_itself, reached_at, version_after};
+use crate::slot_step::SlotStep;
+use crate::standby;
+
+/// How long the new task of a move may wait for a node. It was created because one had capacity.
+const MOVE_UNPLACED_MAX: Duration = Duration::from_secs(60);
+
+/// The longest that an old task runs alongside its successor. A monitor period of an hour is meant
+/// for updates, and must not delay a drain.
+const OVERLAP_MAX: Duration = Duration::from_secs(30);
+
+/// The result of reconciling a slot.
+#[derive(Debug)]
+pub(crate) struct SlotPlan {
+    /// What to change; empty when there is nothing to do now.
+    pub(crate) step: Step,
+    /// When to reconcile the slot again if nothing changes.
+    pub(crate) wake_at: Option<Timestamp>,
+}
+
+impl SlotPlan {
+    /// Whether there is nothing to do, now or later.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.step.actions.is_empty() && self.wake_at.is_none()
+    }
+}
+
+/// The tasks of a slot that are meant to run, by condition. Each list is oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct TasksByCondition<'a> {
+    pub(crate) gone: Vec<&'a Arc<Task>>,
+    pub(crate) leaving: Vec<&'a Arc<Task>>,
+    pub(crate) outdated: Vec<&'a Arc<Task>>,
+    pub(crate) current: Vec<&'a Arc<Task>>,
+}
+
+impl<'a> TasksByCondition<'a> {
+    pub(crate) fn of(service_view: &ServiceView<'_>, slot: &Slot<'a>) -> Self {
+        let mut by_condition = Self::default();
+        for task in slot.tasks().filter(|t| service_view.is_wanted(t)) {
+            match service_view.condition(task) {
+                TaskCondition::Ended | TaskCondition::Lost => by_condition.gone.push(task),
+                TaskCondition::Leaving => by_condition.leaving.push(task),
+                TaskCondition::Outdated => by_condition.outdated.push(task),
+                TaskCondition::Current => by_condition.current.push(task),
+            }
+        }
+        by_condition
+    }
+}
+
+/// Plans the changes that a slot needs.
+pub(crate) fn reconcile_slot<'a>(
+    service_view: &ServiceView<'a>,
+    slot: &Slot<'a>,
+    intent: SlotIntent,
+    entropy: &mut dyn Entropy,
+) -> SlotPlan {
+    let mut reconciler = SlotReconciler {
+        service_view,
+        slot,
+        step: SlotStep::new(service_view, slot, entropy),
+        wake_at: None,
+    };
+    reconciler.stop_past_runs();
+    match intent {
+        SlotIntent::Keep => reconciler.keep(),
+        SlotIntent::Stop => reconciler.stop(),
+        SlotIntent::Remove => reconciler.step.remove_slot(),
+    }
+    SlotPlan {
+        step: reconciler.step.finish(),
+        wake_at: reconciler.wake_at,
+    }
+}
+
+struct SlotReconciler<'a, 'g> {
+    service_view: &'g ServiceView<'a>,
+    slot: &'g Slot<'a>,
+    step: SlotStep<'a, 'g>,
+    wake_at: Option<Timestamp>,
+}
+
+impl SlotReconciler<'_, '_> {
+    fn stop_past_runs(&mut self) {
+        let scheduled = schedule(self.service_view.service).is_some();
+        for task in self.slot.records.iter().filter(|t| self.slot.is_past(t)) {
+            let ended = task.status.state.is_terminal();
+            match scheduled {
+                // The runs of a schedule are kept as history.
+                true if !ended || job_schedule::is_of_open_run(task) => self.leave(task),
+                false if !ended => self.step.remove(task),
+                _ => {}
+            }
+        }
+    }
+
+    fn leave(&mut self, task: &Task) {
+        if self.service_view.is_wanted(task) {
+            self.step.stop(task);
+        }
+    }
+
+    fn stop(&mut self) {
+        let done = |t: &Task| t.status.has_finished();
+        let deadline = Deadline::passed(self.service_view, self.slot.key);
+        let why = deadline.map(Deadline::reason).unwrap_or_default();
+        for task in self.slot.tasks().filter(|t| self.service_view.is_wanted(t)) {
+            if !(self.service_view.service.spec.mode.is_job() && done(task)) {
+                self.step.stop_because(task, &why);
+            }
+        }
+    }
+
+    fn keep(&mut self) {
+        let by_condition = TasksByCondition::of(self.service_view, self.slot);
+        if is_completed(self.service_view, self.slot) {
+            return self.stop();
+        }
+        if let Some(deadline) = Deadline::of(self.service_view, self.slot.key) {
+            self.wake(deadline.at);
+        }
+        let current = self.reconcile_move(&by_condition.current);
+        let current = current.or_else(|| self.keep_one(&by_condition.current));
+        let outdated = self.keep_one(&by_condition.outdated);
+        match (current, outdated) {
+            (Some(current), Some(old)) if self.needs_another_node(current, old) => {
+                self.stop_all(&by_condition.leaving);
+                self.stop_all(&by_condition.gone);
+                self.step.stop(current);
+                self.step.create_standby_on(old, None);
+            }
+            (Some(current), outdated) => {
+                let old = outdated
+                    .into_iter()
+                    .chain(by_condition.leaving.iter().copied());
+                self.take_over(current, old);
+                self.stop_all(&by_condition.gone);
+                self.start_when_due(current);
+            }
+            (None, Some(outdated)) if job_schedule::is_corrected(self.service_view, outdated) => {
+                self.stop_all(&by_condition.leaving);
+                self.stop_all(&by_condition.gone);
+                self.stop_and_replace(outdated, Some(self.current_version()));
+            }
+            (None, Some(outdated)) => {
+                self.take_over(outdated, by_condition.leaving.iter().copied());
+                if is_moving(self.service_view, self.slot) {
+                    self.wake(move_deadline(outdated));
+                }
+                self.retry_beside(outdated, &by_condition.gone);
+                self.start_when_due(outdated);
+            }
+            (None, None) if !by_condition.leaving.is_empty() => {
+                self.move_away(&by_condition.leaving, &by_condition.gone);
+            }
+            (None, None) => self.replace(&by_condition.gone),
+        }
+    }
+
+    /// Whether a standby does not fit on the node of its predecessor.
+    fn needs_another_node(&self, standby: &Task, old: &Task) -> bool {
+        let predecessor = self.service_view.view.predecessor(standby);
+        standby::misfits_preassigned_node(standby) && predecessor.is_some_and(|t| t.id == old.id)
+    }
+
+    /// Handles a start-first move, in which a slot has two current tasks, and returns the new one.
+    /// Both run until the new one has passed monitoring. It is abandoned if it does not start in
+    /// time.
+    fn reconcile_move<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+        let [old, new] = tasks else {
+            return None;
+        };
+        if !self.service_view.starts_first() || old.status.state != TaskState::Running {
+            return None;
+        }
+        if new.status.state == TaskState::Running {
+            self.take_over(new, [*old].into_iter());
+            return Some(new);
+        }
+        let until = move_deadline(new);
+        if until <= self.service_view.now {
+            return None;
+        }
+        self.wake(until);
+        Some(new)
+    }
+
+    /// Keeps one of several equivalent tasks, a running one or else the oldest, and stops the rest.
+    fn keep_one<'t>(&mut self, tasks: &[&'t Arc<Task>]) -> Option<&'t Arc<Task>> {
+        let running = |t: &&&Arc<Task>| t.status.state == TaskState::Running;
+        let keeper = *tasks.iter().find(running).or(tasks.first())?;
+        for task in tasks.iter().filter(|t| t.id != keeper.id) {
+            self.step.stop_beside(task, keeper);
+        }
+        Some(keeper)
+    }
+
+    /// Stops the old tasks. With stop-first, that is immediate, or once a standby is prepared. With
+    /// start-first, it waits until the new task runs; running old tasks also wait for its
+    /// monitoring.
+    fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
+        if self.service_view.view.predecessor(new).is_some() {
+            let is_awaited = standby::is_awaited(new, self.slot);
+            for task in old {
+                // A drain does not wait for a pull.
+                if !is_awaited || self.service_view.is_leaving(task) {
+                    self.step.stop_beside(task, new);
+                }
+            }
+            return;
+        }
+        let monitored_until = match self.service_view.starts_first() {
+            true => monitored_until(self.service_view, new),
+            false => Some(Timestamp::ZERO),
+        };
+        let Some(monitored_until) = monitored_until else {
+            return;
+        };
+        for task in old {
+            if task.status.state == TaskState::Running && monitored_until > self.service_view.now {
+                self.wake(monitored_until);
+            } else {
+                self.step.stop_beside(task, new);
+            }
+        }
+    }
+
+    fn stop_all(&mut self, tasks: &[&Arc<Task>]) {
+        tasks.iter().for_each(|t| self.step.stop(t));
+    }
+
+    fn start_when_due(&mut self, task: &Task) {
+        if self.service_view.view.predecessor(task).is_some() {
+            return;
+        }
+        if standby::misfits_preassigned_node(task) {
+            return self.stop_and_replace(task, version_after(self.service_view, task));
+        }
+        if task.desired_state >= self.service_view.goal() {
+            return;
+        }
+        match start_at(self.service_view, self.slot, &Candidate::task(task)) {
+            Some(due) if due <= self.service_view.now => self.step.start(task),
+            Some(due) => self.wake(due),
+            None => {}
+        }
+    }
+
+    /// Replaces the tasks of a node that is being drained.
+    fn move_away(&mut self, leaving: &[&Arc<Task>], gone: &[&Arc<Task>]) {
+        let Some(task) = self.keep_one(leaving) else {
+            return;
+        };
+        if !may_restart(task, self.slot) {
+            self.stop_all(gone);
+            return self.step.stop(task);
+        }
+        let version = version_after(self.service_view, task);
+        // No replacement of a pinned task can start first: it needs the node that is drained.
+        let starts_first = self.service_view.starts_first() && !self.service_view.is_pinned(task);
+        if !starts_first || task.status.state != TaskState::Running {
+            self.stop_all(gone);
+            return self.stop_and_replace(task, version);
+        }
+        let present = || {
+            self.service_view
+                .is_paused()
+                .then_some(self.current_version())
+        };
+        let Some(version) = version.or_else(present) else {
+            // The task keeps running until the update reaches its slot.
+            return self.stop_all(gone);
+        };
+        // Attempts of a paused update have a different spec, and do not count here.
+        let alike = |t: &Task| t.spec_version == Some(version);
+        let tried = |t: &&Arc<Task>| {
+            let later = t.id != task.id && t.meta.created_at >= task.meta.created_at;
+            later && alike(t) && ended_by_itself(t)
+        };
+        match self.slot.tasks().rfind(tried) {
+            Some(last) if !may_restart(last, self.slot) => self.stop_all(gone),
+            Some(last) if self.retry_at(last, version) > self.service_view.now => {
+                self.wake(self.retry_at(last, version));
+            }
+            _ => {
+                self.stop_all(gone);
+                self.step.create_beside(task, version);
+            }
+        }
+    }
+
+    /// Returns when the next attempt may start alongside a running task, after `last` has ended.
+    fn retry_at(&self, last: &Task, version: u64) -> Timestamp {
+        let service = self.service_view.service;
+        let revision = self.service_view.view.revision(service.id, version);
+        let next = Candidate {
+            id: None,
+            node: None,
+            created_at: self.service_view.now,
+            spec: revision.map_or(&service.spec, |r| &r.spec),
+        };
+        reached_at(last).plus(delay(self.service_view, &next, self.slot))
+    }
+
+    /// Replaces the last task of a slot in which nothing runs, if its restart policy allows.
+    fn replace(&mut self, gone: &[&Arc<Task>]) {
+        let Some((last, earlier)) = gone.split_last() else {
+            return;
+        };
+        self.stop_all(earlier);
+        if !may_restart(last, self.slot) {
+            return self.step.stop(last);
+        }
+        // A task that ends while it is still held back must not shorten the delay.
+        let held = last.desired_state < self.service_view.goal()
+            && self.service_view.condition(last) == TaskCondition::Ended;
+        let pause = delay(self.service_view, &Candidate::task(last), self.slot);
+        let due = last.meta.created_at.plus(pause);
+        if held && due > self.service_view.now {
+            return self.wake(due);
+        }
+        self.stop_and_replace(last, version_after(self.service_view, last));
+    }
+
+    /// Stops a task and creates its successor. Without a version, the slot is left empty, and is
+    /// later filled from the current spec.
+    fn stop_and_replace(&mut self, task: &Task, version: Option<u64>) {
+        self.step.stop(task);
+        if let Some(version) = version {
+            self.step.create(version);
+        }
+    }
+
+    /// Retries a start-first replacement or standby that ended, after the restart delay, while the
+    /// outdated task keeps running. The slot waits for the update instead if the update order has
+    /// changed, or if the ended task is the older one, which a rollback made current.
+    fn retry_beside(&mut self, outdated: &Task, gone: &[&Arc<Task>]) {
+        let Some((last, earlier)) = gone.split_last() else {
+            return;
+        };
+        self.stop_all(earlier);
+        let starts_first = self.service_view.starts_first();
+        let replaces = age(last) > age(outdated) && !self.service_view.is_outdated(last);
+        if replaces && is_done(last) && outdated.status.state == TaskState::Running {
+            self.step.stop(outdated);
+        }
+        // A paused update makes no more standbys, so that an old task that exits returns as it was.
+        let stands_by =
+            || !self.service_view.is_paused() && standby::is_needed(self.service_view, outdated);
+        if !replaces || !(starts_first || stands_by()) || !may_restart(last, self.slot) {
+            return self.step.stop(last);
+        }
+        let version = self.current_version();
+        let due = self.retry_at(last, version);
+        if due > self.service_view.now {
+            return self.wake(due);
+        }
+        self.step.stop(last);
+        match starts_first {
+            true => self.step.create_beside(outdated, version),
+            false => self.step.create_standby(outdated),
+        }
+    }
+
+    fn current_version(&self) -> u64 {
+        self.service_view.service.spec_version
+    }
+
+    fn wake(&mut self, at: Timestamp) {
+        self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
+    }
+}
+
+/// Returns when a running task has run long enough to replace its predecessor.
+fn monitored_until(service_view: &ServiceView<'_>, task: &Task) -> Option<Timestamp> {
+    let overlap = monitored(&service_view.update_config()).min(OVERLAP_MAX);
+    (task.status.state == TaskState::Running).then(|| reached_at(task).plus(overlap))
+}
+
+/// Returns the time by which the new task of a move must be running.
+fn move_deadline(new: &Task) -> Timestamp {
+    let timeout = if new.status.state >= TaskState::Assigned {
+        PLACED_DEADLINE
+    } else {
+        MOVE_UNPLACED_MAX
+    };
+    new.meta.created_at.plus(timeout)
+}
+
+/// Whether an outdated task is moving to another node with start-first. An update must wait,
+/// because it would stop the new task, which would then be recreated.
+pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let runs = |t: &Task| t.status.state == TaskState::Running;
+    let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));
+    wanted().next_back().is_some_and(|replacement| {
+        monitored_until(service_view, replacement).is_none_or(|at| at > service_view.now)
+            && service_view.condition(replacement) == TaskCondition::Outdated
+            && move_deadline(replacement) > service_view.now
+            && wanted().any(|t| runs(t) && service_view.condition(t) == TaskCondition::Leaving)
+    })
+}
+
+/// Whether a job's slot has completed.
+pub(crate) fn is_completed(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
+    let done = |t: &Arc<Task>| t.status.has_finished();
+    service_view.service.spec.mode.is_job() && slot.tasks().any(done)
+}

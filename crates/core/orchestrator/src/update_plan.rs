@@ -1,0 +1,35 @@
+//! The changes that an update, a canary or a schedule requests in one pass over a service.
+
+use store::{Action, Object, Step};
+use types::{Service, SlotKey, Timestamp};
+
+/// The next changes of an update.
+#[derive(Debug, Default)]
+pub(crate) struct UpdatePlan {
+    /// The service with its new update status (and, for a rollback, its previous spec).
+    pub(crate) status: Option<Step>,
+    /// Slots to empty, because their tasks are unschedulable.
+    pub(crate) unplaced: Vec<SlotKey>,
+    /// Slots to update.
+    pub(crate) slots: Vec<SlotKey>,
+    /// When to plan again if nothing changes.
+    pub(crate) wake_at: Option<Timestamp>,
+}
+
+impl UpdatePlan {
+    /// Writes the service.
+    pub(crate) fn status(service: Service) -> Self {
+        Self {
+            status: Some(Step::unguarded(Action::Update(Object::from(service)))),
+            ..Self::default()
+        }
+    }
+
+    /// Plans again at the given time.
+    pub(crate) fn wait(until: Option<Timestamp>) -> Self {
+        Self {
+            wake_at: until,
+            ..Self::default()
+        }
+    }
+}
