@@ -1,4 +1,4 @@
-//! The programs that tests of backups need: restic, and an S3 server.
+//! The external programs that backup tests need: restic and an S3 server.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,13 @@ const S3_IDENTITIES: &str = r#"{"identities": [{"name": "test",
     "credentials": [{"accessKey": "test", "secretKey": "s3cret"}],
     "actions": ["Admin", "Read", "List", "Tagging", "Write"]}]}"#;
 
-/// The path of a program, or `None` with a printed reason.
+/// Returns the path of a program, or reports the test as skipped and returns `None`.
 ///
 /// # Errors
-/// If it is missing and `CI` is set.
+/// This function currently returns no error.
+///
+/// # Panics
+/// If the program is missing and `CI` is set.
 pub fn program_or_skip(name: &str) -> anyhow::Result<Option<PathBuf>> {
     let found = find_program(name);
     if found.is_none() {
@@ -31,7 +34,7 @@ pub fn program_or_skip(name: &str) -> anyhow::Result<Option<PathBuf>> {
 /// Older versions of curl sign a body without sending its digest.
 const UNSIGNED: &str = "x-amz-content-sha256: UNSIGNED-PAYLOAD";
 
-/// SeaweedFS on the machine outside of a rig's cluster. It ends when this is dropped.
+/// A SeaweedFS server on the rig's client host. Dropping it kills the server.
 #[derive(Debug)]
 pub struct S3Server {
     child: Child,
@@ -40,13 +43,13 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// The variables with which it accepts requests.
+    /// The environment variables that authenticate a client.
     pub const CREDENTIALS: [&str; 2] = ["AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=s3cret"];
 
     /// Starts a server with one bucket, which keeps its files in a new directory.
     ///
     /// # Errors
-    /// If it does not come up.
+    /// If the server does not start.
     pub fn start(rig: &Rig, dir: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir(dir)?;
         std::fs::write(dir.join("s3.json"), S3_IDENTITIES)?;

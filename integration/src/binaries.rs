@@ -1,9 +1,8 @@
-//! Where `swarmd` and `swarmctl` are, and that they are up to date.
+//! Locates `swarmd` and `swarmctl`, and rebuilds them if they are stale.
 //!
-//! Cargo gives a test the path of a program only if both are in one crate, so the tests build the
-//! programs themselves: once per test executable, with the profile and the target directory of
-//! the test, which takes a moment when nothing changed. `SWARM_BIN_DIR` names a directory with
-//! finished programs instead.
+//! Cargo gives a test the path of a binary only if both are in one crate, so the tests build the
+//! binaries themselves. They do so once per test executable, with its profile and target directory,
+//! which is fast if nothing changed. Set `SWARM_BIN_DIR` to use prebuilt binaries instead.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +12,7 @@ use anyhow::{Context, anyhow, ensure};
 
 use crate::releases::Release;
 
-/// Environment variable that names a directory with finished programs.
+/// The environment variable that names a directory of prebuilt binaries.
 const BIN_DIR: &str = "SWARM_BIN_DIR";
 
 /// The programs under test.
@@ -23,10 +22,10 @@ pub struct Binaries {
 }
 
 impl Binaries {
-    /// Those of this workspace, built now. For tests.
+    /// Builds the binaries of this workspace for a test.
     ///
     /// # Errors
-    /// If they do not build, with the compiler's words.
+    /// If the build fails. The error includes the compiler output.
     pub fn built() -> anyhow::Result<Self> {
         static BUILT: OnceLock<Result<PathBuf, String>> = OnceLock::new();
         let build = || match std::env::var_os(BIN_DIR) {
@@ -37,20 +36,20 @@ impl Binaries {
         Self::in_dir(dir)
     }
 
-    /// Those in the directory of the running program. For benchmarks, which never build.
+    /// Finds the binaries next to the running executable. Benchmarks use this and never build.
     ///
     /// # Errors
-    /// If they are not there, saying how to build them.
+    /// If a binary is missing.
     pub fn beside_this_program() -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("find this program's own file")?;
         let dir = program.parent().context("find this program's directory")?;
         Self::in_dir(std::env::var_os(BIN_DIR).map_or_else(|| dir.to_owned(), PathBuf::from))
     }
 
-    /// Those in the directory that `SWARM_RELEASED_DIR` names, or else those of [`Release::LAST`].
+    /// Finds the binaries in `SWARM_RELEASED_DIR`, or else those of [`Release::LAST`].
     ///
     /// # Errors
-    /// If they are not in that directory, or as [`Release::programs`].
+    /// If a binary is missing from that directory, or [`Release::programs`] fails.
     pub fn released() -> anyhow::Result<Option<Self>> {
         match std::env::var_os("SWARM_RELEASED_DIR") {
             Some(dir) => Self::in_dir(dir.into()).map(Some),
@@ -58,15 +57,15 @@ impl Binaries {
         }
     }
 
-    /// Their directory.
+    /// Returns the directory of the binaries.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Those in a directory.
+    /// Finds the binaries in `dir`.
     ///
     /// # Errors
-    /// If they are not there.
+    /// If a binary is missing.
     pub fn in_dir(dir: PathBuf) -> anyhow::Result<Self> {
         for name in ["swarmd", "swarmctl"] {
             ensure!(
@@ -79,18 +78,18 @@ impl Binaries {
         Ok(Self { dir })
     }
 
-    /// The daemon.
+    /// Returns the path of the daemon.
     pub fn swarmd(&self) -> PathBuf {
         self.dir.join("swarmd")
     }
 
-    /// The command line.
+    /// Returns the path of the CLI.
     pub fn swarmctl(&self) -> PathBuf {
         self.dir.join("swarmctl")
     }
 }
 
-/// Builds with the profile that built the running test; `target/PROFILE/deps/TEST` tells it.
+/// Builds with the profile of the running test, taken from its path `target/PROFILE/deps/TEST`.
 fn build() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe().context("find the test's own file")?;
     let profile_dir = test

@@ -1,7 +1,7 @@
-//! Clocks that are wrong, or become wrong.
+//! Simulates clock skew and clock steps.
 //!
-//! A process sees another time through `libfaketime`; time that passes is not touched, as when
-//! somebody sets a machine's clock.
+//! `libfaketime` shifts the wall clock of a process. The monotonic clock is unaffected, as it is
+//! when an administrator sets the time.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,23 +11,23 @@ use crate::Cluster;
 /// Where Debian's package `faketime` puts the library, below the directory of the architecture.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// What turns the clocks of nodes.
+/// The path of `libfaketime`.
 #[derive(Debug, Clone)]
 pub struct Faketime(PathBuf);
 
 impl Faketime {
-    /// The library, if this machine has it.
+    /// Returns the library if it is installed.
     pub fn find() -> Option<Self> {
         let dirs = fs::read_dir("/usr/lib").ok()?;
         let mut found = dirs.flatten().map(|dir| dir.path().join(LIBRARY));
         found.find(|path| path.is_file()).map(Self)
     }
 
-    /// Gives a node's next process a clock that is off by so much, now and until it is
-    /// [turned](Cluster::turn_clock).
+    /// Offsets the clock of the node's next process, for example by `+5h`.
+    /// [`Cluster::set_clock_offset`] changes the offset later.
     ///
     /// # Errors
-    /// If it cannot be written down.
+    /// If the offset file cannot be written.
     pub fn set(&self, cluster: &mut Cluster, node: usize, by: &str) -> anyhow::Result<()> {
         let own = |key: &str, value: String| (key.to_owned(), value);
         let file = cluster.clock_file(node).display().to_string();
@@ -36,7 +36,8 @@ impl Faketime {
             own("FAKETIME_TIMESTAMP_FILE", file),
             own("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
             own("FAKETIME_CACHE_DURATION", "1".into()),
-            // Under this library the timed waits of the allocator's thread end at once: it spins.
+            // Under libfaketime, timed waits of jemalloc's background thread return immediately, so
+            // the thread would spin.
             own("_RJEM_MALLOC_CONF", "background_thread:false".into()),
         ];
         cluster.turn_clock(node, by)
@@ -48,10 +49,10 @@ impl Cluster {
         self.dir().join(format!("clock-{node}"))
     }
 
-    /// Changes by how much a node's clock is off, if it was given one that can be turned.
+    /// Changes the clock offset of a node that was configured with [`Faketime::set`].
     ///
     /// # Errors
-    /// If it cannot be written down.
+    /// If the offset file cannot be written.
     pub fn turn_clock(&self, node: usize, by: &str) -> anyhow::Result<()> {
         let file = self.clock_file(node);
         let new = file.with_extension("new");

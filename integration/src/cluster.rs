@@ -1,6 +1,7 @@
-//! A cluster of `swarmd` processes and what is done to it.
+//! Starts, queries and injects faults into a cluster of `swarmd` processes.
 //!
-//! Nodes are counted from 0 and named `n1`, `n2`, …
+//! Nodes are indexed from 0 and named `n1`, `n2`, … A parameter `via` is the index of the node that
+//! receives a request.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,10 +19,10 @@ use crate::process::{self, signal};
 use crate::rig::Rig;
 use crate::waiting::wait_for;
 
-/// How long a node may take until it serves: three elections on a busy machine.
+/// How long a node may take to become ready: three elections on a busy machine.
 const READY_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// How long a node may take to stop; the daemon promises 10 s.
+/// How long a node may take to stop. The daemon's own limit is 10 s.
 const STOP_TIME_MAX: Duration = Duration::from_secs(11);
 
 /// Lines of each node's log that are shown after a failure.
@@ -30,16 +31,16 @@ const LOG_LINES_SHOWN: usize = 15;
 /// The standard port.
 const PORT: u16 = 2377;
 
-/// What a node joins as.
+/// The role with which a node joins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Votes, decides, and runs tasks.
+    /// Takes part in raft and runs tasks.
     Manager,
     /// Runs tasks.
     Worker,
 }
 
-/// Where nodes live.
+/// The environment in which nodes run.
 #[derive(Debug)]
 enum Testbed {
     Loopback(Network),
@@ -57,20 +58,20 @@ pub struct Node {
     pub state_dir: PathBuf,
     /// Control socket.
     pub socket: PathBuf,
-    /// Standard error of all its processes, one after the other.
+    /// The file that collects standard error across restarts.
     pub log: PathBuf,
-    /// Standard output of its present process.
+    /// The file with the standard output of the current process.
     pub stdout: PathBuf,
-    /// Flags beyond those that every node has.
+    /// Extra command-line flags.
     pub flags: Vec<String>,
-    /// Environment of its next process beyond this one's.
+    /// Extra environment variables for the next process.
     pub environment: Vec<(String, String)>,
-    /// Soft and hard limit of open files of its next process, on loopback.
+    /// The soft and hard open file limits of the next process. Applies only on loopback.
     pub open_files: Option<(u32, u32)>,
     child: Option<Child>,
 }
 
-/// Nodes on one ground, ended when this is dropped.
+/// A set of nodes on one testbed. Dropping it kills the nodes and their tasks.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -94,22 +95,22 @@ impl Role {
 // === impl Node ===
 
 impl Node {
-    /// Where other nodes reach it.
+    /// Returns the address and port that other nodes connect to.
     pub fn endpoint(&self) -> String {
         format!("{}:{PORT}", self.address)
     }
 
-    /// What its present process has written to standard output.
+    /// Returns the standard output of the current process.
     pub fn said(&self) -> String {
         text_of(&self.stdout)
     }
 
-    /// All of its log.
+    /// Returns the whole log.
     pub fn logged(&self) -> String {
         text_of(&self.log)
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the log.
     pub fn log_tail(&self, lines: usize) -> String {
         let text = self.logged();
         let all: Vec<_> = text.lines().collect();
@@ -117,7 +118,7 @@ impl Node {
     }
 }
 
-/// What a file holds. A device has no end.
+/// Returns nothing for a device such as `/dev/full`, because reading it would never end.
 fn text_of(path: &Path) -> String {
     if !path.is_file() {
         return String::new();
@@ -125,10 +126,10 @@ fn text_of(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-// === impl Cluster: making ===
+// === impl Cluster: setup ===
 
 impl Cluster {
-    /// Nodes on loopback, for a test.
+    /// Creates an empty cluster on loopback for a test.
     ///
     /// # Errors
     /// If the programs do not build or no network is free.
@@ -142,7 +143,8 @@ impl Cluster {
         )
     }
 
-    /// Nodes on loopback with finished programs and a real disk, for a benchmark.
+    /// Creates an empty cluster on loopback with prebuilt binaries and a real disk, for a
+    /// benchmark.
     ///
     /// # Errors
     /// If no network is free.
@@ -151,7 +153,7 @@ impl Cluster {
         Self::new(binaries, executor, testbed, loopback::dir_or("/tmp"))
     }
 
-    /// Nodes on the hosts of a rig, with their Docker Engines: node 0 on host 1 and so on.
+    /// Creates an empty cluster that uses a rig's Docker Engines. Node 0 runs on host 1, and so on.
     ///
     /// # Errors
     /// If the programs do not build.
@@ -159,20 +161,20 @@ impl Cluster {
         Self::on_rig_with(rig, Binaries::built()?, "docker")
     }
 
-    /// Nodes on the hosts of a rig with finished programs, for a benchmark.
+    /// Creates an empty cluster on a rig with prebuilt binaries, for a benchmark.
     ///
     /// # Errors
-    /// If there is no room for their files.
+    /// If the cluster's directory cannot be created.
     pub fn on_rig_with(rig: Rig, binaries: Binaries, executor: &str) -> anyhow::Result<Self> {
         Self::new(binaries, executor, Testbed::Rig(rig), "/tmp".into())
     }
 
-    /// Uses these programs for whatever is started from now on.
+    /// Uses these binaries for all processes that start later.
     pub fn install(&mut self, binaries: &Binaries) {
         self.binaries.clone_from(binaries);
     }
 
-    /// `parent` must be short: the path of a socket may have 107 bytes.
+    /// `parent` must be short, because a socket path is limited to 107 bytes.
     fn new(
         binaries: Binaries,
         executor: &str,
@@ -192,14 +194,14 @@ impl Cluster {
         })
     }
 
-    /// Directory of everything that the cluster writes.
+    /// Returns the directory that holds all files of the cluster.
     pub fn dir(&self) -> &Path {
         self.dir
             .as_ref()
             .map_or(Path::new("/nonexistent"), TempDir::path)
     }
 
-    /// The hosts.
+    /// Returns the rig.
     ///
     /// # Errors
     /// If the cluster is not on a rig.
@@ -210,31 +212,31 @@ impl Cluster {
         }
     }
 
-    /// The nodes.
+    /// Returns all nodes.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// A node.
+    /// Returns the node with this index.
     pub fn node(&self, node: usize) -> &Node {
         &self.nodes[node]
     }
 
-    /// A node, to be changed before its next process starts.
+    /// Returns a node for configuration. Changes apply to its next process.
     pub fn node_mut(&mut self, node: usize) -> &mut Node {
         &mut self.nodes[node]
     }
 
-    /// The node with this host name.
+    /// Returns the index of the node with this host name.
     ///
     /// # Errors
-    /// If there is none.
+    /// If no node has the name.
     pub fn named(&self, name: &str) -> anyhow::Result<usize> {
         let found = self.nodes.iter().position(|node| node.name == name);
         found.with_context(|| format!("no node is named {name:?}"))
     }
 
-    /// A further node, not started.
+    /// Adds a node without starting it, and returns its index.
     pub fn add(&mut self, flags: &[&str]) -> usize {
         let number = self.nodes.len() + 1;
         let name = format!("n{number}");
@@ -258,19 +260,21 @@ impl Cluster {
         number - 1
     }
 
-    /// A new cluster: the first node makes it, the others join, all of them ready, all managers
-    /// voting. A manager serves before it votes, so a majority is not what it seems until then.
+    /// Initializes a cluster on the first node and joins the others.
+    ///
+    /// Waits until all nodes are ready and all managers are voters. A manager serves before it
+    /// votes, so the quorum differs from the expected one until then.
     ///
     /// # Errors
-    /// If a node does not get ready.
+    /// If a node does not become ready.
     pub fn form(&mut self, managers: usize, workers: usize) -> anyhow::Result<()> {
         self.form_with(managers, workers, &[])
     }
 
-    /// As [`Cluster::form`], with further flags for the managers.
+    /// Like [`Cluster::form`], with extra flags for the managers.
     ///
     /// # Errors
-    /// If a node does not get ready.
+    /// If a node does not become ready.
     pub fn form_with(
         &mut self,
         managers: usize,
@@ -308,10 +312,10 @@ impl Cluster {
         self.wait_voters(first, managers)
     }
 
-    /// How many managers vote, as this node knows it.
+    /// Returns the number of raft voters.
     ///
     /// # Errors
-    /// If it does not tell.
+    /// If the query fails.
     pub fn voters(&self, via: usize) -> anyhow::Result<usize> {
         self.ctl_of(via).voters()
     }
@@ -319,7 +323,7 @@ impl Cluster {
     /// Waits until this many managers vote.
     ///
     /// # Errors
-    /// If they do not in time.
+    /// On timeout.
     pub fn wait_voters(&self, via: usize, voters: usize) -> anyhow::Result<()> {
         let what = format!("{voters} managers to vote");
         self.wait(&what, READY_TIME_MAX, |cluster| {
@@ -328,10 +332,10 @@ impl Cluster {
         })
     }
 
-    /// A further node that joins through another and is ready.
+    /// Joins a new node, waits until it is ready, and returns its index.
     ///
     /// # Errors
-    /// If it does not get ready.
+    /// If the node does not become ready.
     pub fn join(&mut self, via: usize, role: Role, flags: &[&str]) -> anyhow::Result<usize> {
         let token = self.token(via, role)?;
         let seed = self.node(via).endpoint();
@@ -345,7 +349,7 @@ impl Cluster {
 // === impl Cluster: processes ===
 
 impl Cluster {
-    /// Starts a node's process with a verb and its arguments. Does not wait for it.
+    /// Starts `swarmd` for a node with a subcommand and its arguments, without waiting.
     ///
     /// # Errors
     /// If it cannot be started.
@@ -353,7 +357,7 @@ impl Cluster {
         self.start_with_input(node, verb, Stdio::null())
     }
 
-    /// As [`start`](Self::start), with a standard input.
+    /// Like [`start`](Self::start), with the given standard input.
     ///
     /// # Errors
     /// If it cannot be started.
@@ -375,19 +379,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a node again from its state directory and waits until it serves.
+    /// Restarts a stopped node from its state directory, and waits until it is ready.
     ///
     /// # Errors
-    /// If it does not get ready.
+    /// If the node does not become ready.
     pub fn resume(&mut self, node: usize) -> anyhow::Result<()> {
         self.start(node, &["run"])?;
         self.ready(node).map(drop)
     }
 
-    /// Runs a verb of `swarmd` for a node to its end, beside its process if there is one.
+    /// Runs a `swarmd` subcommand for a node to completion. The node's daemon may be running.
     ///
     /// # Errors
-    /// If it cannot be run; what it answers is in the output.
+    /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn swarmd(&self, node: usize, verb: &[&str]) -> anyhow::Result<Output> {
         let done = self
             .command(node, verb)
@@ -443,10 +447,10 @@ impl Cluster {
         command
     }
 
-    /// Waits until a node serves and returns the line with which it says so.
+    /// Waits until a node is ready, and returns its `node ready` line.
     ///
     /// # Errors
-    /// If it ends or takes too long, with the end of its log.
+    /// If the node exits or times out. The error includes the tail of its log.
     pub fn ready(&mut self, node: usize) -> anyhow::Result<String> {
         let start = Instant::now();
         let shown = &mut self.nodes[node];
@@ -473,10 +477,10 @@ impl Cluster {
         }
     }
 
-    /// Number of a node's `swarmd` process.
+    /// Returns the PID of a node's `swarmd` process.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If the node is not running.
     pub fn pid(&self, node: usize) -> anyhow::Result<i32> {
         let shown = &self.nodes[node];
         let child = shown
@@ -486,7 +490,7 @@ impl Cluster {
         let direct = i32::try_from(child.id())?;
         match &self.testbed {
             Testbed::Loopback(_) => Ok(direct),
-            // The direct child only waits at the door of the host.
+            // The direct child is a wrapper that enters the host and waits for swarmd.
             Testbed::Rig(_) => wait_for("swarmd on the host", Duration::from_secs(5), || {
                 let inside = |p: &process::Process| p.parent == direct && p.name == "swarmd";
                 Ok(process::all().into_iter().find(inside).map(|p| p.pid))
@@ -494,16 +498,16 @@ impl Cluster {
         }
     }
 
-    /// Asks a node's process to stop and waits for its end. Its tasks go on.
+    /// Stops a node's daemon gracefully and waits for it to exit. Its tasks keep running.
     ///
     /// # Errors
-    /// If it takes longer than promised.
+    /// If the daemon does not exit in time.
     pub fn stop(&mut self, node: usize) -> anyhow::Result<ExitStatus> {
         signal(self.pid(node)?, Signal::SIGTERM);
         self.ended(node, STOP_TIME_MAX)
     }
 
-    /// How a node's process ended, if it did and nobody has taken note yet.
+    /// Returns the exit status of a node's process if it has exited and was not yet reaped.
     pub fn has_ended(&mut self, node: usize) -> Option<ExitStatus> {
         let child = self.nodes[node].child.as_mut()?;
         let ended = child.try_wait().ok().flatten();
@@ -513,10 +517,10 @@ impl Cluster {
         ended
     }
 
-    /// Waits for the end of a node's process.
+    /// Waits for a node's process to exit.
     ///
     /// # Errors
-    /// If it goes on.
+    /// If the node was not started, or on timeout.
     pub fn ended(&mut self, node: usize, limit: Duration) -> anyhow::Result<ExitStatus> {
         let shown = &mut self.nodes[node];
         let child = shown
@@ -534,10 +538,10 @@ impl Cluster {
         }
     }
 
-    /// Kills a node's process. Its tasks go on.
+    /// Kills a node's daemon. Its tasks keep running.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If the node is not running.
     pub fn kill(&mut self, node: usize) -> anyhow::Result<()> {
         signal(self.pid(node)?, Signal::SIGKILL);
         self.ended(node, STOP_TIME_MAX).map(drop)
@@ -546,7 +550,7 @@ impl Cluster {
     /// Kills a node's process and its tasks, as a power cut does.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If the node is not running.
     pub fn cut_power(&mut self, node: usize) -> anyhow::Result<()> {
         match &self.testbed {
             Testbed::Loopback(_) => {
@@ -564,7 +568,7 @@ impl Cluster {
     /// Starts a node again after a power cut.
     ///
     /// # Errors
-    /// If it does not get ready.
+    /// If the node does not become ready.
     pub fn power_on(&mut self, node: usize) -> anyhow::Result<()> {
         if let Testbed::Rig(rig) = &self.testbed {
             rig.boot(node + 1)?;
@@ -572,10 +576,10 @@ impl Cluster {
         self.resume(node)
     }
 
-    /// Stops a node's process in its tracks, or lets it go on.
+    /// Suspends or resumes a node's process with `SIGSTOP` or `SIGCONT`.
     ///
     /// # Errors
-    /// If it does not run.
+    /// If the node is not running.
     pub fn freeze(&self, node: usize, frozen: bool) -> anyhow::Result<()> {
         let sent = if frozen {
             Signal::SIGSTOP
@@ -583,7 +587,7 @@ impl Cluster {
             Signal::SIGCONT
         };
         signal(self.pid(node)?, sent);
-        // At the door of a host the direct child stops with what it waits for, but nobody wakes it.
+        // On a rig, the wrapper process stops together with swarmd and needs its own `SIGCONT`.
         if let (false, Some(child)) = (frozen, &self.nodes[node].child) {
             signal(i32::try_from(child.id())?, sent);
         }
@@ -591,28 +595,28 @@ impl Cluster {
     }
 }
 
-// === impl Cluster: asking ===
+// === impl Cluster: queries ===
 
 impl Cluster {
     /// Runs `swarmctl` against a node.
     ///
     /// # Errors
-    /// If it cannot be run; what it answers is in the output.
+    /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn ctl(&self, via: usize, args: &[&str]) -> anyhow::Result<Output> {
         self.ctl_of(via).run(args)
     }
 
-    /// Standard output of a `swarmctl` command that must succeed.
+    /// Runs a `swarmctl` command that must succeed, and returns its standard output.
     ///
     /// # Errors
-    /// If it fails, with the end of every node's log.
+    /// If the command fails. The error includes the tail of every node's log.
     pub fn ctl_ok(&self, via: usize, args: &[&str]) -> anyhow::Result<String> {
         let shown = || anyhow!("swarmctl {} on {}", args.join(" "), self.nodes[via].name);
         let done = self.ctl(via, args)?.ok();
         done.map_err(|error| self.with_logs(anyhow!("{}: {error:#}", shown())))
     }
 
-    /// A `swarmctl` command against a node that goes on beside the test.
+    /// Builds a `swarmctl` command for a node, for example to run it in the background.
     pub fn ctl_command(&self, via: usize, args: &[&str]) -> Command {
         let mut command = Command::new(self.binaries.swarmctl());
         command.arg("--socket").arg(&self.nodes[via].socket);
@@ -628,10 +632,10 @@ impl Cluster {
         }
     }
 
-    /// A join token.
+    /// Returns the join token for a role.
     ///
     /// # Errors
-    /// If the node does not tell.
+    /// If the query fails.
     pub fn token(&self, via: usize, role: Role) -> anyhow::Result<String> {
         Ok(self
             .ctl_ok(via, &["join-token", "-q", role.word()])?
@@ -639,34 +643,34 @@ impl Cluster {
             .to_owned())
     }
 
-    /// All nodes, as this node knows them.
+    /// Lists all nodes.
     ///
     /// # Errors
-    /// If it does not tell.
+    /// If the query fails.
     pub fn list_nodes(&self, via: usize) -> anyhow::Result<Vec<NodeRow>> {
         self.ctl_of(via).nodes()
     }
 
-    /// All services.
+    /// Lists all services.
     ///
     /// # Errors
-    /// If the node does not tell.
+    /// If the query fails.
     pub fn list_services(&self, via: usize) -> anyhow::Result<Vec<ServiceRow>> {
         self.ctl_of(via).services()
     }
 
-    /// Tasks of a service, those that ended included.
+    /// Lists the tasks of a service, including terminated ones.
     ///
     /// # Errors
-    /// If the node does not tell.
+    /// If the query fails.
     pub fn list_tasks(&self, via: usize, service: &str) -> anyhow::Result<Vec<TaskRow>> {
         self.ctl_of(via).tasks(service)
     }
 
-    /// What a node says of another one.
+    /// Returns the `node ls` row of `node`.
     ///
     /// # Errors
-    /// If it does not tell or does not know it.
+    /// If the query fails or the node is not listed.
     pub fn row(&self, via: usize, node: usize) -> anyhow::Result<NodeRow> {
         let name = &self.nodes[node].name;
         let found = self
@@ -676,10 +680,10 @@ impl Cluster {
         found.with_context(|| format!("{name} is not listed"))
     }
 
-    /// The leader, as this node knows it.
+    /// Returns the index of the leader.
     ///
     /// # Errors
-    /// If it knows none.
+    /// If the query fails or no leader is listed.
     pub fn leader(&self, via: usize) -> anyhow::Result<usize> {
         let leads = |row: &NodeRow| row.manager_status == "Leader";
         let found = self
@@ -690,15 +694,15 @@ impl Cluster {
         self.named(&found.hostname)
     }
 
-    /// The processes of tasks whose service gave them `MARK` with this value.
+    /// Returns the task processes whose environment variable `MARK` has this value.
     pub fn task_processes(&self, mark: &str) -> Vec<TaskProcess> {
         loopback::tasks_marked(mark)
     }
 
-    /// Polls a question to the cluster; a timeout shows the end of every node's log.
+    /// Polls `probe` until it returns a value.
     ///
     /// # Errors
-    /// If the answer does not come in time.
+    /// On timeout. The error includes the tail of every node's log.
     pub fn wait<T>(
         &self,
         what: &str,
@@ -711,7 +715,7 @@ impl Cluster {
     /// Waits until exactly this many tasks of a service run, and returns them.
     ///
     /// # Errors
-    /// If they do not within the limit, with what the tasks say.
+    /// On timeout. The error includes the status of every task.
     pub fn wait_running(
         &self,
         via: usize,
@@ -761,7 +765,7 @@ impl Drop for Cluster {
                 signal(pid, Signal::SIGKILL);
             }
             if let Some(mut child) = self.nodes[node].child.take() {
-                // On a rig the child only waits for swarmd and may outlive it for a moment.
+                // On a rig, the child is a wrapper that may briefly outlive swarmd.
                 drop(child.kill());
                 drop(child.wait());
             }

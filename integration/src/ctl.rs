@@ -1,4 +1,4 @@
-//! `swarmctl` as a user runs it, and its lists read back.
+//! Runs `swarmctl` and parses its listings.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,11 +6,11 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use serde_json::Value;
 
-/// A command that takes longer hangs: the longest wait inside `swarmctl` is asked for by
-/// `--timeout`, and no test asks for as much.
+/// A command that takes longer counts as hung. `--timeout` bounds the waits of `swarmctl`, and no
+/// test sets a higher one.
 const COMMAND_SECS_MAX: &str = "120";
 
-/// What a command wrote and how it ended.
+/// The output and exit code of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
     /// Exit code; 124 if it hung.
@@ -22,10 +22,10 @@ pub struct Output {
 }
 
 impl Output {
-    /// Standard output of a command that must succeed.
+    /// Returns the standard output of a command that must succeed.
     ///
     /// # Errors
-    /// If it failed, with what it said.
+    /// If the command failed. The error includes its output.
     pub fn ok(self) -> anyhow::Result<String> {
         match self.code {
             0 => Ok(self.out),
@@ -33,10 +33,10 @@ impl Output {
         }
     }
 
-    /// Standard error of a command that must fail with this code.
+    /// Returns the standard error of a command that must fail with this exit code.
     ///
     /// # Errors
-    /// If it ended otherwise.
+    /// If the exit code differs or standard error is empty.
     pub fn refused(self, code: i32) -> anyhow::Result<String> {
         if self.code == code && !self.err.trim().is_empty() {
             return Ok(self.err);
@@ -45,7 +45,7 @@ impl Output {
     }
 }
 
-/// Runs a program to its end, in bounded time.
+/// Runs a program to completion, with a timeout.
 pub(crate) fn run(program: &Path, args: &[&str]) -> anyhow::Result<Output> {
     let done = Command::new("timeout")
         .args(["--kill-after=1", COMMAND_SECS_MAX])
@@ -60,7 +60,7 @@ pub(crate) fn run(program: &Path, args: &[&str]) -> anyhow::Result<Output> {
     })
 }
 
-/// A node's control socket, seen through `swarmctl`.
+/// A `swarmctl` client for one node's control socket.
 #[derive(Debug, Clone)]
 pub(crate) struct Ctl {
     pub(crate) program: PathBuf,
@@ -77,7 +77,7 @@ impl Ctl {
         run(&self.program, &line)
     }
 
-    /// The rows of a list, one JSON object a line.
+    /// Runs a list command and parses one JSON object per line.
     fn rows<T>(&self, args: &[&str], row: fn(&Value) -> Option<T>) -> anyhow::Result<Vec<T>> {
         let line: Vec<_> = args.iter().copied().chain(["--format", "json"]).collect();
         let text = self
@@ -98,7 +98,7 @@ impl Ctl {
         self.rows(&["node", "ls"], NodeRow::of)
     }
 
-    /// How many members vote, as the node sees it.
+    /// Returns the number of raft voters that the node reports.
     pub(crate) fn voters(&self) -> anyhow::Result<usize> {
         let text = self
             .run(&["cluster", "status", "--format", "json"])?
@@ -123,7 +123,7 @@ impl Ctl {
 /// A line of `node ls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeRow {
-    /// Id.
+    /// The node ID.
     pub id: String,
     /// Host name.
     pub hostname: String,
@@ -138,26 +138,26 @@ pub struct NodeRow {
 /// A line of `service ls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceRow {
-    /// Name.
+    /// The service name.
     pub name: String,
-    /// Such as "10/10".
+    /// Running and desired replicas, such as "10/10".
     pub replicas: String,
 }
 
 /// A line of `service ps`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskRow {
-    /// Id.
+    /// The task ID.
     pub id: String,
-    /// Such as "web.1".
+    /// The task name, such as "web.1".
     pub name: String,
-    /// Host name of its node; empty while it has none.
+    /// The host name of the assigned node, or empty if the task is unassigned.
     pub node: String,
-    /// Lower case.
+    /// The desired state, in lower case.
     pub desired: String,
-    /// First word, lower case.
+    /// The first word of the current state, in lower case.
     pub state: String,
-    /// Why it is not where it should be.
+    /// The reason why the task is pending or has failed.
     pub error: String,
 }
 
@@ -199,7 +199,7 @@ impl TaskRow {
         })
     }
 
-    /// Whether it runs and should.
+    /// Returns whether both the desired and the current state are `running`.
     pub fn is_running(&self) -> bool {
         self.desired == "running" && self.state == "running"
     }

@@ -1,4 +1,4 @@
-//! A socket of Docker's Engine API, as the docker command and plain HTTP see it.
+//! An Engine API test client that uses the Docker CLI or raw HTTP.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,31 +16,34 @@ use crate::{Cluster, Output, ctl, wait_for};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Objects whose keys are data.
+/// JSON objects whose keys are user data rather than field names.
 const MAPS: [&str; 5] = ["Labels", "Options", "Sysctls", "Containers", "Services"];
 
 /// A client of the socket at this path.
 #[derive(Debug, Clone)]
 pub struct Docker(pub PathBuf);
 
-/// A command in the background; it is killed when this is dropped.
+/// A background command. Dropping it kills the command.
 pub struct Background {
     child: Child,
     output: NamedTempFile,
 }
 
 impl Cluster {
-    /// A client of a node's default socket.
+    /// Returns a client for a node's default Engine API socket.
     pub fn docker(&self, node: usize) -> Docker {
         Docker(self.node(node).socket.with_extension("docker.sock"))
     }
 }
 
 impl Docker {
-    /// Whether there is a docker command; says so if there is not.
+    /// Returns whether the Docker CLI is installed, and reports the test as skipped otherwise.
     ///
     /// # Errors
-    /// If there is none and `CI` is set.
+    /// This function currently returns no error.
+    ///
+    /// # Panics
+    /// If the CLI is missing and `CI` is set.
     pub fn is_installed() -> anyhow::Result<bool> {
         let found = Command::new("docker").arg("--version").output().is_ok();
         if !found {
@@ -49,7 +52,7 @@ impl Docker {
         Ok(found)
     }
 
-    /// Arguments of `env` for a shell in which `docker` means this socket.
+    /// Returns the `env` arguments that run a script with `DOCKER_HOST` set to this socket.
     fn shell(&self, script: &str) -> [String; 5] {
         let host = format!("DOCKER_HOST=unix://{}", self.0.display());
         ["--unset=DOCKER_CONTEXT", &host, "sh", "-ec", script].map(str::to_owned)
@@ -58,7 +61,7 @@ impl Docker {
     /// Runs a shell script.
     ///
     /// # Errors
-    /// If it cannot be run; what it answers is in the output.
+    /// If the shell cannot be started. A nonzero exit code is not an error.
     pub fn sh(&self, script: &str) -> anyhow::Result<Output> {
         ctl::run(
             Path::new("env"),
@@ -66,7 +69,7 @@ impl Docker {
         )
     }
 
-    /// What a script prints, trimmed.
+    /// Runs a script and returns its trimmed standard output.
     ///
     /// # Errors
     /// If it fails.
@@ -79,10 +82,10 @@ impl Docker {
             .to_owned())
     }
 
-    /// That a script prints these words.
+    /// Checks that a script prints `expected`, ignoring differences in whitespace.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the script fails or its output differs.
     pub fn prints(&self, script: &str, expected: &str) -> anyhow::Result<()> {
         let said = self.ok(script)?;
         ensure!(
@@ -92,20 +95,20 @@ impl Docker {
         Ok(())
     }
 
-    /// Repeats a script until it prints these words.
+    /// Repeats a script until it prints `expected`.
     ///
     /// # Errors
-    /// If it does not in time.
+    /// On timeout.
     pub fn eventually(&self, script: &str, expected: &str) -> anyhow::Result<()> {
         wait_for(expected, WAIT_MAX, || {
             self.prints(script, expected).map(Some)
         })
     }
 
-    /// That a script fails for this reason.
+    /// Checks that a script fails with `reason` in its standard error.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the script succeeds or fails for a different reason.
     pub fn refuses(&self, script: &str, reason: &str) -> anyhow::Result<()> {
         let done = self.sh(script)?;
         ensure!(
@@ -115,7 +118,7 @@ impl Docker {
         Ok(())
     }
 
-    /// Starts one command.
+    /// Starts a command in the background.
     ///
     /// # Errors
     /// If it cannot be run.
@@ -129,14 +132,14 @@ impl Docker {
         Ok(Background { child, output })
     }
 
-    /// Status and JSON of the answer to a request such as `GET /nodes`.
+    /// Sends a request such as `GET /nodes`, and returns the status and JSON body of the response.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If no valid response arrives.
     pub fn http(&self, request: &str, body: &str) -> anyhow::Result<(u16, Value)> {
         let mut stream = UnixStream::connect(&self.0)?;
         stream.set_read_timeout(Some(WAIT_MAX))?;
-        // HTTP/1.0, so that the answer comes without chunks and ends with the connection.
+        // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         let whole = format!(
             "{request} HTTP/1.0\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{body}",
@@ -155,10 +158,10 @@ impl Docker {
 }
 
 impl Background {
-    /// Waits until it has printed a text, and gives all that it has printed.
+    /// Waits until the output contains `text`, and returns all output so far.
     ///
     /// # Errors
-    /// If it does not in time.
+    /// On timeout.
     pub fn wait_for(&self, text: &str) -> anyhow::Result<String> {
         wait_for(text, WAIT_MAX, || {
             let said = std::fs::read_to_string(&self.output)?;
@@ -174,8 +177,8 @@ impl Drop for Background {
     }
 }
 
-/// The keys of dockerd's answer that ours lacks or has with another kind of value, but for those
-/// that the manual lists as differences.
+/// Returns the keys of dockerd's response that are missing from ours or have a different type.
+/// Differences that the manual documents are ignored.
 pub fn missing_keys(dockerd: &Value, ours: &Value) -> Vec<String> {
     let manual = include_str!("../../docs/guides/docker-api.md");
     let table = manual
@@ -194,7 +197,7 @@ pub fn missing_keys(dockerd: &Value, ours: &Value) -> Vec<String> {
         .collect()
 }
 
-/// `.Path.To.Key: kind` of everything in a value but `null`.
+/// Returns `.Path.To.Key: kind` for every non-null element of a value.
 fn shape(path: &str, value: &Value) -> BTreeSet<String> {
     let (kind, mut inner) = match value {
         Value::Null => return BTreeSet::new(),

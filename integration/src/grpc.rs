@@ -1,4 +1,4 @@
-//! Channels to nodes, for what no command shows.
+//! gRPC channels to nodes, for behavior that the CLI does not expose.
 
 use std::fs;
 
@@ -12,15 +12,15 @@ use types::Timestamp;
 use crate::cluster::Node;
 
 impl Node {
-    /// A channel through its control socket.
+    /// Connects to the node's control socket.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the connection fails.
     pub async fn local_channel(&self) -> anyhow::Result<Channel> {
         Ok(transport::connect_local(&self.socket).await?)
     }
 
-    /// Opens channels to managers as this node, with its certificate.
+    /// Returns a dialer that authenticates to managers with this node's certificate.
     ///
     /// # Errors
     /// If its certificate cannot be read or is not valid.

@@ -1,17 +1,17 @@
 //! Runs clusters of real `swarmd` processes for tests and benchmarks.
 //!
-//! - [`Cluster`] starts, stops, kills and asks nodes. On [loopback](Cluster::loopback) every node
-//!   has an address of 127.0.0.0/8 and needs no privileges; on a [`Rig`] every node is a host of
-//!   its own with its own Docker Engine, network link and power switch.
+//! - [`Cluster`] starts, stops, kills and queries nodes. On [loopback](Cluster::loopback), every
+//!   node has an address in 127.0.0.0/8 and needs no privileges. On a [`Rig`], every node runs on a
+//!   separate host with its own Docker Engine, network link and power switch.
 //! - [`wait_for`] polls a condition until a deadline. Nothing here waits for a fixed time.
 //! - [`Binaries`] finds the programs; tests build them first, so that they are never stale.
 //!   [`Release`] finds those of earlier releases.
 //!
-//! Everything a cluster started is ended when it is dropped; after a failure the last lines of
-//! every node's log are shown. Set `SWARM_KEEP=1` to keep the directory of a failed cluster.
-//! Those of clusters on loopback are in [`loopback_dir`], which `SWARM_LOOPBACK_DIR` overrides.
+//! Dropping a cluster kills all its processes. After a failure, it prints the tail of every node's
+//! log. Set `SWARM_KEEP=1` to keep the directory of a failed cluster. Loopback clusters store their
+//! files in [`loopback_dir`], which `SWARM_LOOPBACK_DIR` overrides.
 //!
-//! Nothing here knows what swarmd does inside: it sees what a user sees.
+//! The harness treats swarmd as a black box.
 
 mod backup;
 mod binaries;

@@ -1,4 +1,4 @@
-//! A network of 127.0.0.0/8 for the nodes of one cluster, and the processes that are their tasks.
+//! Allocates a subnet of 127.0.0.0/8 to each cluster, and finds its task processes.
 //!
 //! Each node has an address of its own, so all of them use the standard port.
 
@@ -12,24 +12,26 @@ use nix::unistd::Pid;
 
 use crate::process::{self, Process, signal};
 
-/// Third and second byte of the networks that may be taken: 127.64.0 to 127.127.255.
+/// The number of available /24 subnets: 127.64.0 to 127.127.255.
 const NETWORKS: u32 = 64 * 256;
 
-/// Port of the listener that holds a network.
+/// The port of the listener that reserves a subnet.
 const HOLD_PORT: u16 = 10_001;
 
-/// Argument of the process that stands between swarmd and a task.
+/// The argument that identifies the shim process between swarmd and a task.
 const SHIM: &str = "task-shim";
 
 /// Environment variable that names where clusters on loopback keep their files.
 const LOOPBACK_DIR: &str = "SWARM_LOOPBACK_DIR";
 
-/// Where Linux keeps files in memory, and how much room the tests need there.
+/// The tmpfs directory, and the free space that the tests need in it.
 const MEMORY_DIR: &str = "/dev/shm";
 const MEMORY_BYTES_MIN: u128 = 4 << 30;
 
-/// Where tests on loopback keep their files: in memory if possible. A leader whose disk stalls for
-/// two seconds steps down, and the disk of a busy machine does that. Tests of disks mount theirs.
+/// Returns the directory for the files of loopback tests, on tmpfs if possible.
+///
+/// A leader steps down if its disk stalls for two seconds, which happens on a busy machine. Disk
+/// tests mount their own file systems.
 pub fn loopback_dir() -> PathBuf {
     let is_usable = statvfs(MEMORY_DIR).is_ok_and(|memory| {
         let free = u128::from(memory.blocks_available()) * u128::from(memory.fragment_size());
@@ -39,7 +41,7 @@ pub fn loopback_dir() -> PathBuf {
     dir_or(if is_usable { MEMORY_DIR } else { "/tmp" })
 }
 
-/// The directory that the environment names, or else this one.
+/// Returns `SWARM_LOOPBACK_DIR` if it is set, or else `default`.
 pub(crate) fn dir_or(default: &str) -> PathBuf {
     std::env::var_os(LOOPBACK_DIR).map_or_else(|| default.into(), PathBuf::from)
 }
@@ -48,12 +50,12 @@ pub(crate) fn dir_or(default: &str) -> PathBuf {
 #[derive(Debug)]
 pub(crate) struct Network {
     prefix: String,
-    /// Bound to an address of the network that no node gets: whoever holds it has the network.
+    /// Reserves the subnet by binding an address that no node uses.
     _hold: TcpListener,
 }
 
 impl Network {
-    /// Takes a network that is free.
+    /// Reserves a free subnet.
     pub(crate) fn take() -> anyhow::Result<Self> {
         let own = std::process::id();
         let take = |n: u32| {
@@ -70,32 +72,32 @@ impl Network {
             .context("find a free network of 127.0.0.0/8")
     }
 
-    /// Address of a node; nodes are counted from 1.
+    /// Returns the address of a node. Nodes are numbered from 1 here.
     pub(crate) fn address(&self, node: usize) -> String {
         format!("{}.{node}", self.prefix)
     }
 }
 
-/// A process that is a task, by the environment that its service gave it.
+/// A task's process, identified by the environment variables of its service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskProcess {
     /// Value of `SLOT`.
     pub slot: String,
     /// Value of `NODE`.
     pub node: String,
-    /// Its number.
+    /// The process ID.
     pub pid: i32,
 }
 
 impl TaskProcess {
-    /// A variable of its environment.
+    /// Returns an environment variable of the process.
     pub fn variable(&self, name: &str) -> Option<String> {
         process::variable(self.pid, name)
     }
 }
 
-/// The processes whose environment has `MARK` with this value. A task whose command starts
-/// further processes counts once: only the shim's own child does.
+/// Returns the task processes whose `MARK` has this value. Only direct children of a shim count, so
+/// a task that forks appears once.
 pub(crate) fn tasks_marked(mark: &str) -> Vec<TaskProcess> {
     let all = process::all();
     let is_shim = |pid: i32| {
@@ -115,7 +117,7 @@ pub(crate) fn tasks_marked(mark: &str) -> Vec<TaskProcess> {
     found
 }
 
-/// Kills every task, with its shim, that a node keeps below this directory.
+/// Kills all tasks and shims whose state is under `dir`.
 pub(crate) fn kill_tasks_below(dir: &Path) {
     let dir = dir.display().to_string();
     loop {
@@ -130,7 +132,7 @@ pub(crate) fn kill_tasks_below(dir: &Path) {
         }
         let is_task = |p: &&Process| shims.iter().any(|shim| shim.pid == p.parent);
         for task in all.iter().filter(is_task) {
-            // A task leads its own process group; gone already is fine.
+            // A task leads its own process group. It may have exited already.
             let _ = killpg(Pid::from_raw(task.pid), Signal::SIGKILL);
         }
         shims

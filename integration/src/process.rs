@@ -1,4 +1,4 @@
-//! Processes of the machine: who they are, whose children, what they were started with.
+//! Inspects processes through `/proc`, and sends them signals.
 
 use std::fs;
 
@@ -6,28 +6,28 @@ use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Unit of CPU times in `/proc`: a constant of Linux towards programs.
+/// `USER_HZ`, the fixed unit of CPU times in `/proc`.
 const TICKS_PER_SEC: f64 = 100.0;
 
-/// A process that lives.
+/// A live process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// Its number.
+    /// The process ID.
     pub(crate) pid: i32,
-    /// Its parent's number.
+    /// The parent's process ID.
     pub(crate) parent: i32,
-    /// Name of its program, cut to 15 bytes by the kernel.
+    /// The executable name, which the kernel truncates to 15 bytes.
     pub(crate) name: String,
 }
 
 impl Process {
-    /// What it was started with, arguments separated by spaces.
+    /// Returns the command line, with spaces between arguments.
     pub(crate) fn command_line(&self) -> String {
         let bytes = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         String::from_utf8_lossy(&bytes).replace('\0', " ")
     }
 
-    /// From `/proc/PID/stat`; the fields after the name, which may hold spaces and brackets.
+    /// Parses `/proc/PID/stat`. The name may contain spaces and parentheses.
     fn parse(pid: i32, stat: &str) -> Option<Self> {
         let (open, close) = (stat.find('(')?, stat.rfind(')')?);
         let mut fields = stat[close + 1..].split_ascii_whitespace();
@@ -38,7 +38,7 @@ impl Process {
     }
 }
 
-/// All that live and are not zombies.
+/// Returns all processes except zombies.
 pub(crate) fn all() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -46,7 +46,7 @@ pub(crate) fn all() -> Vec<Process> {
     pids.filter_map(process).collect()
 }
 
-/// A variable of a process's environment.
+/// Returns an environment variable of a process.
 pub(crate) fn variable(pid: i32, name: &str) -> Option<String> {
     let bytes = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let text = String::from_utf8_lossy(&bytes);
@@ -54,13 +54,13 @@ pub(crate) fn variable(pid: i32, name: &str) -> Option<String> {
     text.split('\0').find_map(value)
 }
 
-/// Sends a signal; a process that is gone is no error.
+/// Sends a signal. Does nothing if the process has exited.
 pub fn signal(pid: i32, signal: Signal) {
     // The only other failure is a missing permission, and the processes are our own children.
     let _ = kill(Pid::from_raw(pid), signal);
 }
 
-/// Resident memory of a process in bytes.
+/// Returns the resident memory of a process, in bytes.
 ///
 /// # Errors
 /// If the process is gone.
@@ -68,7 +68,7 @@ pub fn resident_bytes(pid: i32) -> anyhow::Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// The most resident memory that a process has had, in bytes.
+/// Returns the peak resident memory of a process, in bytes.
 ///
 /// # Errors
 /// If the process is gone.
@@ -84,7 +84,7 @@ fn status_bytes(pid: i32, key: &str) -> anyhow::Result<u64> {
     Ok(kib.with_context(|| format!("find {key} in {path}"))? * 1024)
 }
 
-/// CPU time of a process so far, in seconds.
+/// Returns the CPU time that a process has used, in seconds.
 ///
 /// # Errors
 /// If the process is gone.
@@ -92,7 +92,7 @@ pub fn cpu_secs(pid: i32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/stat");
     let stat = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
     let after_name = stat.rfind(')').map_or("", |at| &stat[at + 1..]);
-    // Fields 14 and 15 of the whole line; the first after the name is the third.
+    // `utime` and `stime` are fields 14 and 15. The first field after the name is field 3.
     let fields = after_name.split_ascii_whitespace().skip(11).take(2);
     let ticks: u64 = fields.map(|f| f.parse::<u64>().unwrap_or(0)).sum();
     Ok(ticks as f64 / TICKS_PER_SEC)

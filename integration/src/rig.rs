@@ -1,7 +1,7 @@
 //! Hosts with their own Docker Engines on one machine, through `rig/hosts.sh`.
 //!
-//! Making them needs root and some programs; [`Rig::missing`] says what a machine lacks. One rig
-//! exists at a time: a second one, also of another process, waits for the first to end.
+//! A rig needs root and several programs; [`Rig::missing`] reports what a machine lacks. Each lane
+//! (`RIG_LANE`) has one rig at a time, even across processes. A second rig waits for the first.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -26,18 +26,18 @@ const PROGRAMS: [&str; 9] = [
     "conntrack",
 ];
 
-/// Where the script keeps the disks of a rig's hosts, and how their directory's name begins.
+/// The parent directory and name prefix of the hosts' disks.
 const DISKS: &str = "/var/lib";
 const DISK_PREFIX: &str = "swarmrig-";
 
-/// Environment variable with a digit. The rigs of one lane take turns; those of different lanes
-/// are up at the same time.
+/// The environment variable that selects a lane, as one digit. Rigs in the same lane run serially,
+/// and rigs in different lanes run concurrently.
 const LANE: &str = "RIG_LANE";
 
 /// The Docker Engine of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
-    /// The one that is installed on the machine.
+    /// The engine that is installed on the machine.
     System,
     /// Docker 28 with the classic image store.
     Docker28,
@@ -46,7 +46,7 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// Its name in `RIG_ENGINES`.
+    /// Returns the engine's name in `RIG_ENGINES`.
     fn name(self) -> &'static str {
         match self {
             Self::System => "system",
@@ -56,7 +56,7 @@ impl Engine {
     }
 }
 
-/// A set of hosts, counted from 1. They are gone when this is dropped.
+/// A set of hosts, numbered from 1. Dropping it removes the hosts.
 #[derive(Debug)]
 pub struct Rig {
     name: String,
@@ -67,7 +67,7 @@ pub struct Rig {
 // === impl Rig ===
 
 impl Rig {
-    /// What this machine lacks for a rig; `None` if nothing.
+    /// Returns the first prerequisite of a rig that this machine lacks, if any.
     pub fn missing() -> Option<String> {
         if !nix::unistd::geteuid().is_root() {
             return Some("needs root".into());
@@ -88,28 +88,28 @@ impl Rig {
         (!has_freezer).then(|| "needs cgroup version 1 with the freezer controller".into())
     }
 
-    /// Makes hosts with running Docker Engines: those that `RIG_ENGINES` names, or Docker 28 with
+    /// Creates hosts that run the Docker Engines in `RIG_ENGINES`. The default is Docker 28 with
     /// the containerd image store.
     ///
     /// # Errors
-    /// If they do not come up.
+    /// If the hosts fail to boot.
     pub fn up(hosts: usize) -> anyhow::Result<Self> {
         Self::make(hosts, true, &[])
     }
 
-    /// Makes one host for each of these engines, whatever `RIG_ENGINES` says. The first use of
-    /// Docker 28 on a machine downloads it; see `rig/engine.sh`.
+    /// Creates one host for each engine, ignoring `RIG_ENGINES`. The first use of Docker 28 on a
+    /// machine downloads it; see `rig/engine.sh`.
     ///
     /// # Errors
-    /// If they do not come up.
+    /// If the hosts fail to boot.
     pub fn up_with(engines: &[Engine]) -> anyhow::Result<Self> {
         Self::make(engines.len(), true, engines)
     }
 
-    /// Makes hosts without Docker Engines, which boot faster.
+    /// Creates hosts without Docker Engines, which boot faster.
     ///
     /// # Errors
-    /// If they do not come up.
+    /// If the hosts fail to boot.
     pub fn up_bare(hosts: usize) -> anyhow::Result<Self> {
         Self::make(hosts, false, &[])
     }
@@ -137,13 +137,13 @@ impl Rig {
         Ok(rig)
     }
 
-    /// Address of a host.
+    /// Returns the address of a host.
     pub fn address(&self, host: usize) -> String {
         format!("198.18.0.{host}")
     }
 
-    /// Cuts the power of a host: its link falls silent, and everything on it dies. Nobody is told:
-    /// connections to it stay open at their other ends.
+    /// Cuts the power of a host: its link goes down and all its processes die. Peers are not
+    /// notified, so their connections stay half-open.
     ///
     /// # Errors
     /// If the script fails.
@@ -151,10 +151,10 @@ impl Rig {
         self.hosts(&["kill", &host.to_string()]).map(drop)
     }
 
-    /// Boots a host on the disk it had.
+    /// Boots a host from its existing disk.
     ///
     /// # Errors
-    /// If it does not come up.
+    /// If the host fails to boot.
     pub fn boot(&self, host: usize) -> anyhow::Result<()> {
         self.hosts(&["boot", &host.to_string()]).map(drop)
     }
@@ -167,7 +167,7 @@ impl Rig {
         self.hosts(&["isolate", &host.to_string()]).map(drop)
     }
 
-    /// Lets no packet pass between two hosts.
+    /// Drops all packets between two hosts.
     ///
     /// # Errors
     /// If the script fails.
@@ -176,7 +176,7 @@ impl Rig {
             .map(drop)
     }
 
-    /// Lets no packet pass from one host to another; the other way they still do.
+    /// Drops all packets from one host to another, in that direction only.
     ///
     /// # Errors
     /// If the script fails.
@@ -185,7 +185,7 @@ impl Rig {
             .map(drop)
     }
 
-    /// Drops this share of the packets from one host to another, chosen at random.
+    /// Drops a random `percent` of the packets from one host to another.
     ///
     /// # Errors
     /// If the script fails.
@@ -194,7 +194,7 @@ impl Rig {
         self.hosts(&["loss", &from, &to, &percent]).map(drop)
     }
 
-    /// Makes every packet of a host take longer, each way.
+    /// Adds latency to a host's packets in both directions.
     ///
     /// # Errors
     /// If the script fails.
@@ -203,7 +203,7 @@ impl Rig {
         self.hosts(&["delay", &host, &ms, &jitter]).map(drop)
     }
 
-    /// Undoes every fault of the network.
+    /// Removes all network faults.
     ///
     /// # Errors
     /// If the script fails.
@@ -211,7 +211,7 @@ impl Rig {
         self.hosts(&["heal"]).map(drop)
     }
 
-    /// A client of a host's engine.
+    /// Returns a client for a host's engine.
     ///
     /// # Errors
     /// If the script fails.
@@ -223,7 +223,7 @@ impl Rig {
     /// Runs `docker` against a host's engine.
     ///
     /// # Errors
-    /// If it cannot be run; what it answers is in the output.
+    /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<Output> {
         let address = format!("unix://{}", self.engine(host)?.0.display());
         let line: Vec<_> = ["-H", &address]
@@ -233,8 +233,8 @@ impl Rig {
         ctl::run(Path::new("docker"), &line)
     }
 
-    /// Runs a command as a machine outside of the cluster, whose address is
-    /// [`Rig::client_address`], and returns what it prints.
+    /// Runs a command on the client host, which is outside the cluster at [`Rig::client_address`],
+    /// and returns its output.
     ///
     /// # Errors
     /// If it fails.
@@ -250,7 +250,7 @@ impl Rig {
         self.hosts(&[&["exec", &host.to_string()], line].concat())
     }
 
-    /// Address of the machine outside of the cluster.
+    /// Returns the address of the client host.
     pub fn client_address(&self) -> String {
         self.address(254)
     }
@@ -266,15 +266,15 @@ impl Rig {
     /// Starts a host's Docker Engine again and waits until it answers.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the engine does not start.
     pub fn start_engine(&self, host: usize) -> anyhow::Result<()> {
         self.hosts(&["startd", &host.to_string()]).map(drop)
     }
 
-    /// The same with further flags of the engine, such as `--live-restore`.
+    /// Like [`Rig::start_engine`], with extra flags such as `--live-restore`.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the engine does not start.
     pub fn start_engine_with(&self, host: usize, flags: &str) -> anyhow::Result<()> {
         let mut script = self.script();
         script.args(["startd", &host.to_string()]);
@@ -285,17 +285,17 @@ impl Rig {
         Ok(())
     }
 
-    /// Starts a host's Docker 28 again so that it refuses older versions of the API than this.
+    /// Starts a host's Docker 28 again with a minimum API version.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the engine does not start.
     pub fn start_engine_with_min_api(&self, host: usize, version: &str) -> anyhow::Result<()> {
         let mut script = self.script();
         script.env("DOCKER_MIN_API_VERSION", version);
         run(script, &["startd", &host.to_string()]).map(drop)
     }
 
-    /// The data directory of a host's Docker Engine.
+    /// Returns the data directory of a host's Docker Engine.
     ///
     /// # Errors
     /// If the script fails.
@@ -304,7 +304,7 @@ impl Rig {
         Ok(Path::new(socket.trim()).with_file_name("docker"))
     }
 
-    /// Names of the containers of a service's tasks that run on a host.
+    /// Returns the names of a service's running containers on a host.
     ///
     /// # Errors
     /// If the engine does not answer.
@@ -315,7 +315,7 @@ impl Rig {
         Ok(names.lines().map(str::to_owned).collect())
     }
 
-    /// A command that runs on a host.
+    /// Builds a command that runs on a host.
     pub(crate) fn command(&self, host: usize) -> Command {
         let mut command = self.script();
         command.args(["exec", &host.to_string()]);
@@ -357,7 +357,7 @@ fn run(mut script: Command, args: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// How the names of this lane's rigs begin.
+/// Returns the name prefix of this lane's rigs.
 fn name_prefix() -> anyhow::Result<String> {
     let lane = std::env::var(LANE).unwrap_or_else(|_| "0".to_owned());
     ensure!(
@@ -367,8 +367,8 @@ fn name_prefix() -> anyhow::Result<String> {
     Ok(format!("i{lane}t"))
 }
 
-/// Removes the hosts of test processes that were killed. Call it only with the lane's lock: then no
-/// other rig of the lane is in use.
+/// Removes the hosts that killed test processes left behind. The caller must hold the lane's lock,
+/// so that no other rig of the lane is in use.
 fn remove_left_over(prefix: &str) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(DISKS).with_context(|| format!("list {DISKS}"))? {
         let file = entry?.file_name();
@@ -391,19 +391,25 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).find_map(in_dir)
 }
 
-/// A rig for a test, or `None` with a printed reason where the machine cannot have one. In
-/// continuous integration that is a failure: tests that are always skipped prove nothing.
+/// Creates a rig. If the machine lacks a prerequisite, reports the test as skipped and returns
+/// `None`.
 ///
 /// # Errors
-/// If the hosts do not come up, or cannot and `CI` is set.
+/// If the hosts fail to boot.
+///
+/// # Panics
+/// If a prerequisite is missing and `CI` is set.
 pub fn rig_or_skip(hosts: usize) -> anyhow::Result<Option<Rig>> {
     or_skip(|| Rig::up(hosts))
 }
 
-/// The same with one host for each of these engines.
+/// Like [`rig_or_skip`], with one host for each engine.
 ///
 /// # Errors
-/// If the hosts do not come up, or cannot and `CI` is set.
+/// If the hosts fail to boot.
+///
+/// # Panics
+/// If a prerequisite is missing and `CI` is set.
 pub fn rig_with_or_skip(engines: &[Engine]) -> anyhow::Result<Option<Rig>> {
     or_skip(|| Rig::up_with(engines))
 }

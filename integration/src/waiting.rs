@@ -1,17 +1,16 @@
-//! Waiting for a condition, never for a time.
+//! Polls for conditions, so that tests need no fixed sleeps.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// Pause between two looks: short against what is waited for, long against what a look costs.
+/// Short compared with the awaited events, and long compared with the cost of a probe.
 const POLL_PERIOD: Duration = Duration::from_millis(25);
 
-/// Looks until the probe finds something or the limit has passed. A probe that fails counts as
-/// one that found nothing; the last failure is told with the timeout.
+/// Calls `probe` until it returns a value or `limit` has passed. A failed probe is retried.
 ///
 /// # Errors
-/// If nothing was found in time, with what was waited for.
+/// On timeout. The error includes `what`, and the error of the last probe.
 pub fn wait_for<T>(
     what: &str,
     limit: Duration,
@@ -30,7 +29,7 @@ pub fn wait_for<T>(
                 Ok(_) => bail!("not within {secs} s: {what}"),
             }
         }
-        // Nobody unparks this thread; should it wake early, it looks once more.
+        // A spurious wakeup only causes an extra poll.
         std::thread::park_timeout(POLL_PERIOD);
     }
 }

@@ -1,4 +1,4 @@
-//! A daemon that is stopped in order, while its tasks run on and when they do not.
+//! Node status after a graceful daemon shutdown, while its tasks run and after they exit.
 
 use anyhow::{Context, ensure};
 use integration::Cluster;
@@ -41,7 +41,7 @@ fn a_stopped_daemon_is_awaited_for_as_long_as_its_tasks_run() -> anyhow::Result<
     cluster.stop(1)?;
     let first = stand_in(&cluster, 1)?;
     wait_status(&cluster, 1, "Disconnected")?;
-    // One that crashes later is down sooner.
+    // A node that crashes later is marked down while the stopped one is still disconnected.
     cluster.kill(2)?;
     wait_status(&cluster, 2, "Down")?;
     ensure!(cluster.row(0, 1)?.status == "Disconnected");

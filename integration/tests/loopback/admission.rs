@@ -1,4 +1,4 @@
-//! Who may join, and what is refused with which words. Nothing refused leaves anything behind.
+//! Node admission and its error messages. A rejected join leaves no state behind.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -8,10 +8,10 @@ use integration::{Cluster, Role};
 
 use crate::support::SOON;
 
-/// A join that takes a refusal for a passing trouble tries again for at least this long.
+/// A join that mistakes a rejection for a transient error retries for at least this long.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Tries to join node 1 and returns why it was refused.
+/// Attempts a join that must fail, and returns the last line of the error.
 fn refused(cluster: &Cluster, node: usize, token: &str, addr: &str) -> anyhow::Result<String> {
     let start = Instant::now();
     let said = cluster
@@ -77,7 +77,7 @@ fn addresses_without_a_manager_are_named_in_the_refusal() -> anyhow::Result<()> 
     let said = refused(&cluster, joiner, &token, &worker)?;
     assert!(said.contains(&worker), "{said}");
 
-    // Something that speaks, but not this.
+    // This server speaks a different protocol.
     let listener = TcpListener::bind((cluster.node(0).address.as_str(), 0))?;
     let web = listener.local_addr()?.to_string();
     std::thread::spawn(move || {
@@ -124,7 +124,7 @@ fn a_state_directory_serves_one_process_of_one_cluster() -> anyhow::Result<()> {
         .swarmd(1, &["join", "--token", &token, &seed])?
         .refused(1)?;
     assert!(said.contains("already belongs to cluster"), "{said}");
-    // After all that it goes on as before.
+    // The rejected commands have not damaged the node.
     cluster.resume(1)?;
     cluster.wait("the worker to be ready", SOON, |cluster| {
         Ok((cluster.row(0, 1)?.status == "Ready").then_some(()))

@@ -1,8 +1,8 @@
-//! Commands that the programs propose are run, and do what is promised of them.
+//! Runs the commands that messages and hints suggest, and checks that they work.
 //!
-//! A test quotes a sentence from the sources with [`advice`] and runs its commands. Where it can
-//! bring the sentence about, it takes them as they were printed. [`sources`] fails for a command
-//! that no test quotes.
+//! A test quotes a message from the sources with [`advice`] and runs its commands. If the test can
+//! trigger the message, it runs the commands as printed. [`sources`] fails for any suggested
+//! command that no test quotes.
 
 mod backups;
 mod console;
@@ -20,13 +20,13 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Role};
 
-/// What a command in backquotes begins with.
+/// The prefixes of commands in backquotes.
 const QUOTED: [&str; 6] = ["swarmd ", "swarmctl ", "docker ", "kill ", "mv ", "rm "];
 
-/// What a command begins with that has the rest of its line to itself.
+/// The prefixes of unquoted commands, which extend to the end of the line.
 const BARE: [&str; 4] = ["swarmd init", "swarmd join", "swarmctl ", "docker -H "];
 
-/// Where the commands of a text are.
+/// Returns the byte ranges of the commands in a text.
 fn commands_in(text: &str) -> Vec<Range<usize>> {
     let command = |(at, _)| {
         let (before, rest): (&str, &str) = text.split_at(at);
@@ -36,14 +36,14 @@ fn commands_in(text: &str) -> Vec<Range<usize>> {
         }
         let is_apart = before.is_empty() || before.ends_with("  ") || before.ends_with(": ");
         let line = rest.lines().next()?;
-        // Not a usage line, nor the frame of examples or of what `--dry-run` prints.
+        // Skip usage lines, and the templates for examples and `--dry-run` output.
         let is_command = !line.contains("[OPTIONS]") && !line.starts_with("swarmctl {");
         (is_apart && begins(&BARE) && is_command).then(|| at..at + line.len())
     };
     text.char_indices().filter_map(command).collect()
 }
 
-/// Whether a word of a command is for its reader, or the product, to fill in.
+/// Returns whether a word is a placeholder, such as `NODE` or `{name}`.
 fn is_open(word: &str) -> bool {
     let is_name = word.starts_with('{') && !word.starts_with("{{");
     is_name
@@ -52,7 +52,7 @@ fn is_open(word: &str) -> bool {
             .all(|c| c.is_ascii_uppercase() || ":=".contains(c))
 }
 
-/// The words of a line, as a shell reads single quotes.
+/// Splits a line into words, honoring single quotes as a shell does.
 fn words(line: &str) -> Vec<String> {
     let mut is_quoted = false;
     let words = line.split(|c| {
@@ -62,14 +62,14 @@ fn words(line: &str) -> Vec<String> {
     words.map(|word| word.replace('\'', "")).collect()
 }
 
-/// Commands that a sentence proposes.
+/// The commands that a message suggests.
 #[must_use = "they are to be run"]
 pub(crate) struct Advice {
     text: String,
     own_words: Vec<String>,
 }
 
-/// The commands in a piece of a sentence, which is quoted as the sources have it.
+/// Returns the commands in a message fragment, which must be quoted verbatim from the sources.
 pub(crate) fn advice(quote: &'static str) -> Advice {
     Advice {
         text: quote.to_owned(),
@@ -78,7 +78,7 @@ pub(crate) fn advice(quote: &'static str) -> Advice {
 }
 
 impl Advice {
-    /// The same as the product has said it, with all in braces filled in.
+    /// Finds the fragment in real output, which fills in the placeholders in braces.
     pub(crate) fn heard(mut self, said: &str) -> Result<Self> {
         let missing = || format!("{:?} is not in: {said}", self.text);
         let mut fixed = self.text.split(['{', '}']).step_by(2);
@@ -95,15 +95,15 @@ impl Advice {
         Ok(self)
     }
 
-    /// With the words that its reader knows: first for what is open, the rest behind the last
-    /// command. `<FILE` is its input.
+    /// Supplies the user's arguments. They replace the placeholders in order, and the rest are
+    /// appended to the last command. `<FILE` redirects standard input.
     pub(crate) fn with(mut self, words: &[&str]) -> Self {
         self.own_words.extend(words.iter().map(|&w| w.to_owned()));
         self
     }
 
-    /// Runs them in order on a node, and returns what the last one prints. A daemon is awaited
-    /// until it is ready.
+    /// Runs the commands in order on a node, and returns the output of the last one. If a command
+    /// starts a daemon, waits until it is ready.
     pub(crate) fn run(self, cluster: &mut Cluster, node: usize) -> Result<String> {
         let commands = commands_in(&self.text).into_iter();
         let mut lines: Vec<_> = commands.map(|at| words(&self.text[at])).collect();
@@ -142,13 +142,13 @@ fn run(cluster: &mut Cluster, node: usize, line: &[&str]) -> Result<String> {
     }
 }
 
-/// What `swarmd join` needs to make a worker of the first node's cluster.
+/// Returns the `swarmd join` arguments for joining the first node's cluster as a worker.
 pub(crate) fn as_worker(cluster: &Cluster) -> Result<[String; 2]> {
     let token = format!("--token={}", cluster.token(0, Role::Worker)?);
     Ok([token, cluster.node(0).endpoint()])
 }
 
-/// What "and join again" leaves to its reader.
+/// Rejoins a node as a worker, for hints that end in "and join again".
 pub(crate) fn join_again(cluster: &mut Cluster, node: usize) -> Result<()> {
     let [token, seed] = as_worker(cluster)?;
     run(cluster, node, &["swarmd", "join", &token, &seed]).map(drop)

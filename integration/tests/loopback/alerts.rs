@@ -1,4 +1,4 @@
-//! Problems reach a webhook, and a real Prometheus with the rules that are shipped.
+//! Alert delivery to webhooks, and the packaged rules in a real Prometheus.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -38,7 +38,7 @@ fn each_rule_fires_for_its_problem_and_not_before() -> Result<()> {
     Ok(())
 }
 
-/// Answers requests with these statuses, and hands their bodies over.
+/// Responds to one request with each status, and sends the request bodies to `bodies`.
 fn receive(listener: &TcpListener, statuses: &[u16], bodies: &mpsc::Sender<Value>) -> Result<()> {
     for status in statuses {
         let (mut reader, mut length) = (BufReader::new(listener.accept()?.0), 0);
@@ -107,7 +107,7 @@ fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart()
     Ok(())
 }
 
-/// Makes a CA, and a certificate of it for 127.0.0.1.
+/// Generates a CA, and a certificate for 127.0.0.1 that it signs.
 const MAKE_KEYS: &str = "k='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
     $k -subj /CN=ca -keyout $1-ca.key -out $1-ca.crt
     $k -subj /CN=chat -keyout $1.key -out $1.crt -CA $1-ca.crt -CAkey $1-ca.key \\
@@ -130,7 +130,7 @@ print(server.server_port, flush=True)
 server.serve_forever()
 "#;
 
-/// A receiver with a CA of its own. Returns its port, and the lines that it prints.
+/// Starts a receiver with its own CA. Returns the process, its port and its output lines.
 fn https_receiver(keys: &Path) -> Result<(Running, String, mpsc::Receiver<String>)> {
     let mut sh = Command::new("sh");
     let made = sh.args(["-ec", MAKE_KEYS, "sh"]).arg(keys).output()?;

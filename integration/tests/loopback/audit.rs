@@ -1,4 +1,4 @@
-//! Who did what is told once, by the manager that was asked.
+//! The audit log records each request once, on the manager that received it.
 
 use std::fs;
 

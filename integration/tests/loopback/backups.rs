@@ -1,4 +1,4 @@
-//! Backups of a running cluster, tried beside it and restored elsewhere.
+//! Cluster state backups: restore drills, and restores on another node.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,4 @@
-//! What nodes do whose clocks are wrong, or become wrong.
+//! Clock skew and clock steps.
 
 use integration::{Cluster, Faketime, Role, wait_for};
 
@@ -6,7 +6,7 @@ use crate::advice::advice;
 use crate::managers::lead;
 use crate::support::{SOON, processes, sleepers};
 
-/// The library, or `None` where there is none, which only a machine of a developer may lack.
+/// Returns libfaketime, or reports the test as skipped.
 fn faketime() -> anyhow::Result<Option<Faketime>> {
     let found = Faketime::find();
     if found.is_none() {
@@ -15,7 +15,7 @@ fn faketime() -> anyhow::Result<Option<Faketime>> {
     Ok(found)
 }
 
-/// That a sentence names two times and what to do.
+/// Checks that an error gives both clock readings and suggests NTP.
 fn names_both_times(said: &str) -> anyhow::Result<()> {
     let last = said.lines().last().unwrap_or_default();
     eprintln!("{last}");
@@ -44,7 +44,7 @@ fn a_node_whose_clock_is_hours_off_is_refused_before_it_is_in_the_cluster() -> a
         names_both_times(&cluster.swarmd(joiner, &line)?.refused(1)?)?;
         assert_eq!(cluster.list_nodes(0)?.len(), 1, "it was left behind");
     }
-    // With the clock set, the same command works. Minutes do not matter.
+    // The same command works once the clock is nearly right. A skew of minutes is tolerated.
     clock.set(&mut cluster, joiner, "+10m")?;
     let token = cluster.token(0, Role::Manager)?;
     cluster.start(joiner, &["join", "--token", &token, &seed])?;
@@ -61,7 +61,7 @@ fn a_manager_does_not_start_again_with_a_clock_that_the_others_contradict() -> a
     cluster.form(3, 0)?;
     cluster.stop(2)?;
     clock.set(&mut cluster, 2, "+7h")?;
-    // It starts if the others do not tell their time within a second.
+    // Retry, because the manager does start if its peers take over a second to report their time.
     let ended = wait_for("a start that is refused", 3 * SOON, || {
         cluster.start(2, &["run"])?;
         let ended = cluster.ended(2, SOON);
@@ -77,7 +77,7 @@ fn a_manager_does_not_start_again_with_a_clock_that_the_others_contradict() -> a
     cluster.wait_voters(0, 3)
 }
 
-/// Makes a service whose tasks end at once, and returns when it has restarted some.
+/// Creates a service whose tasks exit immediately, waits for several restarts, and removes it.
 fn restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     let line = [
         "service",
@@ -132,7 +132,7 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
         assert!(nodes.iter().all(|n| n.status == "Ready"), "{by}: {nodes:?}");
         assert_eq!(cluster.leader(first)?, first, "{by}");
     }
-    // The next leader has the right time, hours away from that of the one before.
+    // The next leader's clock is correct, and hours away from the previous leader's.
     cluster.kill(first)?;
     cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(1)? != first).then_some(()))
@@ -186,7 +186,7 @@ fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result
     let (early, late, removed) = (3, 4, 5);
     (0..6).rev().try_for_each(|node| cluster.kill(node))?;
     (0..6).try_for_each(|node| clock.set(&mut cluster, node, "+100d"))?;
-    // A worker before any manager, two managers without a leader, and one that finds a leader.
+    // Start a worker before any manager, then two managers without a leader, then the third.
     [early, 0, 1]
         .into_iter()
         .try_for_each(|node| cluster.start(node, &["run"]))?;
@@ -224,7 +224,7 @@ fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result
         },
     )?;
 
-    // The same for machines that slept. One may renew before it says that its clock was turned.
+    // Repeat for machines that were suspended. A node may renew before it logs the clock step.
     let renewals = |cluster: &Cluster, node| {
         let log = cluster.node(node).logged();
         log.matches("certificate renewed").count()

@@ -1,4 +1,4 @@
-//! Everyday commands: they end, their advice can be followed, and their work is bounded.
+//! Everyday CLI commands: they terminate, their hints work, and their input is bounded.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -10,7 +10,7 @@ use crate::support::SOON;
 
 const CREATE: &str = "service create --update-monitor=100ms --rollback-monitor=100ms";
 
-/// Runs a command whose words have no blanks.
+/// Runs a `swarmctl` command line on the first node. Arguments cannot contain spaces.
 pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<Output> {
     cluster.ctl(0, &line.split_whitespace().collect::<Vec<_>>())
 }
@@ -163,7 +163,7 @@ fn a_manager_is_reached_through_ssh_and_tells_names() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let program = cluster.ctl_command(0, &[]).get_program().to_owned();
-    // Stands in for a login whose profile writes something.
+    // This fake `ssh` simulates a login whose shell profile prints output.
     let ssh = cluster.dir().join("ssh");
     let script =
         format!("#!/bin/sh\n[ $5 = ssh://me@m1 ] && shift 6 && echo hi && exec {program:?} \"$@\"");

@@ -9,7 +9,7 @@ use crate::commands::{ctl, has};
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// The lines that deploy the project; no registry is asked.
+/// The commands that deploy the project without contacting a registry.
 const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
 const DEPLOY: &str = "stack deploy -c FILE --resolve-image never --timeout 90s shop";
 
@@ -155,7 +155,7 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
             "updated service shop_migrate\nupdated service shop_app\n"
         );
 
-        // A run that is under way is left to finish.
+        // A job that is still running is not restarted.
         let line = format!("{line} {detached}");
         has(
             shop.deploy(&line, &migrated(2, 0, 600_000))?.ok()?,
@@ -209,7 +209,7 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
     let file =
         "services: {a: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}";
     shop.deploy(&deploy, file)?.ok()?;
-    // As release 0.2.0 created it.
+    // Recreate the service without the label, as release 0.2.0 did.
     shop.run("service rm -d shop_a")?.ok()?;
     let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
     let create = commands.lines().last().unwrap_or_default();
@@ -247,7 +247,7 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     ended(2)
 }
 
-/// A simulated node has no engine that could delete data; the rig test sees that part.
+/// A simulated node has no data to delete. The rig test covers the deletion.
 #[test]
 fn down_selects_only_the_volumes_that_compose_would_delete() -> Result<()> {
     let shop = Shop::new()?;

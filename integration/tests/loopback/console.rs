@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// A process group that ends with the test.
+/// A process group that is killed on drop.
 struct Group(Child);
 
 impl Group {
@@ -186,7 +186,7 @@ fn promote_a_canary(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> 
     ctl(cluster, &format!("{update} --env-add A=2 web"))?;
     browser.click("a.button.on", "Promote")?;
     browser.shows("swarmctl service promote web")?;
-    // Another canary is not the one that the form was about.
+    // The form must not promote a newer canary than the one that it showed.
     ctl(cluster, &format!("{update} --env-add A=3 web"))?;
     browser.click("button", "Promote")?;
     browser.shows("The form is out of date")?;

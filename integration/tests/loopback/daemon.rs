@@ -1,4 +1,4 @@
-//! The daemon as an administrator and a service manager meet it.
+//! The daemon's interface to administrators and to systemd.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use crate::advice::advice;
 use crate::support::{SOON, reserve_port};
 
-/// Stops a node in the background, however the test ends.
+/// Stops a detached node on drop, even if the test fails.
 struct Detached(Cluster, usize);
 
 impl Drop for Detached {
@@ -76,7 +76,7 @@ fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<
         Ok((status.code == 3 && status.out.contains("cannot connect")).then_some(status.out))
     })?;
     cluster.swarmd(node, &["stop"])?.ok()?;
-    // The number of a daemon that is gone may be any other process's.
+    // The PID of an exited daemon may be reused by any other process.
     fs::write(log.with_file_name("lock"), std::process::id().to_string())?;
     let status = cluster.swarmd(node, &["status"])?;
     assert!(

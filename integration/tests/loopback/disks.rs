@@ -1,4 +1,4 @@
-//! State directories that cannot be used, or can for a while not: no room, read-only, damaged.
+//! State directories that are full, read-only or damaged.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,16 +10,16 @@ use integration::{Cluster, Role};
 use crate::managers::configs;
 use crate::support::{SOON, allow_slow_restarts, processes, sleepers};
 
-/// Room for a manager's log with its files of 64 MiB, and little more.
+/// Just enough space for a manager's raft log, with its files of 64 MiB.
 pub(crate) const DISK_MIB: u32 = 160;
 
-/// A file system of its own, unmounted when it is dropped.
+/// A tmpfs mount that is unmounted on drop.
 pub(crate) struct Disk {
     path: PathBuf,
 }
 
 impl Disk {
-    /// Mounts one of this size, or says that it cannot and returns `None`.
+    /// Mounts a tmpfs of this size. Without root, reports the test as skipped and returns `None`.
     pub(crate) fn mount(path: &Path, mib: u32) -> anyhow::Result<Option<Self>> {
         if !nix::unistd::geteuid().is_root() {
             test_skip::skip("needs root");
@@ -41,7 +41,7 @@ impl Disk {
         run("mount", &["-o", mode], &self.path)
     }
 
-    /// Takes all room there is.
+    /// Uses up all free space.
     pub(crate) fn fill(&self) -> anyhow::Result<()> {
         let mut file = fs::File::create(self.filling())?;
         let chunk = vec![0; 1 << 20];
@@ -54,7 +54,7 @@ impl Disk {
         }
     }
 
-    /// Gives the room back.
+    /// Frees the space that `fill` used.
     pub(crate) fn empty(&self) -> anyhow::Result<()> {
         Ok(fs::remove_file(self.filling())?)
     }
@@ -66,7 +66,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily: the node that uses it is killed a moment later.
+        // Unmount lazily, because the node that uses the disk is killed only afterwards.
         if let Err(error) = run("umount", &["-l"], &self.path) {
             eprintln!("{error:#}");
         }
@@ -81,7 +81,7 @@ pub(crate) fn run(program: &str, args: &[&str], path: &Path) -> anyhow::Result<(
     Ok(())
 }
 
-/// Tries to make a config of this name, large enough to need room.
+/// Tries to create a config that is large enough to need new disk space.
 fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<integration::Output> {
     let file = cluster.dir().join("payload");
     if !file.exists() {
@@ -91,7 +91,7 @@ fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<integratio
     cluster.ctl(via, &["config", "create", name, &file])
 }
 
-/// Repeats a write until it is done. An attempt that ended in doubt may have done it.
+/// Retries a write until it is applied. An attempt with an unknown outcome may have succeeded.
 fn wait_written(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     cluster.wait("writes to be accepted", SOON, |cluster| {
         let done = write(cluster, via, name)?;
@@ -114,7 +114,7 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
     sleepers(&cluster, node, "steady", 2)?;
     let running = processes(&cluster, "steady");
     disk.fill()?;
-    // What was under way may be unknown; soon every write is refused with the reason.
+    // Writes in flight may have an unknown outcome. Later ones are rejected with the reason.
     let mut refused = 0;
     let mut number = 0;
     let said = cluster.wait("writes to be refused", SOON, |cluster| {
@@ -132,7 +132,7 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
         status.contains("Disk:      full: writes are refused"),
         "{status}"
     );
-    // Reads are answered, and nothing happens to tasks.
+    // Reads still work, and tasks are unaffected.
     ensure!(cluster.list_services(node)?[0].replicas == "2/2");
     ensure!(cluster.list_nodes(node)?.len() == 1);
     ensure!(processes(&cluster, "steady") == running);
@@ -153,7 +153,7 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
 fn a_node_goes_on_when_nobody_takes_what_it_says() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
-    // As a log on a full disk, and as a caller that is gone.
+    // Simulate a log on a full disk, and a caller that has exited.
     cluster.node_mut(node).log = "/dev/full".into();
     cluster.node_mut(node).stdout = "/dev/full".into();
     cluster.start(node, &["init"])?;
@@ -232,7 +232,7 @@ fn a_worker_without_room_keeps_its_tasks_and_takes_new_ones_when_there_is_some()
 
     disk.empty()?;
     cluster.wait_running(0, "steady", 4, SOON)?;
-    // Whatever its database missed: after a restart every task is there once.
+    // After a restart, each task runs exactly once, even if the task database missed writes.
     cluster.kill(worker)?;
     let running = processes(&cluster, "steady");
     ensure!(running.len() == 4, "{running:?}");
@@ -289,7 +289,7 @@ fn what_cannot_be_rebuilt_in_a_state_directory_is_named_and_can_be_restored() ->
     let said = cluster.swarmd(0, &["run"])?.refused(1)?;
     ensure!(said.contains("VERSION file: restore it"), "{said}");
     fs::write(dir.join("VERSION"), version)?;
-    // What can be told again is not missed.
+    // The node can rebuild this file.
     fs::write(dir.join("state.json"), "junk")?;
     cluster.resume(0)?;
     cluster.stop(0)?;

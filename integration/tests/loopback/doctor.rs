@@ -17,7 +17,7 @@ fn formed(managers: usize, workers: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Repeats the command on a node until it prints all of these texts; returns its exit code.
+/// Repeats `doctor` on a node until it prints all `texts`, and returns its exit code.
 fn reports(cluster: &Cluster, node: usize, texts: &[&str]) -> Result<i32> {
     cluster.wait("the findings", 3 * SOON, |cluster| {
         let done = cluster.ctl(node, &["doctor"])?;

@@ -1,4 +1,4 @@
-//! The docker command on the sockets of leader, followers and workers.
+//! The Docker CLI against the sockets of the leader, followers and workers.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Role};
@@ -6,7 +6,7 @@ use integration::{Cluster, Docker, Role};
 use crate::advice::advice;
 use crate::support::SOON;
 
-/// Without the five seconds for which the docker command watches new tasks.
+/// Skips the five seconds for which the Docker CLI monitors new tasks.
 const CREATE: &str =
     "docker service create --no-resolve-image --update-monitor 10ms --rollback-monitor 10ms";
 

@@ -1,4 +1,4 @@
-//! The Engine API as other clients than the docker command see it.
+//! The Engine API with clients other than the Docker CLI.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +15,7 @@ use crate::support::SOON;
 /// in place of ids, so that they can be replayed on one node.
 const RECORDED: &str = include_str!("engine_api_recorded.jsonl");
 
-/// Status, a part of the message, request and body.
+/// Columns: expected status, part of the expected message, request, body.
 const BAD: &str = r#"
 400 | not valid JSON | POST /services/create | {"Name":
 400 | the body: expected an object | POST /services/create | []

@@ -65,7 +65,7 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     assert!(created["Warnings"].to_string().contains("white space"));
     let mut shown = api.http("GET /services/web", "")?.1["Spec"].take();
     assert_eq!(shown["TaskTemplate"]["Resources"], limits);
-    // docker 29 has lost this field.
+    // Docker 29 no longer sends this field.
     shown["Networks"] = Value::Null;
     let mut shown = update(&api, &shown)?;
     assert_eq!(shown["TaskTemplate"]["Networks"][0]["Target"], made["Id"]);
@@ -96,7 +96,7 @@ fn a_spec_that_is_sent_again_keeps_the_order_of_its_routes_and_its_autoscaled_re
     Ok(())
 }
 
-/// Sends bytes, closes the writing side, and returns all that comes back.
+/// Sends raw requests, half-closes the connection, and returns all responses.
 fn exchange(api: &Docker, requests: &str) -> Result<String> {
     let mut stream = UnixStream::connect(&api.0)?;
     stream.set_read_timeout(Some(SOON))?;

@@ -33,7 +33,7 @@ impl Node {
         })
     }
 
-    /// The body of the answer to a request, which must have this status.
+    /// Sends a request, checks the response status, and returns the body.
     fn ask(&self, request: &str, body: &str, expected: u16) -> Result<Value> {
         let (status, answer) = self.socket.http(request, body)?;
         ensure!(status == expected, "{request}: {status} {answer}");
@@ -86,7 +86,7 @@ fn a_create_is_completed_although_its_client_goes_away() -> Result<()> {
     write!(client, "{CREATE}?name=web HTTP/1.0\r\n{head}\r\n\r\n{SPEC}")?;
     image.wait_reached();
     drop(client);
-    // The server has had a turn since the connection closed.
+    // This round trip gives the server time to notice the closed connection.
     node.ask("GET /nodes", "", 200)?;
     drop(image);
     node.wait_adopted("web")

@@ -1,4 +1,4 @@
-//! Deaths, pauses and power cuts.
+//! Crashes, frozen processes and power cuts.
 
 use std::time::{Duration, Instant};
 
@@ -70,7 +70,7 @@ fn an_agent_that_is_killed_and_started_again_finds_its_tasks() -> anyhow::Result
     let after = cluster.wait_running(0, SERVICE, 6, SOON)?;
     assert_eq!(ids(&after), ids(&before));
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
-    // A change reaches it as before.
+    // The restarted agent still receives new assignments.
     cluster.ctl_ok(
         0,
         &["service", "scale", "--quiet", "--timeout=30s", "steady=8"],
@@ -126,7 +126,7 @@ fn a_power_cut_of_everything_brings_everything_back_and_doubles_nothing() -> any
     Ok(())
 }
 
-/// Starts all nodes at once, as after a power cut of a whole room, and waits until all are there.
+/// Starts all nodes at once, as after a site-wide power cut, and waits until they are ready.
 fn start_all(cluster: &mut Cluster) -> anyhow::Result<()> {
     let all = cluster.nodes().len();
     (0..all).try_for_each(|node| cluster.start(node, &["run"]))?;
@@ -153,16 +153,16 @@ fn without_a_majority_a_write_is_refused_in_time_with_the_reason() -> anyhow::Re
         "service", "create", "--detach", "--name", "late", "busybox", "sleep", "900",
     ];
     let said = cluster.ctl(0, &line)?.refused(1)?;
-    // Only the manager says this: a command that gives up waiting for it names neither.
+    // Only the manager's error has these words. A client-side timeout has neither.
     assert!(
         said.contains("leader") || said.contains("majority"),
         "{said}"
     );
-    // The managers' state is told also without a leader, and tasks go on.
+    // `cluster status` works without a leader, and tasks keep running.
     cluster.ctl_ok(0, &["cluster", "status"])?;
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
 
-    // The refused write is in this manager's log and may be done after all; that is not an error.
+    // The failed write is in this manager's log, so it may still be committed.
     cluster.resume(1)?;
     cluster.wait("the service to be made at last", SOON, |cluster| {
         let done = cluster.ctl(0, &line)?;
@@ -186,7 +186,7 @@ fn a_leader_that_stands_still_is_replaced_and_follows_when_it_wakes() -> anyhow:
     })?;
     sleepers(&cluster, witness, SERVICE, 4)?;
     cluster.freeze(frozen, false)?;
-    // It learns what it missed and answers with it.
+    // The former leader catches up and serves the new state.
     let tasks = cluster.wait_running(frozen, SERVICE, 4, SOON)?;
     assert_eq!(cluster.leader(frozen)?, cluster.leader(witness)?);
     wait_true(&cluster, SERVICE, &tasks)

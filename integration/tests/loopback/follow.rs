@@ -1,4 +1,4 @@
-//! Commands that go on while the cluster changes.
+//! Following logs across leader changes and agent restarts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,21 +8,21 @@ use integration::Cluster;
 
 use crate::support::SOON;
 
-/// A command that ends with the test.
+/// A child process that is killed on drop.
 struct Going(Child);
 
 impl Drop for Going {
     fn drop(&mut self) {
-        // It may have ended; then there is nothing to do.
+        // The process may have exited already.
         let _ended = self.0.kill();
         let _reaped = self.0.wait();
     }
 }
 
-/// The numbers that each slot has said, in their order.
+/// Returns the numbers that each slot has printed, in order.
 fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    // The last line may be read while it is written.
+    // The last line may be incomplete.
     let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
     for line in whole.lines() {
         let (slot, number) = line.split_once(' ').expect("a slot and a number");
@@ -87,7 +87,7 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
         Ok(both_beyond(&now, bound).then_some(now))
     })?;
 
-    // An agent that comes back is asked for the rest, not for everything.
+    // A restarted agent resumes the stream without repeating lines.
     let before = all.values().filter_map(|said| said.last().copied()).max();
     cluster.kill(4)?;
     cluster.resume(4)?;

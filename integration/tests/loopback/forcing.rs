@@ -1,4 +1,4 @@
-//! No single voice counts against a majority: forced managers, copies, logs that went back.
+//! One manager cannot override a quorum: `--force-new-cluster`, clones and rolled-back logs.
 
 use anyhow::ensure;
 use integration::Cluster;
@@ -15,7 +15,7 @@ fn three(executor: &str) -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
-/// What a forced start is refused with.
+/// Attempts a forced start that must fail, and returns the error.
 fn refusal(cluster: &mut Cluster, node: usize) -> anyhow::Result<String> {
     cluster.start(node, &FORCE)?;
     ensure!(cluster.ended(node, SOON)?.code() == Some(1));
@@ -50,7 +50,7 @@ fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::
 fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
     let mut cluster = three("sim")?;
     cluster.stop(1)?;
-    // The second write takes to both disks that the first is committed.
+    // The second write persists the commit index of the first on both managers.
     write(&cluster, 0, "kept")?;
     write(&cluster, 0, "later")?;
     cluster.kill(0)?;
@@ -84,7 +84,7 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
     cluster.form_with(3, 1, &["--availability", "drain"])?;
     sleepers(&cluster, 0, "web", 3)?;
     let before = processes(&cluster, "web");
-    // The leader's log has all that the others have.
+    // Force the leader, because its log contains every entry that the others have.
     lead(&cluster, 2)?;
     (0..3).try_for_each(|node| cluster.kill(node))?;
     cluster.start(2, &FORCE)?;
@@ -127,7 +127,7 @@ fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Resul
         .run(&mut cluster, twin)?;
     join_again(&mut cluster, twin)?;
     wait_status(&cluster, 0, &original)?;
-    // Now nothing is written without the original.
+    // The quorum now depends on the original manager.
     cluster.stop(2)?;
     write(&cluster, 1, "after")
 }

@@ -1,4 +1,4 @@
-//! A cluster in which nothing happens writes nothing.
+//! An idle cluster appends nothing to the raft log.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::support::sleepers;
 /// Several heartbeats of every node, and more than the period of any housekeeping.
 const QUIET: Duration = Duration::from_secs(12);
 
-/// Enough for what a new cluster still has to write, and for one quiet period after it.
+/// Long enough for a new cluster's initial writes and one quiet period.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]

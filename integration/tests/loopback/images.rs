@@ -80,7 +80,7 @@ fn a_pushed_image_survives_the_loss_of_the_manager_that_took_it() -> Result<()> 
     cluster.resume(third)?;
     wait_listed(&cluster, third, "web:1 2/3")?;
 
-    // The manager that was away deletes what was removed meanwhile.
+    // The manager that was offline deletes the removed image when it returns.
     cluster.ctl_ok(third, &["image", "rm", "web:1"])?;
     cluster.resume(leader)?;
     (0..3).try_for_each(|node| wait_files(&cluster, node, 0))

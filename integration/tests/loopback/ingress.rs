@@ -15,7 +15,7 @@ use crate::support::reserve_port;
 const SLOW: Duration = Duration::from_secs(60);
 const PAGE: &str = "https://web.localhost:18443/cgi-bin/client";
 
-/// Waits until a script prints something.
+/// Repeats a script until its output contains `part`.
 fn wait_printed(cluster: &Cluster, script: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{script} to print {part}"), SLOW, |cluster| {
         let said = sh(cluster, script)?;
@@ -38,7 +38,7 @@ fn enable(cluster: &Cluster, flags: &str) -> Result<()> {
     Ok(std::fs::write(cluster.dir().join("ca.pem"), ca)?)
 }
 
-/// Creates a service that tells a client whom it takes it for.
+/// Creates a service that echoes the `X-Forwarded-For` header.
 fn create_web(cluster: &Cluster, port: u16, flags: &str) -> Result<()> {
     let page = "#!/bin/sh\necho; echo \"for=$HTTP_X_FORWARDED_FOR;\"\n";
     sh(cluster, "mkdir -p www/cgi-bin")?;

@@ -1,4 +1,4 @@
-//! Nodes that are removed or leave: how they end, and what becomes of their tasks.
+//! Nodes that leave or are removed: their exit codes, and the cleanup of their tasks.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ use crate::support::{SOON, processes, sleepers};
 /// Exit code of a node that was removed from its cluster.
 const REMOVED: i32 = 4;
 
-/// Tasks of a cluster on a node.
+/// Returns the number of task processes of `steady` on a node.
 fn on(cluster: &Cluster, node: usize) -> usize {
     let name = &cluster.node(node).name;
     let all = processes(cluster, "steady");
@@ -46,7 +46,7 @@ fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> a
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         Ok((on(cluster, 0) == 4).then_some(()))
     })?;
-    // Starting it again changes nothing about it.
+    // A restart fails with the same exit code.
     let again = cluster.swarmd(1, &["run"])?.refused(REMOVED)?;
     let leave = advice("`swarmd leave` makes it forget it");
     leave.heard(&again)?.run(&mut cluster, 1)?;
@@ -66,7 +66,7 @@ fn a_stopped_node_that_leaves_ends_its_tasks() -> anyhow::Result<()> {
     let said = cluster.swarmd(1, &["leave"])?.ok()?;
     assert!(said.contains("2 tasks were stopped and removed"), "{said}");
     assert_eq!(on(&cluster, 1), 0);
-    // Once more is refused, and so is going on.
+    // After leaving, both `leave` and `run` fail.
     let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
     assert!(said.contains("belongs to no cluster"), "{said}");
     let said = cluster.swarmd(1, &["run"])?.refused(1)?;
@@ -115,7 +115,7 @@ fn a_new_manager_is_ready_only_when_it_votes() -> anyhow::Result<()> {
         let start = Instant::now();
         let joined = cluster.join(0, Role::Manager, &[])?;
         eprintln!("joined and voting after {:?}", start.elapsed());
-        // At once, as the leader and as itself see it.
+        // Both the leader and the new manager count it as a voter immediately.
         assert_eq!(cluster.voters(0)?, voters);
         assert_eq!(cluster.voters(joined)?, voters);
     }
@@ -137,11 +137,10 @@ fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Re
         Ok((said && log.contains("--advertise-addr")).then_some(()))
     })?;
     assert_eq!(cluster.node(joiner).said(), "", "it is not ready");
-    // The one that can be reached goes on.
+    // The reachable manager keeps serving.
     cluster.ctl_ok(0, &["node", "ls"]).map(drop)
 }
 
-/// Mode of a file or directory.
 fn mode(path: &Path) -> anyhow::Result<u32> {
     let meta = path
         .metadata()
@@ -153,7 +152,7 @@ fn mode(path: &Path) -> anyhow::Result<u32> {
 fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
-    // What the caller has open, such as a lock, is not kept open by a node that stays.
+    // A detached node must not inherit the caller's file descriptors, such as a lock.
     let lock = cluster.dir().join("callers-lock");
     let flags = nix::fcntl::OFlag::O_CREAT | nix::fcntl::OFlag::O_RDWR;
     let _held = nix::fcntl::open(&lock, flags, nix::sys::stat::Mode::S_IRUSR)?;
@@ -169,7 +168,7 @@ fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
     }
     assert_eq!(mode(&dir)?, 0o700);
     assert_eq!(mode(&dir.join("swarmd.log"))?, 0o600);
-    // A second one on the same directory says why not, once, and with the first one's number.
+    // A second daemon on the same directory prints one error, with the PID of the first.
     let second = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
     assert!(
         second.contains("in use by process") && second.lines().count() == 1,
@@ -178,7 +177,7 @@ fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
     stop_detached(&cluster, node)
 }
 
-/// Ends a node that runs in the background, if it does.
+/// Stops a detached node if it is running.
 fn stop_detached(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
     let lock = cluster.node(node).state_dir.join("lock");
     let pid: i32 = std::fs::read_to_string(lock)?.trim().parse()?;
@@ -194,7 +193,8 @@ fn managers_are_started_in_the_background_one_after_the_other() -> anyhow::Resul
     cluster.form(2, 0)?;
     cluster.stop(0)?;
     cluster.stop(1)?;
-    // Alone it has no majority: the caller is told and can go on to the next one.
+    // The first manager has no quorum. The command reports that and returns, so that the caller can
+    // start the next one.
     cluster.start(0, &["run", "--detach"])?;
     let first = cluster.ended(0, SOON);
     let said = cluster.node(0).said();

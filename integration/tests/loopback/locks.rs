@@ -1,4 +1,4 @@
-//! Managers that seal what they store, and are locked when they start.
+//! Encryption at rest and autolock on managers.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -14,7 +14,7 @@ use crate::support::{SOON, processes, sleepers};
 const LOCKED: &str = "this manager is locked";
 const RESEALED: &str = "log and snapshots are encrypted with a new key";
 
-/// Saves the unlock key in a text, and returns the file.
+/// Extracts the unlock key from `text`, saves it, and returns the path of the file.
 fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
     let key = text.split_whitespace().find(|w| w.starts_with("SWMKEY-1-"));
     let file = cluster.dir().join(name).display().to_string();
@@ -22,7 +22,7 @@ fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
     Ok(file)
 }
 
-/// Starts a node and waits until it says that it is locked.
+/// Starts a node and waits until it reports that it is locked.
 fn start_locked(cluster: &mut Cluster, node: usize, verb: &[&str]) -> Result<()> {
     cluster.start(node, verb)?;
     cluster.wait("it to be locked", SOON, |cluster| {
@@ -30,7 +30,7 @@ fn start_locked(cluster: &mut Cluster, node: usize, verb: &[&str]) -> Result<()>
     })
 }
 
-/// What `cluster unlock` complains of; nothing if it succeeds.
+/// Runs `cluster unlock` and returns its standard error, which is empty on success.
 fn unlock(cluster: &Cluster, node: usize, file: &str) -> Result<String> {
     let done = Command::new(Binaries::built()?.swarmctl())
         .args(["cluster", "unlock", "--socket"])
@@ -53,7 +53,7 @@ fn wait_resealed(cluster: &Cluster, node: usize, times: usize) -> Result<()> {
     })
 }
 
-/// Whether a node's disk shows a private key or the name of a config.
+/// Returns whether a node's disk has a private key or a config name in plaintext.
 fn is_readable(cluster: &Cluster, node: usize) -> Result<bool> {
     let dir = &cluster.node(node).state_dir;
     cluster.wait("files that hold still", SOON, |_| {

@@ -1,4 +1,4 @@
-//! What tests of managers share: small writes, the status, copies of a state directory.
+//! Shared functions for manager tests: small writes, status checks and state directory copies.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::support::SOON;
 /// Any small file will do for a config.
 pub(crate) const PAYLOAD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
 
-/// Makes a config, as soon as the cluster takes writes.
+/// Creates a config, retrying until the cluster accepts writes.
 pub(crate) fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     cluster.wait("a write", SOON, |cluster| {
         let done = cluster.ctl(via, &["config", "create", name, PAYLOAD])?;
@@ -25,7 +25,7 @@ pub(crate) fn write(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result
     })
 }
 
-/// The names of all configs.
+/// Returns the names of all configs.
 pub(crate) fn configs(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
     cluster.wait("a read", SOON, |cluster| {
         let names = cluster
@@ -35,7 +35,7 @@ pub(crate) fn configs(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<
     })
 }
 
-/// Waits until `cluster status` says this, and returns all that it says.
+/// Waits until the output of `cluster status` contains `text`, and returns it.
 pub(crate) fn wait_status(cluster: &Cluster, via: usize, text: &str) -> anyhow::Result<String> {
     cluster.wait(&format!("the status to say {text:?}"), SOON, |cluster| {
         let status = cluster.ctl(via, &["cluster", "status"])?.ok()?;
@@ -56,7 +56,7 @@ pub(crate) fn wait_newest_level(cluster: &Cluster, via: usize) -> anyhow::Result
     wait_status(cluster, via, &format!("Features:  level {NEWEST}\n")).map(drop)
 }
 
-/// Waits until a node has logged this, and returns how often.
+/// Waits until a node has logged `text`, and returns the number of occurrences.
 pub(crate) fn logged(cluster: &Cluster, node: usize, text: &str) -> anyhow::Result<usize> {
     cluster.wait(&format!("the log to say {text:?}"), SOON, |cluster| {
         let times = cluster
@@ -68,7 +68,7 @@ pub(crate) fn logged(cluster: &Cluster, node: usize, text: &str) -> anyhow::Resu
     })
 }
 
-/// Has this manager lead.
+/// Transfers leadership to this manager.
 pub(crate) fn lead(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
     cluster.wait("the chosen leader", SOON, |cluster| {
         if cluster.leader(node)? == node {

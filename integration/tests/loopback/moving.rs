@@ -1,4 +1,4 @@
-//! Managers that come back at another address.
+//! Managers that restart at a different address.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use integration::{Cluster, Role};
 
 use crate::support::{SOON, allow_slow_restarts, processes, sleepers};
 
-/// Gives a node, which does not run, another address of its network.
+/// Assigns a stopped node a different address in its subnet.
 fn readdress(cluster: &mut Cluster, node: usize) {
     let node = cluster.node_mut(node);
     let (network, host) = node.address.rsplit_once('.').expect("an IPv4 address");
@@ -15,14 +15,13 @@ fn readdress(cluster: &mut Cluster, node: usize) {
     node.address = format!("{network}.{}", host + 100);
 }
 
-/// Stops a node and starts it again at another address.
 fn move_away(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
     cluster.stop(node)?;
     readdress(cluster, node);
     cluster.resume(node)
 }
 
-/// The addresses of managers, as this one shows them.
+/// Returns the manager addresses that `cluster status` lists.
 fn named(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
     let said = cluster.ctl_ok(via, &["cluster", "status"])?;
     let is_address = |word: &&str| word.starts_with("127.") && word.ends_with(":2377");
@@ -30,7 +29,7 @@ fn named(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
     Ok(words.map(str::to_owned).collect())
 }
 
-/// Waits until these managers name the addresses that all of them have by now.
+/// Waits until each of `managers` lists the current addresses of the first `all` nodes.
 fn wait_named(cluster: &Cluster, managers: &[usize], all: usize) -> anyhow::Result<()> {
     let there: BTreeSet<_> = (0..all).map(|node| cluster.node(node).endpoint()).collect();
     for &via in managers {
@@ -58,7 +57,7 @@ fn a_manager_that_comes_back_at_another_address_is_found_there() -> anyhow::Resu
     assert!(shown.contains(&endpoint), "{shown}");
     assert_eq!(cluster.row(other, moved)?.manager_status, "Reachable");
 
-    // With the third one away nothing is written without the one that moved.
+    // With the third manager down, the quorum depends on the one that moved.
     cluster.kill(other)?;
     sleepers(&cluster, moved, "after", 2)?;
     cluster.resume(other)?;
@@ -72,7 +71,7 @@ fn all_managers_move_one_after_another_and_agents_follow() -> anyhow::Result<()>
     cluster.form(3, 1)?;
     sleepers(&cluster, 0, "steady", 3)?;
     let before = cluster.wait_running(0, "steady", 3, SOON)?;
-    // The leader is the hardest case; it goes last, wherever it is by then.
+    // The current leader is the hardest case, so it moves last.
     let mut left = vec![0, 1, 2];
     while let Some(&some) = left.first() {
         let leader = cluster.leader(some)?;
@@ -82,7 +81,7 @@ fn all_managers_move_one_after_another_and_agents_follow() -> anyhow::Result<()>
         wait_named(&cluster, &[0, 1, 2], 3)?;
         left.retain(|&m| m != next);
     }
-    // Nobody is where the worker first found the cluster.
+    // No manager remains at the address that the worker joined through.
     cluster.stop(3)?;
     cluster.resume(3)?;
     let leader = cluster.leader(0)?;
@@ -111,8 +110,8 @@ fn two_of_three_managers_that_move_at_once_find_the_third_and_are_found() -> any
     for node in [1, 2] {
         cluster.start(node, &["run"])?;
     }
-    // One of the two may lead where the other does not know it to be: that one hears of it by the
-    // third, through which its agent finds the leader.
+    // One moved manager may become leader at an address that the other does not know. The other
+    // learns it from the third manager, through which its agent finds the leader.
     for node in [1, 2] {
         let what = format!("{} to be ready", cluster.node(node).name);
         cluster.wait(&what, Duration::from_secs(90), |cluster| {

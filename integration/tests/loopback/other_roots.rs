@@ -1,4 +1,4 @@
-//! Backups and nodes that a rotation of the root has left behind.
+//! Backups and nodes that missed a root CA rotation.
 
 use anyhow::{Result, ensure};
 use integration::Cluster;
@@ -10,14 +10,14 @@ use crate::support::{SOON, processes, sleepers};
 
 const OTHER_ROOT: &str = "uses a different root CA";
 
-/// Returns what the command notes.
+/// Rotates the root CA, and returns the command's standard error.
 fn rotate(cluster: &Cluster) -> Result<String> {
     let done = cluster.ctl(0, &["ca", "--rotate", "--timeout=60s"])?;
     ensure!(done.code == 0, "{done:?}");
     Ok(done.err)
 }
 
-/// Starts a node, and returns what it says of the managers' root.
+/// Starts a node, and returns its status once that reports the root CA mismatch.
 fn start_outdated(cluster: &mut Cluster, node: usize) -> Result<String> {
     cluster.start(node, &["run"])?;
     cluster.wait("the cause to be named", SOON, |cluster| {
@@ -33,8 +33,8 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
     cluster.form(1, 0)?;
     let (old, spare) = (backup(&cluster)?, cluster.add(&[]));
     let new = format!("{old}.new");
-    // After one rotation the manager rejects the backup's root, after two it is the other way
-    // round.
+    // After one rotation, the manager rejects the backup's root. After two, the restoring node
+    // rejects the manager's.
     for _ in 0..2 {
         let again = advice("run `swarmctl cluster backup FILE`").heard(&rotate(&cluster)?)?;
         again.with(&[&new]).run(&mut cluster, 0)?;
@@ -49,7 +49,7 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
 fn a_manager_that_missed_a_rotation_says_so_and_is_not_forced() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
-    // That n3 votes reaches its disk with the next entry. The Engine API reads n3's own state.
+    // n3 persists its voter status with the next entry. The Engine API reads n3's local state.
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     cluster.wait("n3 to apply an entry", SOON, |cluster| {
         let (status, _) = cluster.docker(2).http("GET /services", "")?;

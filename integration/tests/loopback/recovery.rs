@@ -1,4 +1,4 @@
-//! State directories that lost something or were copied. What a refusal advises is done as printed.
+//! Damaged and cloned state directories. The tests follow each error's hint as printed.
 
 use std::fs;
 use std::process::Command;
@@ -9,7 +9,7 @@ use integration::{Cluster, Role};
 use crate::advice::{advice, join_again};
 use crate::support::{SOON, processes, sleepers};
 
-/// The last sentence of a node that does not start.
+/// Starts a node that must exit with `code`, and returns its last log line.
 fn refusal(cluster: &mut Cluster, node: usize, code: i32) -> anyhow::Result<String> {
     cluster.start(node, &["run"])?;
     let ended = cluster.ended(node, 3 * SOON)?;
@@ -29,7 +29,7 @@ fn make_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops a manager and takes the last quarter off its log.
+/// Stops a manager and removes the last quarter of its raft log.
 fn cut_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
     cluster.stop(node)?;
     let files = fs::read_dir(cluster.node(node).state_dir.join("raft/log"))?;

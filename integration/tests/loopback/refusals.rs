@@ -1,4 +1,4 @@
-//! What the API refuses, and how.
+//! Requests that the API rejects, and their errors.
 
 use std::fs;
 

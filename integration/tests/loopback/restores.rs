@@ -1,4 +1,4 @@
-//! Restores on a machine that was a node before, and what the other nodes make of a recovery.
+//! Restores on a former node, and how the other nodes react to a recovery.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,8 @@ fn restore(cluster: &mut Cluster, node: usize, args: &[&str]) -> Result<()> {
     cluster.ready(node).map(drop)
 }
 
-/// Why a command that starts a node is refused. One that is not would never end.
+/// Runs a start command that must fail, and returns its log. The command runs in the background,
+/// because it would never exit if it succeeded.
 pub(crate) fn refusal(
     cluster: &mut Cluster,
     node: usize,
@@ -164,7 +165,7 @@ fn a_restore_that_was_killed_can_be_repeated() -> Result<()> {
     let dir = cluster.node(0).state_dir.clone();
     let marker = dir.join("restore-in-progress");
     let mut interrupted = 0;
-    // Killed when the marker, the new log and the new certificate appear.
+    // Kill the restore when the marker, the new log or the new certificate appears.
     for step in [
         "restore-in-progress",
         "raft/member",
@@ -231,7 +232,7 @@ fn a_forced_manager_reports_the_majority_that_it_left() -> Result<()> {
     give_up(&mut cluster, &[0, 1], 2)
 }
 
-/// Does what the recovered manager advises about the `former` ones.
+/// Rejoins the `former` managers by following the recovered manager's hint.
 fn give_up(cluster: &mut Cluster, former: &[usize], recovered: usize) -> Result<()> {
     let said = wait_status(cluster, recovered, "from before the recovery")?;
     former.iter().try_for_each(|node| cluster.kill(*node))?;

@@ -1,10 +1,10 @@
-//! Changing roles while everything runs.
+//! Promotion and demotion in a running cluster.
 
 use integration::{Cluster, Role};
 
 use crate::support::{SOON, ids, processes, sleepers, wait_true};
 
-/// Waits until a node is a manager that the others reach, or is none.
+/// Waits until a node is a reachable manager or a ready worker, according to `role`.
 fn wait_role(cluster: &Cluster, via: usize, node: usize, role: Role) -> anyhow::Result<()> {
     let what = format!("{} to be a {role:?}", cluster.node(node).name);
     cluster.wait(&what, SOON, |cluster| {
@@ -44,7 +44,7 @@ fn every_node_is_promoted_and_demoted_in_a_ring_and_no_task_notices() -> anyhow:
         managers.retain(|&m| m != leader);
         managers.push(promoted);
         workers.push(leader);
-        // The new manager answers itself.
+        // The new manager serves requests on its own socket.
         cluster.wait("the promoted node to answer", SOON, |cluster| {
             Ok((cluster.list_nodes(promoted)?.len() == 5).then_some(()))
         })?;
@@ -60,7 +60,7 @@ fn a_manager_can_demote_itself_and_says_what_to_do_from_then_on() -> anyhow::Res
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
     let leader = cluster.leader(0)?;
-    // First one that follows, then the one that leads.
+    // Demote a follower first, then the leader.
     let follower = (leader + 1) % 3;
     cluster.join(leader, Role::Manager, &[])?;
     cluster.wait_voters(leader, 4)?;

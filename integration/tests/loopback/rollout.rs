@@ -1,4 +1,4 @@
-//! What the command line says of updates and runs that cannot finish.
+//! How the CLI reports updates and jobs that cannot finish.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Output};

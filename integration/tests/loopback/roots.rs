@@ -1,4 +1,4 @@
-//! A new root for a running cluster: its own, one that is given, one of an external authority.
+//! Root CA rotation to a generated root, a supplied root or an external CA.
 
 use std::fs;
 use std::net::TcpStream;
@@ -23,7 +23,7 @@ fn file(cluster: &Cluster, node: usize, name: &str) -> Result<String> {
     Ok(fs::read_to_string(path)?.trim().to_owned())
 }
 
-/// Waits until `swarmctl ca` tells of a rotation in these words, or of none.
+/// Waits until `swarmctl ca` reports a rotation with all `words`, or no rotation if that is empty.
 fn wait_told(cluster: &Cluster, via: usize, words: &[&str]) -> Result<()> {
     cluster.wait("the rotation to get there", SOON * 6, |cluster| {
         let told = cluster.ctl_command(via, &["ca"]).output()?;
@@ -114,7 +114,7 @@ fn an_agent_of_the_release_follows_once_the_level_has_risen() -> Result<()> {
     all_trust(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
 }
 
-/// Roots as operators make them, each `NAME.pem` with `NAME-key.pem`, and what CFSSL serves with.
+/// Generates roots as operators do (`NAME.pem` and `NAME-key.pem`), and the files for CFSSL.
 const MAKE_ROOTS: &str = r#"
 make() { name=$1; shift
   openssl req -x509 -nodes -subj "/O=Example/CN=$name" -keyout $name-key.pem -out $name.pem "$@"; }
@@ -133,7 +133,7 @@ echo '{"signing": {
                       "is_ca": true, "ca_constraint": {"is_ca": true}}}}}' > config.json
 "#;
 
-/// A cluster beside those files; `None` without the tools, which CI must have.
+/// Forms a cluster whose directory has the generated roots. Returns `None` if the test is skipped.
 fn with_roots() -> Result<Option<Cluster>> {
     let Some(mut cluster) = beside_roots()? else {
         return Ok(None);
@@ -142,7 +142,7 @@ fn with_roots() -> Result<Option<Cluster>> {
     Ok(Some(cluster))
 }
 
-/// The same without nodes.
+/// Like [`with_roots`], without any nodes.
 fn beside_roots() -> Result<Option<Cluster>> {
     let is_there = |tool: &str| Command::new(tool).arg("version").output().is_ok();
     if !is_there("cfssl") || !is_there("openssl") {
@@ -162,7 +162,7 @@ fn beside_roots() -> Result<Option<Cluster>> {
     Ok(Some(cluster))
 }
 
-/// `ca --rotate` with flags, in which `@` is the cluster's directory.
+/// Runs `ca --rotate`. In `flags`, `@` expands to the cluster's directory.
 fn rotate(cluster: &Cluster, flags: &str) -> Result<integration::Output> {
     let flags = flags.replace('@', &format!("{}/", cluster.dir().display()));
     let line: Vec<_> = ROTATE.into_iter().chain(flags.split_whitespace()).collect();
@@ -259,7 +259,7 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     cluster.join(0, Role::Worker, &[])?;
     all_trust(&cluster, outer.trim())?;
 
-    // A manager that has no key to sign with gets lost files back all the same.
+    // A manager recovers a lost certificate even without the signing key.
     cluster.stop(0)?;
     fs::remove_file(
         cluster

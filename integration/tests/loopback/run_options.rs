@@ -1,4 +1,4 @@
-//! Run options beside nodes, managers and clients that do not know them.
+//! Run options with nodes, managers and clients that do not support them.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What goes beyond keeping a number of tasks: order, schedules, affinities, rehearsals, moves.
+//! Scheduling features: update order, cron jobs, affinities, dry runs and rebalancing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::support::{SOON, count_on, ids, processes, sleepers, wait_true};
 
 const SERVICE: &str = "web";
 
-/// A schedule by the minute is due after one minute at most.
+/// A job that runs every minute is due within one minute.
 const NEXT_MINUTE: Duration = Duration::from_secs(75);
 
-/// A service of sleeping tasks with flags of its own; does not wait.
+/// Creates a service of sleeping tasks with extra flags, without waiting.
 fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<String> {
     let mut line = vec!["service", "create", "--detach", "--name", name];
     line.extend(flags);
@@ -21,7 +21,6 @@ fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<Strin
     cluster.ctl_ok(0, &line)
 }
 
-/// Has an update of the service watch its tasks for a moment only.
 fn hurry(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
     let line = [
         "service",
@@ -227,7 +226,7 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
     create(&cluster, "none", &["--affinity", "service==nothing"])?;
     cluster.wait("the reason", SOON, |cluster| {
         let said = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
-        // No node fits a new task either, which still waits for the allocator.
+        // "0 of 3 fit" alone would also match a new task that still waits for the allocator.
         for words in [
             "0 of 3 fit",
             "the scheduler",
@@ -266,7 +265,7 @@ fn a_service_waits_for_those_it_depends_on_and_says_so() -> anyhow::Result<()> {
     cluster.wait_running(0, SERVICE, 1, SOON).map(drop)
 }
 
-/// Entries of the log that are committed, as the only manager says.
+/// Returns the commit index of the only manager.
 fn committed(cluster: &Cluster) -> anyhow::Result<u64> {
     let said = cluster.ctl_ok(0, &["cluster", "status", "--format", "json"])?;
     let status: serde_json::Value = serde_json::from_str(&said)?;

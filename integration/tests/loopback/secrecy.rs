@@ -1,4 +1,4 @@
-//! What is secret goes away when it has been used.
+//! Sensitive data is erased after use.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use integration::{Cluster, Role};
 
 use crate::support::{SOON, processes, sleepers};
 
-/// Whether a text is in a file, or in any below a directory.
+/// Returns whether a file, or any file under a directory, contains `text`.
 pub(crate) fn holds(path: impl AsRef<Path>, text: &str) -> anyhow::Result<bool> {
     let status = Command::new("grep")
         .args(["-rqaF", text])

@@ -1,4 +1,4 @@
-//! What the project promised first.
+//! The basic high availability scenario: ten replicas survive a drain and a leader failure.
 
 use std::time::{Duration, Instant};
 
@@ -7,21 +7,21 @@ use integration::Cluster;
 
 use crate::support::{SOON, count_on, processes, sleepers, wait_true};
 
-/// A new leader awaits the node of a silent manager for 6 s, and other nodes for 15 s: the most
-/// that still tells the two apart.
+/// A new leader waits 6 s for the node of an unresponsive manager, and 15 s for other nodes. This
+/// is the highest limit that distinguishes the two.
 const DOWN_SECS_MAX: f64 = 14.0;
 
 const DAY_SECS: f64 = 86_400.0;
 
-/// The time of day of a line of the log, in seconds.
+/// Returns the time of day of a log line, in seconds.
 fn logged_at(line: &str) -> anyhow::Result<f64> {
     let time = line.split(['T', 'Z']).nth(1).context("find the time")?;
     let mut parts = time.split(':');
     parts.try_fold(0.0, |secs, part| Ok(secs * 60.0 + part.parse::<f64>()?))
 }
 
-/// How long the manager that called a node down had been the leader by then. Its own log says
-/// that, so elections, process starts and the test's polling are not counted.
+/// Returns the time from a leader's election until it marked a node down. Both times come from its
+/// log, which excludes elections, process starts and the test's polling.
 fn secs_until_down(cluster: &Cluster, name: &str) -> anyhow::Result<f64> {
     let is_down =
         |line: &&str| line.contains("a node is down") && line.contains(&format!("{name:?}"));

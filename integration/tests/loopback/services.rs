@@ -1,4 +1,4 @@
-//! The life of a service on three managers and two workers.
+//! The service lifecycle on three managers and two workers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Settings of the cluster reach what is under way, and have upper limits.
+//! Cluster settings apply to existing sessions and certificates, and have upper limits.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Shortages that pass: of descriptors, of a leader, of readers' attention.
+//! Transient shortages: file descriptor exhaustion, quorum loss and stalled log readers.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -33,7 +33,7 @@ fn set_soft_limit(pid: i32, soft: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes more than one file of the raft log takes.
+/// Writes more data than fits in one raft log file.
 async fn fill_a_log_file(channel: Channel) -> anyhow::Result<()> {
     for n in 0..18 {
         let spec = Some(api::ConfigSpec {
@@ -109,7 +109,7 @@ fn a_log_that_finds_no_descriptor_waits_for_one() -> anyhow::Result<()> {
         "busybox",
     ];
     cluster.wait("a write", SOON, |cluster| {
-        // An attempt that ended in doubt may have made it.
+        // An attempt with an unknown outcome may have created the service.
         let done = cluster.ctl(0, &create)?;
         let is_done = done.code == 0 || cluster.list_services(0)?.len() == 1;
         ensure!(is_done, "{}", done.err);
@@ -130,7 +130,7 @@ fn machines_that_join_while_the_quorum_is_lost_get_in_once_each() -> anyhow::Res
         cluster.token(0, Role::Worker)?,
         cluster.node(leader).endpoint(),
     );
-    // The same request twice, as after an answer that was lost.
+    // Send the same request twice, as a client does after a lost response.
     let request = api::IssueNodeCertificateRequest {
         csr: pki::Csr::generate()?.0.pem().into(),
         token: token.clone(),

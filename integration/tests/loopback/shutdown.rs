@@ -17,12 +17,12 @@ const SLOW_START: Duration = Duration::from_secs(6);
 /// The unit's `TimeoutStopSec`.
 const UNIT_STOP_MAX: Duration = Duration::from_secs(60);
 
-/// Restarts a node as a unit of a systemd that says `state` of the machine.
+/// Restarts a node under a fake systemd that reports `state` as the system state.
 fn restart_under_systemd(cluster: &mut Cluster, node: usize, state: &str) -> Result<()> {
     restart_under_slow_systemd(cluster, node, state, 0)
 }
 
-/// The same with a systemd that takes `seconds` to answer.
+/// Like [`restart_under_systemd`], with a systemd that takes `seconds` to respond.
 fn restart_under_slow_systemd(
     cluster: &mut Cluster,
     node: usize,
@@ -46,7 +46,7 @@ fn restart_under_slow_systemd(
 fn a_shutdown_is_announced_before_the_daemon_ends_and_a_restart_is_not() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
-    // Missed heartbeats cannot explain what follows.
+    // Rule out missed heartbeats as the cause of rescheduling.
     cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=5m"])?;
     restart_under_systemd(&mut cluster, 1, "running")?;
     let log = cluster.node(1).logged();
@@ -97,7 +97,7 @@ fn a_daemon_under_systemd_waits_for_a_keep_alive_process_that_starts_slowly() ->
     let create = "service create -q --name all --mode global --update-monitor 200ms a sleep 900";
     cluster.ctl_ok(0, &create.split(' ').collect::<Vec<_>>())?;
     cluster.wait_running(0, "all", 2, SOON)?;
-    // The process is ready when it has written its ID to this file, and a pipe makes it wait.
+    // The keep-alive process is ready once it has written its PID here. A FIFO blocks that write.
     let pid_file = cluster.node(1).state_dir.join("stand-in");
     nix::unistd::mkfifo(&pid_file, Mode::S_IRWXU)?;
 
@@ -105,7 +105,7 @@ fn a_daemon_under_systemd_waits_for_a_keep_alive_process_that_starts_slowly() ->
     let stopped = Instant::now();
     let is_late = || Ok((stopped.elapsed() >= SLOW_START).then_some(()));
     wait_for("the start to be slow", SOON, is_late)?;
-    // Moved first, so that the process does not wait for the pipe again when it reads the file.
+    // Move the FIFO first, so that the process does not block again when it reads the file.
     let moved = cluster.dir().join("pipe");
     std::fs::rename(&pid_file, &moved)?;
     let _reader = File::options().read(true).write(true).open(&moved)?;

@@ -1,4 +1,4 @@
-//! Stacks are checked whole, and deploying again changes only what means something else.
+//! A stack is validated as a whole, and a redeploy applies only semantic changes.
 
 use anyhow::Result;
 use integration::{Cluster, Output};
@@ -21,7 +21,7 @@ secrets: {key: {content: first}}
 configs: {site: {content: welcome, name: site}}
 ";
 
-/// Through the second manager, which passes the calls on.
+/// Deploys through the second manager, which forwards the requests.
 fn deploy(cluster: &Cluster, text: impl AsRef<[u8]>, flags: &str) -> Result<Output> {
     let file = cluster.dir().join("stack.yaml");
     std::fs::write(&file, text)?;

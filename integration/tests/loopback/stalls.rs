@@ -1,4 +1,4 @@
-//! Disks of managers that hang or are full: who leads then, and who is told.
+//! Stalled and full manager disks: leadership changes and problem reports.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use integration::{Cluster, Role};
 use crate::disks::{DISK_MIB, Disk, run};
 use crate::managers::{PAYLOAD, configs, lead, logged, wait_status, write};
 
-/// A file system that can be frozen, as a volume hangs.
+/// A file system that can be frozen to simulate a stalled disk.
 struct Volume(PathBuf);
 
 impl Volume {

@@ -1,4 +1,4 @@
-//! Services whose tasks are sleeping processes, and what is true of those processes.
+//! Creates services of sleeping processes, and checks those processes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use anyhow::ensure;
 use integration::{Cluster, TaskProcess, TaskRow};
 use tokio::net::TcpSocket;
 
-/// Enough for a few process starts on a busy machine; times that are promised have own limits.
+/// Long enough for a few process starts on a busy machine. Timing guarantees have their own limits.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
-/// Holds a port of 127.0.0.1 and does not listen: the system gives it to nobody who asks for any
-/// port, and a server that names it gets it.
+/// Binds a port on 127.0.0.1 without listening. The kernel does not hand it out as an ephemeral
+/// port, but a server can still bind it explicitly.
 pub(crate) fn reserve_port() -> anyhow::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -19,19 +19,19 @@ pub(crate) fn reserve_port() -> anyhow::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// Value of `MARK` of a service's tasks, unlike that of any other cluster.
+/// Returns the `MARK` value of a service's tasks, which is unique across clusters.
 pub(crate) fn mark(cluster: &Cluster, service: &str) -> String {
     format!("{}:{service}", cluster.dir().display())
 }
 
-/// For a test that kills a daemon and expects its tasks to stay. By default they are replaced after
-/// six seconds, and a restart can take longer on a busy machine.
+/// Lengthens the heartbeat period, so that tasks survive a killed daemon. By default they are
+/// replaced after six seconds, and a restart can take longer on a busy machine.
 pub(crate) fn allow_slow_restarts(cluster: &Cluster) -> anyhow::Result<()> {
     let update = ["cluster", "update", "--dispatcher-heartbeat=1m"];
     cluster.ctl_ok(0, &update).map(drop)
 }
 
-/// Makes a service of sleeping processes and waits until it has converged.
+/// Creates a service of sleeping processes and waits until it has converged.
 pub(crate) fn sleepers(
     cluster: &Cluster,
     via: usize,
@@ -40,7 +40,7 @@ pub(crate) fn sleepers(
 ) -> anyhow::Result<()> {
     let mark = format!("MARK={}", mark(cluster, name));
     let replicas = replicas.to_string();
-    // The sleep ends by itself should a test be killed before it can clean up.
+    // The sleep is finite in case the test is killed before it can clean up.
     let line = [
         "service",
         "create",
@@ -65,12 +65,12 @@ pub(crate) fn sleepers(
     cluster.ctl_ok(via, &line).map(drop)
 }
 
-/// The processes that are a service's tasks.
+/// Returns the processes of a service's tasks.
 pub(crate) fn processes(cluster: &Cluster, service: &str) -> Vec<TaskProcess> {
     cluster.task_processes(&mark(cluster, service))
 }
 
-/// That no slot runs twice.
+/// Checks that no slot has two processes.
 pub(crate) fn none_doubled(processes: &[TaskProcess]) -> anyhow::Result<()> {
     let slots: BTreeSet<_> = processes.iter().map(|p| &p.slot).collect();
     ensure!(
@@ -80,8 +80,7 @@ pub(crate) fn none_doubled(processes: &[TaskProcess]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the processes are those that the cluster speaks of: every slot once, on the nodes
-/// that the list says.
+/// Waits until the running processes match `tasks`: one per slot, on the listed node.
 pub(crate) fn wait_true(cluster: &Cluster, service: &str, tasks: &[TaskRow]) -> anyhow::Result<()> {
     let listed: BTreeSet<_> = tasks.iter().map(|t| (slot(t), t.node.clone())).collect();
     cluster.wait(
@@ -106,12 +105,12 @@ fn slot(task: &TaskRow) -> String {
     task.name.rsplit('.').next().unwrap_or_default().to_owned()
 }
 
-/// How many tasks run on a node.
+/// Returns the number of tasks on a node.
 pub(crate) fn count_on(tasks: &[TaskRow], node: &str) -> usize {
     tasks.iter().filter(|task| task.node == node).count()
 }
 
-/// Ids in order, to compare two lists.
+/// Returns the task IDs as a set, for comparisons.
 pub(crate) fn ids(tasks: &[TaskRow]) -> BTreeSet<String> {
     tasks.iter().map(|task| task.id.clone()).collect()
 }

@@ -1,4 +1,4 @@
-//! An unlock key takes effect only after its owner has it.
+//! An unlock key takes effect only after the user has received it.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
@@ -13,7 +13,7 @@ use crate::support::SOON;
 const LOCK: [&str; 3] = ["cluster", "update", "--autolock"];
 const ROTATE: [&str; 3] = ["cluster", "unlock-key", "--rotate"];
 
-/// The one key in a text.
+/// Extracts the only unlock key in `text`.
 fn key_in(text: &str) -> Result<&str> {
     let mut keys = text
         .split_whitespace()
@@ -23,7 +23,7 @@ fn key_in(text: &str) -> Result<&str> {
     Ok(key)
 }
 
-/// Starts the stopped manager with the key in a text.
+/// Starts the stopped manager with the unlock key in `text`.
 fn unlock_with(cluster: &mut Cluster, text: &str) -> Result<()> {
     let file = cluster.dir().join("key").display().to_string();
     fs::write(&file, key_in(text)?)?;
@@ -36,7 +36,7 @@ fn a_manager_that_dies_as_it_stores_a_new_key_opens_with_the_one_that_was_shown(
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let keys = cluster.node(0).state_dir.join("keys");
-    // Its header says whether it is locked, and by which version of the cluster's settings.
+    // The file's header has a locked flag, and the version of the cluster settings that locked it.
     let version = || fs::read(&keys).map(|file| (file[6] == 1).then(|| file[8..16].to_vec()));
     for change in [LOCK, ROTATE, ROTATE] {
         let before = version()?;
@@ -67,7 +67,7 @@ fn a_manager_that_dies_as_it_stores_a_new_key_opens_with_the_one_that_was_shown(
 fn a_key_that_cannot_be_shown_or_whose_update_is_refused_changes_nothing() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;
-    // Through the follower, which forwards the key.
+    // Send the commands through the follower, which forwards the key.
     let current = || cluster.ctl(1, &["cluster", "unlock-key", "-q"]);
     let bad = [&LOCK[..], &["--dispatcher-heartbeat=8760h"]].concat();
     ensure!(cluster.ctl(1, &bad)?.refused(1)?.contains("is not in use"));

@@ -1,4 +1,4 @@
-//! A slot keeps its address wherever its task goes.
+//! A slot keeps its IP address when its task is replaced or rescheduled.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use crate::support::{SOON, cluster, service};
 
 const REPLICAS: usize = 10;
 
-/// Tells its slot and the address that it really has.
+/// Serves the task's slot and its actual IP address.
 const SERVER: &str = "mkdir /www; set -- $(ip -4 -o addr show eth0); \
     echo $SLOT $4 >/www/index.html; exec httpd -f -p 80 -h /www";
 
-/// The address of each slot, as its task answers one on this node that asks it by name.
+/// Returns the address of each slot, by querying every task by DNS name from a task on `node`.
 fn addresses(cluster: &Cluster, node: usize) -> anyhow::Result<BTreeMap<String, String>> {
     let ask = format!(
         "for i in $(seq {REPLICAS}); do printf 'GET / HTTP/1.0\\r\\n\\r\\n' \

@@ -112,7 +112,7 @@ fn run(
         match step {
             Compose(line) => compose(line)?,
             Get(path, expected) => {
-                // Other nodes open the port a moment after the task has become healthy.
+                // Other nodes open the port shortly after the task becomes healthy.
                 wait_for("the port", Duration::from_secs(60), || {
                     let connect = format!(": < /dev/tcp/{address}/{PORT}");
                     rig.client(&["timeout", "2", "bash", "-c", &connect])

@@ -5,14 +5,14 @@ use integration::{Cluster, Docker};
 
 use crate::support::{cluster, service};
 
-/// A container that says its host name to whoever asks at port 80.
+/// A container that serves its host name on port 80.
 const SERVER: &str = "--stop-signal KILL busybox nc -ll -p 80 -e hostname";
 
 /// Prints the networks of a container with their addresses.
 const NETWORKS: &str = "docker inspect -f '{{range $n, $e := .NetworkSettings.Networks}}\
                         {{$n}} {{.IPAddress}} {{end}}'";
 
-/// The addresses of a name, as a container is told them.
+/// Returns a command that resolves `name` inside a container.
 fn lookup(container: &str, name: &str) -> String {
     let ask = format!("docker exec {container} nslookup -type=a {name}. 127.0.0.11");
     format!("{ask} | sed -n 's/^Address: *\\(10\\.9\\.\\)/\\1/p' | sort")
@@ -108,7 +108,7 @@ fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.ok("docker start far; docker restart far; docker rename far other")?;
     manager.eventually("docker exec near nc -w 5 other 80", "a")?;
 
-    // As compose does it; the second one begins on the engine's own network.
+    // Follow the sequence that Compose uses. The second container starts on the default bridge.
     worker.ok(&format!(
         "docker create --name moved -h c --network front {SERVER}
          docker network disconnect front moved
@@ -137,7 +137,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
         "docker run -d --name gone --network front --network-alias db {SERVER}"
     ))?;
     cluster.kill(1)?;
-    // The engine looks for the driver for a long time.
+    // Run this in the background, because the engine waits a long time for the network driver.
     let _removal = engine.spawn("docker rm -f gone")?;
     cluster.resume(1)?;
     engine.eventually("docker ps -aqf name=gone", "")?;
@@ -146,7 +146,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     let published = ["curl", "-s", "telnet://127.0.0.1:8080"];
     anyhow::ensure!(cluster.rig()?.on(2, &published)?.trim() == "a");
 
-    // Its restart policy starts it again, and swarmd's socket hears nothing of that.
+    // The restart policy restarts the container without any request to swarmd's socket.
     let pid = engine.ok("docker inspect -f '{{.State.Pid}}' far")?;
     cluster.rig()?.on(2, &["kill", "-9", &pid])?;
     let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' far";
@@ -155,7 +155,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     engine.ok("docker rm -f far").map(drop)
 }
 
-/// An engine starts its containers before anybody can hear its events.
+/// A restarted engine starts its containers before a client can subscribe to its events.
 fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
     let worker = cluster.docker(1);
     worker.ok(&format!(

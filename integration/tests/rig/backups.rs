@@ -31,7 +31,7 @@ const AUDIT: &str = "select count(*) from pgbench_history having
     sum(delta) = (select sum(tbalance) from pgbench_tellers) and
     sum(delta) = (select sum(bbalance) from pgbench_branches)";
 
-/// With frequent checkpoints, a copy that is not of one moment is inconsistent.
+/// Frequent checkpoints make any copy inconsistent unless it is a point-in-time snapshot.
 const LOAD: &str = "while psql -qc checkpoint; do sleep 0.2; done & pgbench -n -c 2 -R 100 -T 900";
 
 const FILES: &str = r#"
@@ -120,7 +120,7 @@ pub(crate) fn import_postgres(cluster: &Cluster, hosts: usize) -> Result<()> {
     Ok(())
 }
 
-/// Backs up the database under load. Returns a number of transactions that the backup must hold.
+/// Backs up the database under load. Returns the minimum number of transactions in the backup.
 fn back_up_under_load(cluster: &Cluster, host: usize) -> Result<u64> {
     let count = ["psql", "-Atc", "select count(*) from pgbench_history"];
     let count = || anyhow::Ok(exec(cluster, host, "shop_db", &count)?.parse::<u64>()?);
@@ -215,7 +215,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     Ok(())
 }
 
-/// Service `shop_app` on the worker, with a directory as its target. Returns the target's password.
+/// Deploys `shop_app` on the worker, with a directory as backup target. Also returns its password.
 fn with_files() -> Result<Option<(Cluster, String)>> {
     if program_or_skip("restic")?.is_none() {
         return Ok(None);
@@ -235,7 +235,7 @@ fn app(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     exec(cluster, host, "shop_app", &["sh", "-c", script])
 }
 
-/// The output of a script in a new container on the worker, with a volume at `/v`.
+/// Runs a script in a new container on the worker, with the volume mounted at `/v`.
 fn in_volume(cluster: &Cluster, volume: &str, script: &str) -> Result<String> {
     let mount = format!("--volume={volume}:/v");
     let run = [
@@ -272,7 +272,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
 
     ctl(cluster, 0, "volume restore shop_files --as drill")?.ok()?;
     assert_eq!(in_volume(cluster, "drill", "cat /v/*")?, "two");
-    // The guide's way to open a repository without the cluster.
+    // Open the repository without the cluster, as the guide describes.
     let by_hand = format!(
         "export RESTIC_PASSWORD=$(printf %s volumes/shop_files | openssl dgst -sha256 -hmac \
          {password} -r | cut -c1-64); restic --no-cache -r {}/store/volumes/shop_files ls latest",
@@ -291,7 +291,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     std::fs::rename(packs.with_extension("away"), &packs)?;
     assert_eq!(cluster.rig()?.containers(2, "shop_app")?, running);
 
-    // Nor is data replaced below a container that is no task.
+    // A restore does not replace data that an unmanaged container uses.
     let run = [
         "run",
         "-d",
@@ -395,7 +395,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     ];
     let id = cluster.rig()?.docker(2, &inspect)?.ok()?.trim().to_owned();
 
-    // What a daemon leaves that dies during a pause.
+    // Recreate the state that a daemon leaves if it dies while containers are paused.
     let operation = ctl(&cluster, 0, "volume backup -d shop_files")?.ok()?;
     cluster.kill(1)?;
     let journals = cluster.node(1).state_dir.join("worker/operations");
@@ -411,7 +411,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     app(&cluster, 2, "true")?;
     let states = "backup ps --format={{.Kind}}={{.State}}";
     cluster.wait("a backup", SLOW, |cluster| {
-        // It has failed if the node was seen down before it had accepted it.
+        // The backup fails if the node was marked down before it accepted the operation.
         let states = ctl(cluster, 0, states)?.ok()?;
         if states.starts_with("backup=failed") {
             ctl(cluster, 0, "volume backup shop_files")?.ok()?;
@@ -419,7 +419,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
         Ok(states.contains("backup=done").then_some(()))
     })?;
 
-    // A container that is no task holds the restore in its last phase, until both daemons are gone.
+    // An unmanaged container blocks the last phase of the restore until both daemons are killed.
     app(&cluster, 2, "echo two > /files/f")?;
     let run = [
         "run",
@@ -455,7 +455,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     Ok(())
 }
 
-/// Starts backups until one is seen pausing the task, and returns its freezer's file.
+/// Starts backups until one pauses the task, and returns the path of its freezer state file.
 fn catch_a_pause(cluster: &Cluster) -> Result<String> {
     let (rig, daemon) = (cluster.rig()?, cluster.pid(1)?);
     let id = rig.docker(2, &["ps", "-q", "--no-trunc"])?.ok()?;
@@ -476,7 +476,7 @@ fn a_pause_ends_after(signal: Signal) -> Result<()> {
     let Some((cluster, _)) = with_files()? else {
         return Ok(());
     };
-    // The pause covers a walk over all names.
+    // The pause includes a directory walk, so many files lengthen it.
     app(&cluster, 2, "cd /files; seq 20000 | xargs touch")?;
     let daemon = cluster.pid(1)?;
     let group = catch_a_pause(&cluster)?;

@@ -23,7 +23,7 @@ const TRAEFIK_FLAGS: &str = "--global.checknewversion=false --global.sendanonymo
 
 const SERVE: &str = "sh -c 'echo $RELEASE >/tmp/index.html; exec httpd -f -h /tmp'";
 
-/// `None` if it is not installed, which CI does not allow.
+/// Returns the path of Traefik, or reports the test as skipped.
 fn traefik() -> Result<Option<PathBuf>> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found =
@@ -34,7 +34,7 @@ fn traefik() -> Result<Option<PathBuf>> {
     Ok(found)
 }
 
-/// Flags that give a container the machine's program loader, which Traefik needs and busybox lacks.
+/// Returns flags that mount the host's dynamic loader, which Traefik needs and busybox lacks.
 fn library_mounts() -> String {
     let dirs = ["/lib", "/lib64"].into_iter();
     dirs.filter(|dir| Path::new(dir).exists())
@@ -43,7 +43,7 @@ fn library_mounts() -> String {
         .join(" ")
 }
 
-/// The status and the body of a request through the worker's published port.
+/// Sends a request to the worker's published port, and returns the response body and status.
 fn get(cluster: &Cluster) -> Result<String> {
     let rig = cluster.rig()?;
     let url = format!("http://{}:8080/", rig.address(2));

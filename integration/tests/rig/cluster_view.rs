@@ -1,4 +1,4 @@
-//! The docker command on a follower's cluster socket, about containers of a third host.
+//! The Docker CLI manages containers on a third host through a follower's cluster socket.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -9,7 +9,7 @@ use integration::{Cluster, Docker, Role};
 
 use crate::support::{SOON, prepared, service};
 
-/// Says that it is up, then repeats what is written to `/say`.
+/// Prints `up`, then echoes everything that is appended to `/say`.
 const ECHO: [&str; 3] = ["sh", "-c", "echo up; touch /say; exec tail -f /say"];
 
 #[test]
@@ -60,7 +60,7 @@ fn containers_of_other_nodes_are_as_those_of_one_engine() -> Result<()> {
         "{seen}"
     );
 
-    // Whoever was cut off must not take what he got for all of it.
+    // A client must be able to tell an interrupted stream from a complete one.
     let cut = view.spawn("docker exec far.1 sh -c 'echo begun; sleep 900'")?;
     cut.wait_for("begun")?;
     cluster.kill(2)?;
@@ -112,7 +112,7 @@ fn streams(view: &Docker, dir: impl std::fmt::Display) -> Result<()> {
     attached.wait_for("hi").map(drop)
 }
 
-/// Seen at the far end: the open files of the third node, which has one for each request.
+/// Counts the file descriptors of the third node, which holds one for each request.
 fn clients_leave_nothing_behind(cluster: &Cluster, view: &Docker) -> Result<()> {
     const CLIENTS: usize = 3;
     let pid = std::fs::read_to_string(cluster.node(2).state_dir.join("lock"))?;
@@ -148,7 +148,7 @@ fn clients_leave_nothing_behind(cluster: &Cluster, view: &Docker) -> Result<()> 
     })
 }
 
-/// A client that stops reading a command that writes far more than the way holds.
+/// Opens an exec stream and stops reading. The command writes far more than the buffers hold.
 fn stall(view: &Docker) -> Result<UnixStream> {
     let command = r#"{"AttachStdout": true, "Cmd": ["head", "-c", "50000000", "/dev/zero"]}"#;
     let (_, made) = view.http("POST /containers/far.1/exec", command)?;

@@ -1,4 +1,4 @@
-//! What names mean on every host, and that no client notices when a task goes.
+//! Service discovery is consistent across hosts, and replacing a task fails no request.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
@@ -9,19 +9,19 @@ use integration::Cluster;
 use crate::overlay::{create, within};
 use crate::support::{IMAGE, SOON, cluster, prepared};
 
-/// Takes a moment for each answer, so that a task is always in the middle of one.
+/// Delays its responses, so that a task always has a request in flight.
 const SLOW: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
     printf '#!/bin/sh\\nsleep 0.2; echo; echo served\\n' >slow; chmod +x slow; \
     exec httpd -f -p 80 -h /www";
 
-/// Flags of a server that gets requests only when it listens.
+/// A health check that keeps requests away until the server listens.
 const CHECKED: [&str; 3] = [
     "--health-cmd=netstat -ltn | grep -q ':80 '",
     "--health-interval=1s",
     "--health-retries=30",
 ];
 
-/// Outlasts the 100,000 requests on a busy machine: a client that is replaced loses its answers.
+/// Outlasts the 100,000 requests on a busy machine. A replaced client would lose its results.
 const IDLE: &str = "exec sleep 3600";
 
 fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow::Result<()> {
@@ -33,7 +33,7 @@ fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow
     create(cluster, name, &[&common, flags].concat(), command)
 }
 
-/// Waits until a name means so many addresses, the same on both hosts.
+/// Waits until a name resolves to the same `count` addresses on both hosts, and returns them.
 fn meaning(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String> {
     let ask = format!("nslookup -type=a {name} | grep -o '10[.].*' | sort");
     cluster.wait(&format!("{name} to be known"), SOON, |cluster| {
@@ -82,7 +82,7 @@ fn wait_for_datagrams(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
 
 fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
     let host = &cluster.node(1).address;
-    // One socket for each, which is never silent.
+    // Each destination gets one socket, which sends continuously.
     let send = format!(
         "syslogd -R log:514 -R {host}:5514; \
          (for i in $(seq 1500); do logger x; sleep 0.2; done) >/dev/null 2>&1 &"
@@ -105,7 +105,7 @@ fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The engine would delete those of other tasks with them, now and then.
+/// If the engine deleted these conntrack entries, it would sometimes delete other tasks' too.
 fn a_task_leaves_no_ended_connections_to_its_engine(cluster: &Cluster) -> anyhow::Result<()> {
     let lingers = "service create --quiet --no-resolve-image --name=lingers --replicas=2 \
         --constraint=node.hostname==n1 --publish=8090:80 --update-monitor=100ms \
@@ -179,7 +179,7 @@ fn clients_lose_no_request_when_tasks_are_replaced() -> anyhow::Result<()> {
     with_services(no_request_fails)
 }
 
-/// The worker's kernel forwards connections while its daemon hears nothing.
+/// The worker's kernel keeps forwarding connections while its daemon is frozen.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Result<()> {
@@ -200,7 +200,7 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
         format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
     };
     let outside = burst(&format!("http://{worker}:8080/"));
-    // By address, because the stalled daemon answers no DNS query.
+    // Use the IP address, because the stalled daemon answers no DNS query.
     let inside = burst(&format!("http://{}/", meaning(&cluster, "web", 1)?.trim()));
     let both = || {
         rig.client(&["sh", "-c", &outside])?;
@@ -210,7 +210,7 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
     for left in [2, 1] {
         cluster.freeze(1, true)?;
         cluster.ctl_ok(0, &["service", "scale", "--detach", &format!("web={left}")])?;
-        // Twice the time for requests in flight, and less than a node may be silent.
+        // This is twice the grace period for requests in flight, and below the heartbeat timeout.
         let (began, mut served) = (Instant::now(), both());
         while served.is_ok() && began.elapsed() < Duration::from_secs(4) {
             served = both();
@@ -277,7 +277,7 @@ fn a_task_is_reported_and_stopped_only_after_the_rules_of_its_node_have_followed
     Ok(())
 }
 
-/// Runs a scenario on two hosts once all tasks of four services are known on both.
+/// Runs a scenario on two hosts, once both resolve all tasks of four services.
 fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
@@ -298,8 +298,8 @@ fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result
     scenario(&cluster)
 }
 
-/// Asks for a page until there is no file `on` in a folder, each time on a new connection, and
-/// notes there a line for each answer and each failure. One request in fifty is slow.
+/// Returns a script that sends requests, each on a new connection, while `dir/on` exists. It logs
+/// every response and failure to `dir/answers`. One request in fifty is slow.
 fn asking(dir: &str, to: &str) -> String {
     format!(
         "urls=\"$(yes http://{to}/ | head -n 49) http://{to}/cgi-bin/slow\"; \
@@ -308,7 +308,7 @@ fn asking(dir: &str, to: &str) -> String {
     )
 }
 
-/// Everything by which tasks go, with two replicas and with more.
+/// Runs every operation that stops tasks, with four replicas and with two.
 fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
     for replicas in [4, 2] {
         for change in [
@@ -354,7 +354,7 @@ fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
     send_100_000_requests(&cluster, "--ipv6 front")
 }
 
-/// What may explain a failed request: the nodes' warnings, and when their containers stopped.
+/// Collects the nodes' warnings and container events, which may explain a failed request.
 fn evidence(cluster: &Cluster) -> anyhow::Result<String> {
     let events = "events --since=10m --until=0s --filter=event=start --filter=event=kill";
     let format = [

@@ -1,4 +1,4 @@
-//! The life of a service of containers.
+//! The service lifecycle with real containers.
 
 use std::collections::BTreeSet;
 

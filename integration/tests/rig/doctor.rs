@@ -1,4 +1,4 @@
-//! `swarmctl doctor` on hosts whose firewalls, links and kernels are wrong.
+//! `swarmctl doctor` on hosts with misconfigured firewalls, links and kernels.
 
 use anyhow::{Result, ensure};
 use integration::Cluster;
@@ -14,7 +14,7 @@ fn reports(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     })
 }
 
-/// Makes the worker drop what matches, or nothing.
+/// Replaces the worker's test firewall rule. An empty rule drops nothing.
 fn drop_input(cluster: &Cluster, rule: &str) -> Result<()> {
     let script = format!(
         "table ip test; delete table ip test; \

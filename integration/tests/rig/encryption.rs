@@ -1,4 +1,4 @@
-//! Encrypted networks and an encrypted routing mesh, as the switch between the hosts sees them.
+//! Encrypted networks and the encrypted routing mesh, checked by packet capture on the switch.
 
 use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
@@ -12,7 +12,7 @@ const PAYLOAD: &str = "a-known-payload";
 const SERVER: &str = "mkdir /www; echo a-known-payload >/www/index.html; seq 50000 >/www/large; \
                       nc -ll -p 7 -e cat & httpd -h /www; exec sleep 900";
 
-/// Sends VXLAN packets with a ping from `source` to `target`: host, VNI, source, target.
+/// Sends a ping in cleartext VXLAN packets. Arguments: host, VNI, source, target.
 const PING_IN_CLEARTEXT: &str = r#"
 import socket, struct, sys
 host, vni, source, target = sys.argv[1], int(sys.argv[2]), *map(socket.inet_aton, sys.argv[3:])
@@ -44,7 +44,7 @@ fn sh(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     cluster.rig()?.on(host, &["sh", "-c", script])
 }
 
-/// Runs a server on a node, with further flags.
+/// Runs a server on a node, with extra flags.
 fn serve(cluster: &Cluster, name: &str, node: &str, flags: &str) -> Result<()> {
     let flags = format!("--update-monitor=10ms --constraint=node.hostname=={node} {flags}");
     create(cluster, name, &flags.split(' ').collect::<Vec<_>>(), SERVER)
@@ -169,7 +169,7 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     shows(&cluster, "doctor", "open 4790/udp between the nodes")?;
     drop_input(&cluster, 2, "")?;
 
-    // The removed node keeps its interface and its task, because its daemon never hears of it.
+    // The removed node keeps its interface and its task, because its daemon is not notified.
     cluster.kill(1)?;
     ctl(&cluster, "node rm --force n2")?;
     cluster.wait("the peer to go", SOON, |cluster| {
@@ -237,7 +237,7 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
         sh(cluster, 1, &both).map(Some)
     })?;
 
-    // While the port is blocked the cluster waits, and then starts by itself.
+    // Encryption stays pending while the port is blocked, and then starts automatically.
     drop_input(&cluster, 2, "udp dport 4790 drop;")?;
     let said = cluster
         .ctl(0, &["cluster", "update", "--encrypt-traffic"])?
@@ -290,15 +290,15 @@ fn every_line_came_back(cluster: &Cluster, outside: &str, own: &str) -> Result<(
     })
 }
 
-/// Gives some packets from port 7 a sequence number far outside the window. Old kernels see the
-/// same in a packet that was delayed. One of the two numbers is ahead, wherever the window is.
+/// Gives some packets from port 7 a sequence number far outside the TCP window, which is how old
+/// kernels see a delayed packet. One of the two numbers is always ahead of the window.
 const STRAY_PACKETS: &str = "table ip stray { chain out { type filter hook output priority 0; \
     tcp sport 7 tcp flags & (syn | psh) == psh numgen inc mod 7 0 tcp sequence set 1; \
     tcp sport 7 tcp flags & (syn | psh) == psh numgen inc mod 7 3 tcp sequence set 2147483649; \
     }; }";
 
-/// Connection tracking calls such a packet invalid and does not translate it. A client that gets it
-/// knows no such connection, and resets the task's end.
+/// Conntrack marks such a packet invalid and skips NAT. A client that receives it has no matching
+/// connection, and sends the task a reset.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn connections_outlast_packets_outside_the_tcp_window() -> Result<()> {
@@ -430,7 +430,7 @@ fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgrad
         ensure!(cluster.rig()?.containers(2, name)?.is_empty());
     }
 
-    // The cluster waits for the node, and does not cut its task off.
+    // The cluster waits for the old node instead of disconnecting its task.
     let encrypt = ["cluster", "update", "--encrypt-traffic"];
     let said = cluster.ctl(0, &encrypt)?;
     ensure!(said.code != 0 && said.err.contains("n2"), "{said:?}");

@@ -1,11 +1,11 @@
-//! Containers that others end, remove or start again.
+//! Containers that are stopped, removed or restarted outside the orchestrator.
 
 use anyhow::{Context, ensure};
 use integration::{Cluster, TaskRow};
 
 use crate::support::{IMAGE, SOON, cluster};
 
-/// Ends with 0 when it is told to, as good servers do; a failed check passes again meanwhile.
+/// Exits with 0 on `SIGTERM`. A failing health check passes again during the shutdown.
 const ORDERLY: &str = "trap 'rm /tmp/bad && sleep 2; exit 0' TERM; touch /tmp/up; sleep 900 & wait";
 
 fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<()> {
@@ -26,7 +26,7 @@ fn docker(cluster: &Cluster, line: &[&str]) -> anyhow::Result<String> {
     cluster.rig()?.docker(1, line)?.ok()
 }
 
-/// Waits until the only container of a service is that of a running task, and another than `old`.
+/// Waits until a service's only container differs from `old` and its task is running.
 fn container(cluster: &Cluster, service: &str, old: &str) -> anyhow::Result<String> {
     cluster.wait("one container, of a running task", SOON, |cluster| {
         let mut all = cluster.rig()?.containers(1, service)?;
@@ -50,11 +50,11 @@ fn a_slot_has_one_container_when_others_stop_prune_and_start_them() -> anyhow::R
     let Some(mut cluster) = cluster(1, 0)? else {
         return Ok(());
     };
-    // A limit above what the node has is none there.
+    // A CPU limit above the node's capacity means no limit.
     create(&cluster, "db", &["--restart-delay=3s", "--limit-cpu=1000"])?;
     let first = container(&cluster, "db", "")?;
     docker(&cluster, &["stop", &first])?;
-    // On a slow machine the next one may have started by then.
+    // On a slow machine, the replacement may already be running.
     cluster.wait("the next task to be prepared", SOON, |cluster| {
         let mut tasks = cluster.list_tasks(0, "db")?.into_iter();
         let next = tasks
@@ -125,7 +125,8 @@ fn work_that_a_restart_of_the_engine_cut_off_is_not_complete() -> anyhow::Result
     )?;
     container(&cluster, "db", "")?;
 
-    // More often than the job may fail: under the daemon's eyes, then as in a reboot.
+    // Interrupt the job more often than it may fail: first with the daemon running, then with the
+    // daemon stopped, as in a reboot.
     for is_reboot in [false, true] {
         let cut_off = container(&cluster, "job", "")?;
         if is_reboot {

@@ -1,4 +1,4 @@
-//! The Engine API in front of a real engine, and beside one in swarm mode.
+//! The Engine API in front of a real engine, compared with dockerd in swarm mode.
 
 use anyhow::{Result, anyhow, ensure};
 use integration::{Cluster, Docker, Output, missing_keys};
@@ -23,7 +23,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     ours.eventually("docker info -f '{{.Swarm.LocalNodeState}}'", "inactive")?;
     commands_agree(&cluster, &ours)?;
 
-    // A second cluster in the same process has networks as the first had.
+    // Networks also work in a second cluster that the same process creates.
     ours.ok("docker swarm init; docker network create -d overlay back")?;
     ours.ok(&format!(
         "docker service create -q {QUICK} --name db --network back busybox sleep 900"
@@ -96,7 +96,7 @@ fn difference(theirs: &Output, ours: &Output) -> Option<String> {
     Some(format!("  dockerd: {theirs:?}\n  swarmd:  {ours:?}"))
 }
 
-/// The words of a text, but for those that are as long as ids.
+/// Splits a text into words, and masks those that have the length of an ID.
 fn without_ids(text: &str) -> impl Iterator<Item = &str> {
     let words = text
         .split(|c: char| !c.is_ascii_alphanumeric())

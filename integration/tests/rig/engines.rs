@@ -1,4 +1,4 @@
-//! Docker Engines that are late, are restarted under their node, or stay away.
+//! Docker Engines that start late, restart under a running node, or stay down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use integration::{Cluster, TaskRow};
 
 use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
 
-/// The node whose engine is troubled, and its host.
+/// The node whose engine fails, and its host.
 const NODE: usize = 1;
 const HOST: usize = 2;
 
-/// An engine that stays away is given up after 30 s; the rest is what it takes to notice.
+/// A node gives up on its engine after 30 s. The rest allows for detection.
 const GIVEN_UP_TIME_MAX: Duration = Duration::from_secs(75);
 
 fn on_node(cluster: &Cluster, tasks: &[TaskRow]) -> BTreeSet<String> {
@@ -27,7 +27,7 @@ fn containers(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
     Ok(ids.lines().map(str::to_owned).collect())
 }
 
-/// Waits until the node is listed as down because of its engine, and says so to whoever looks.
+/// Waits until the node is down and `node inspect` names its engine as the cause.
 fn wait_for_trouble(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
     cluster.wait("the node to be down for its engine", limit, |cluster| {
         let row = cluster.row(0, NODE)?;
@@ -60,7 +60,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     let log = cluster.node(NODE).log_tail(20);
     ensure!(log.contains("waits for its executor"), "{log}");
     ensure!(cluster.node(NODE).said().is_empty(), "it is not ready");
-    // Its tasks run where there is an engine.
+    // Its tasks move to the node that has an engine.
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;
         Ok((count_on(&tasks, "n1") == 4).then_some(()))
@@ -69,7 +69,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     cluster.rig()?.start_engine(HOST)?;
     cluster.ready(NODE)?;
     wait_until_ready(&cluster)?;
-    // Nothing of before runs there twice, and it takes tasks again.
+    // The node accepts tasks again, and runs no duplicates of the old ones.
     cluster.ctl_ok(
         0,
         &["service", "scale", "--quiet", "--timeout=60s", "web=6"],
@@ -77,7 +77,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     let tasks = cluster.wait_running(0, "web", 6, SOON)?;
     ensure!(count_on(&tasks, "n2") == 2, "{tasks:?}");
     wait_true(&cluster, "web", &tasks)?;
-    // A node that leaves needs its engine for that as well.
+    // Leaving also needs the engine, to remove the containers.
     cluster.stop(NODE)?;
     let said = cluster.swarmd(NODE, &["leave"])?.ok()?;
     ensure!(said.contains("tasks were stopped and removed"), "{said}");
@@ -94,7 +94,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
     let before = sleepers(&cluster, 0, "web", 4)?;
     let died = on_node(&cluster, &before);
     ensure!(died.len() == 2, "{before:?}");
-    // This engine ends what it finds running from before.
+    // Without live restore, a restarted engine stops the existing containers.
     cluster.rig()?.kill_engine(HOST)?;
     cluster.rig()?.start_engine_with(HOST, "")?;
     let after = cluster.wait("the tasks to be replaced", SOON, |cluster| {
@@ -111,7 +111,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
         );
     }
 
-    // This one leaves it running; the node adopts it.
+    // With live restore, the containers keep running and the node adopts them.
     cluster.rig()?.kill_engine(HOST)?;
     cluster.rig()?.start_engine_with(HOST, "--live-restore")?;
     let (alive, running) = (on_node(&cluster, &after), containers(&cluster)?);
@@ -141,12 +141,12 @@ fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyh
     })?;
     cluster.rig()?.start_engine_with(HOST, "--live-restore")?;
     wait_until_ready(&cluster)?;
-    // What its containers were doing is done elsewhere by now.
+    // The surviving containers must stop, because their tasks were replaced.
     wait_true(&cluster, "web", &tasks)
 }
 
-/// Makes the next start of a daemon take longer than a leader awaits a silent node: its first check
-/// of the machine hangs for 20 seconds.
+/// Delays the daemon's next start beyond the heartbeat timeout, by blocking its first host check
+/// for 20 seconds.
 fn delay_next_start(cluster: &Cluster, host: usize) -> anyhow::Result<()> {
     let script = "wg=$(command -v wg); cp $wg /run/wg.real; touch /run/slow
         printf '%s\\n' '#!/bin/sh' 'rm /run/slow 2>/dev/null && sleep 20' \
@@ -163,7 +163,7 @@ fn a_slow_start_without_a_keep_alive_process_replaces_no_task() -> anyhow::Resul
     };
     let ids = |tasks: Vec<TaskRow>| tasks.into_iter().map(|t| t.id).collect::<BTreeSet<_>>();
     let before = ids(sleepers(&cluster, 0, "web", 4)?);
-    // The only manager leaves none when it stops, and a daemon that is killed cannot.
+    // Neither a single manager that stops nor a killed daemon leaves a keep-alive process.
     for node in [0, NODE] {
         delay_next_start(&cluster, node + 1)?;
         match node {

@@ -1,4 +1,4 @@
-//! Commands in containers of other hosts.
+//! `swarmctl exec` in containers on other hosts.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -42,7 +42,7 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
         let counted = reader.wait_with_output()?;
         ensure!(counted.stdout == b"1000000\n", "{task}: {counted:?}");
     }
-    // What a terminal shows may look like the frames in which the engine packs output.
+    // TTY output may look like the engine's stream multiplexing frames.
     let binary = [
         "exec",
         "-t",
@@ -57,7 +57,7 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
     let missing = cluster.ctl(0, &["exec", "web", "no-such-program"])?;
     ensure!(missing.code == 126 || missing.code == 127, "{missing:?}");
 
-    // Nothing is left of commands that nobody sees any more, nor of what they have started.
+    // When a client disconnects, its command and that command's children are killed.
     let count = |cluster: &integration::Cluster| -> anyhow::Result<usize> {
         let count = "ps | grep -c '[s]leep 777\\|[y]es' || true";
         let counts = ["web.1", "web.2"].map(|task| {

@@ -1,4 +1,4 @@
-//! What a host lacks for networks is told, and what was set up on it goes when it leaves.
+//! A host reports missing network prerequisites, and removes its network state when it leaves.
 
 use anyhow::ensure;
 use integration::{Cluster, Role};
@@ -6,7 +6,7 @@ use integration::{Cluster, Role};
 use crate::overlay::{SERVER, create};
 use crate::support::{SOON, prepared};
 
-/// All that networks may leave on a host.
+/// Lists all state that cluster networks may leave on a host.
 const LOOK: &str = "nft list tables | grep swarmd; iptables -S | sort; ip rule; \
     ip -o link | cut -d: -f2; ls /run/netns /run/docker/plugins /run/swarmd | grep swarmd[-.]; \
     docker network ls -q; docker ps -aq; cat /proc/sys/net/ipv4/conf/docker0/route_localnet";
@@ -20,7 +20,7 @@ fn look(cluster: &Cluster, node: usize) -> anyhow::Result<String> {
     cluster.rig()?.on(node + 1, &["sh", "-c", LOOK])
 }
 
-/// Waits until a trouble of a node is told wherever people look.
+/// Waits until a node's problem appears in `node ls`, `cluster status` and `task explain`.
 fn wait_told(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow::Result<()> {
     let node = cluster.node(node);
     let whose = format!("node {}: ", node.name);
@@ -74,7 +74,7 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
         "web4.1",
         "install nftables, then restart swarmd",
     )?;
-    // It reaches the third host, and says nothing of that.
+    // The third host is reachable, so the report does not list it.
     let closed = format!(
         "no answer from {} at UDP port 4789",
         cluster.node(1).address
@@ -102,7 +102,7 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
     assert_eq!(cluster.ended(1, SOON)?.code(), Some(4));
     assert_eq!(look(&cluster, 1)?, before[1], "after its removal");
 
-    // As if an earlier attempt had been cut off after its first step.
+    // Simulate an earlier cleanup that was interrupted after its first step.
     cluster.kill(0)?;
     cluster.rig()?.on(1, &["ip", "link", "del", "vxmesh"])?;
     let said = cluster.swarmd(0, &["leave", "--force"])?.ok()?;

@@ -28,12 +28,12 @@ RUN echo $VERSION > /version
 CMD ["sleep", "1000"]
 "#;
 
-/// Prints a login that is valid only if the file beside it says so, like a token that expires.
+/// A credential helper that reads its secret from a file, so that the test can expire it.
 const HELPER: &str = r#"#!/bin/sh
 printf '{"Username": "user", "Secret": "%s"}' "$(cat "$(dirname "$0")/token")"
 "#;
 
-/// Accepts connections and never answers, until its host ends.
+/// Accepts connections and never responds. It runs until its host is removed.
 const SILENT_REGISTRY: &str = "
 import os, signal, socket
 server = socket.create_server(('127.0.0.1', 5000))
@@ -116,7 +116,7 @@ fn builds_and_fetches_only_new_layers(
     let said = up(&cluster, buildkit, "two", &[])?;
     assert!(!said.contains("building"), "{said}");
 
-    // A restarted node connects to its engine later than it learns where the managers are.
+    // A restarted node learns the managers' addresses before it connects to its engine.
     cluster.kill(1)?;
     cluster.resume(1)?;
     cluster.ready(1)?;

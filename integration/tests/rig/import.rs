@@ -1,12 +1,12 @@
-//! The guide `docs/guides/migrate-from-swarm.md`, from dockerd in swarm mode and back.
+//! Follows `docs/guides/migrate-from-swarm.md`: migration from Docker swarm mode, and rollback.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Output, Role};
 
 use crate::support::{SOON, prepared};
 
-/// What the swarm has. `web` answers with its secret and its config; also at a port of each host,
-/// since dockerd's mesh needs IPVS, which the kernel may lack.
+/// Populates the source swarm. `web` serves its secret and its config. It also has a host-mode
+/// port, because dockerd's routing mesh needs IPVS, which the kernel may lack.
 const SWARM: &str = r#"
 create="docker service create -d --no-resolve-image --stop-signal KILL"
 docker network create -d overlay --attachable front
@@ -33,7 +33,7 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };
-    // Node 0 is on host 1, the swarm's worker. Its manager moves last.
+    // Node 0 is on host 1, the swarm's worker. The swarm's manager migrates last.
     let (worker, manager) = (cluster.rig()?.engine(1)?, cluster.rig()?.engine(2)?);
     manager.ok("docker swarm init --advertise-addr 198.18.0.2")?;
     let join = manager.ok("docker swarm join-token worker | grep 'swarm join'")?;
@@ -42,7 +42,7 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     let (first, last) = (first?, last?);
     manager.ok(SWARM)?;
     answers(&cluster, 1, 8080)?;
-    // The import reads the secret from this one.
+    // The import reads the secret from the task on this host.
     answers(&cluster, 2, 8080)?;
 
     manager.ok(&format!("docker node update --availability drain {first}"))?;
@@ -57,7 +57,7 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
         answers(&cluster, host, port)?;
     }
 
-    // The way back, while the swarm still has its manager.
+    // Roll back while the swarm still has its manager.
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave", "--force"])?.ok()?;
     worker.ok(&join)?;
@@ -121,7 +121,7 @@ fn import(cluster: &Cluster, from: &Docker, flags: &[&str]) -> Result<Output> {
     cluster.ctl(0, &[&["import", &from], flags].concat())
 }
 
-/// Waits until `web` answers a client outside at a host's port.
+/// Waits until `web` responds to an external client on a host's port.
 fn answers(cluster: &Cluster, host: usize, port: u16) -> Result<()> {
     let url = format!("http://{}:{port}/", cluster.rig()?.address(host));
     cluster.wait(&url, SOON, |cluster| {

@@ -13,7 +13,7 @@ use crate::support::{IMAGE, cluster};
 
 const SLOW: Duration = Duration::from_secs(180);
 
-/// Tests kill it without grace.
+/// The backend server. Tests stop it with `SIGKILL`.
 const SERVER: &str = include_str!("ingress/server.sh");
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/ingress");
@@ -33,7 +33,7 @@ fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// Deploys two replicas on the worker and the manager, or wherever there is room.
+/// Deploys two replicas without placement constraints.
 fn deploy(cluster: &Cluster, routes: &str) -> Result<()> {
     let command = serde_json::to_string(&["sh", "-c", &SERVER.replace('$', "$$")])?;
     let compose = format!(
@@ -59,7 +59,7 @@ fn wait_listed(cluster: &Cluster, via: usize, part: &str) -> Result<()> {
     })
 }
 
-/// The processes of a host's proxies, each as `PID UID`.
+/// Returns a host's proxy processes, each as `PID UID`.
 fn proxies(cluster: &Cluster, host: usize) -> Result<Vec<String>> {
     let listed = cluster.rig()?.on(host, &["ps", "-eo", "pid=,uid=,comm="])?;
     let lines = listed
@@ -68,7 +68,7 @@ fn proxies(cluster: &Cluster, host: usize) -> Result<Vec<String>> {
     Ok(lines.map(|line| line.trim().to_owned()).collect())
 }
 
-/// The same programs as another build.
+/// Copies the binaries, so that they count as a different build.
 fn copy_of_programs(cluster: &Cluster, round: usize) -> Result<Binaries> {
     let dir = cluster.dir().join(format!("build{round}"));
     let built = Binaries::built()?;
@@ -86,7 +86,7 @@ fn restart(cluster: &mut Cluster, nodes: [usize; 2]) -> Result<()> {
     Ok(())
 }
 
-/// Updates, restarts, upgrades and drains. `kept` proxies of each host stay for their WebSockets.
+/// Updates, restarts, upgrades and drains. Each host retains `kept` old proxies for WebSockets.
 fn disturb(cluster: &mut Cluster, round: usize, kept: usize) -> Result<()> {
     let update = "service update --quiet --force shop_web --update-order";
     ctl(cluster, 0, &format!("{update}=start-first"))?;
@@ -116,7 +116,7 @@ fn disturb(cluster: &mut Cluster, round: usize, kept: usize) -> Result<()> {
     ctl(cluster, 0, "node update --availability active n2").map(drop)
 }
 
-/// Does something while clients ask both hosts. Returns how often each outcome occurred.
+/// Runs `act` while clients send requests to both hosts. Returns the count of each outcome.
 fn under_load(
     cluster: &mut Cluster,
     (variables, ca): (&str, &str),

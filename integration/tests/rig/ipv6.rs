@@ -9,7 +9,7 @@ use crate::backups::{ctl, has};
 use crate::overlay::{WITNESS, create, within};
 use crate::support::{IMAGE, SOON, prepared};
 
-/// The rig's switch has no other link, so nothing that is sent here leaves it (RFC 5180).
+/// The benchmarking prefix (RFC 5180). The rig's switch has no uplink, so traffic stays inside.
 const PREFIX: &str = "2001:2::";
 
 /// The last group of the client's address.
@@ -153,7 +153,7 @@ fn a_dual_stack_network_serves_ipv6_on_nodes_that_meet_over_ipv4() -> Result<()>
     let own = format!("docker run --rm --network dual {IMAGE} ip -6 addr show dev eth0");
     has(cluster.docker(1).ok(&own)?, "inet6 fd00:5::");
 
-    // A task reaches the outside, and only its published port is reached from there.
+    // A task can connect to external hosts, which can reach only its published port.
     let (rig, client) = (cluster.rig()?, format!("{PREFIX}{CLIENT}"));
     within(&cluster, 0, "web", &format!("ping -c1 -W5 {client}"))?;
     let uplink = within(
@@ -196,7 +196,7 @@ fn nodes_without_ipv4_carry_networks_and_the_mesh_with_and_without_encryption() 
     serves_over_ipv6(&cluster, 3)?;
     let over_ipv4 = "wget -qO- http://$(nslookup -type=a web | grep -o '10[.].*')/cgi-bin/who";
     has(within(&cluster, 0, "web", over_ipv4)?, "[::ffff:10.");
-    // The one warning is that of a single manager.
+    // The only warning is about having a single manager.
     has(ctl(&cluster, 0, "doctor")?.ok()?, "0 errors, 1 warning");
 
     // The probes between the nodes notice a closed port.

@@ -32,7 +32,7 @@ fn a_node_follows_its_machines_address_and_does_not_replace_a_missing_engine() -
         Ok(status.contains(&format!("{new}:2377")).then_some(()))
     })?;
 
-    // An empty /run is a machine whose engine has not started.
+    // An empty /run simulates a machine whose engine has not started.
     let script = format!(
         "mount -t tmpfs none /run && unset DOCKER_HOST && \
          ! timeout 20 {swarmd} init --state-dir /run/state 2>&1"

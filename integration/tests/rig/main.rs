@@ -1,5 +1,5 @@
-//! Clusters on hosts with their own Docker Engines. Skipped, with the reason, where a machine
-//! cannot make such hosts; see `integration/rig/hosts.sh`.
+//! Clusters on hosts with their own Docker Engines. The tests are skipped if the machine cannot
+//! create such hosts; see `integration/rig/hosts.sh`.
 
 mod addresses;
 mod applications;

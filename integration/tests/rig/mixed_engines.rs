@@ -1,4 +1,4 @@
-//! Docker 28 with both image stores, and beside the machine's older engine.
+//! Docker 28 with both image stores, in a cluster with the machine's older engine.
 
 use anyhow::Result;
 use integration::Engine::{Docker28, Docker28Containerd, System};
@@ -10,7 +10,7 @@ const HTTPD: [&str; 4] = ["httpd", "-f", "-h", "/"];
 const SYSCTL: &str = "com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.log_martians=1";
 const MARTIANS: &str = "cat /proc/sys/net/ipv4/conf/eth0/log_martians";
 
-/// A manager with the sockets `view` and `reader`, and workers.
+/// Forms a cluster of workers and one manager, which has the sockets `view` and `reader`.
 fn formed(engines: &[Engine]) -> Result<Option<Cluster>> {
     let Some(rig) = rig_with_or_skip(engines)? else {
         return Ok(None);
@@ -25,7 +25,7 @@ fn formed(engines: &[Engine]) -> Result<Option<Cluster>> {
     Ok(Some(cluster))
 }
 
-/// Runs a web server on the first worker, and returns the start of a command in its container.
+/// Runs a web server on the first worker, and returns the `docker exec` prefix for its container.
 fn on_worker(cluster: &Cluster, name: &str, flags: &[&str]) -> Result<String> {
     let place = ["--update-monitor=10ms", "--constraint=node.hostname==n2"];
     service(cluster, 0, name, &[&place, flags].concat(), &HTTPD)?;
@@ -43,7 +43,7 @@ fn containers_on_docker_28_know_their_names_and_networks() -> Result<()> {
     view.ok("docker network create -d overlay --attachable --subnet 10.8.0.0/24 open")?;
     let web = on_worker(&cluster, "web", &["--network=front", "--publish=8083:80"])?;
 
-    // What Portainer's agent and caddy-docker-proxy ask on a worker.
+    // Portainer's agent and caddy-docker-proxy send these queries on a worker.
     let networks = "{{range $n, $e := .NetworkSettings.Networks}}{{$n}} {{.NetworkID}}{{end}}";
     let inspect = format!("docker inspect -f '{networks}' $(docker ps -qf network=front)");
     worker.prints(&inspect, &format!("front {id}"))?;
@@ -93,14 +93,14 @@ fn the_cluster_view_spans_image_stores_and_versions() -> Result<()> {
     view.prints("docker images -q busybox | wc -l", "1")?;
     view.ok("docker run --rm -e constraint:node==n2 busybox true")?;
     let loads = "docker events --since 1 --until 0s -f event=load | wc -l";
-    // The rig has loaded it.
+    // The only load event comes from the rig's setup.
     cluster.docker(1).prints(loads, "1")?;
 
     view.ok("for n in one two; do docker network create -d overlay --attachable $n; done")?;
     let run = "docker run --rm -e constraint:node==n3 --network one --network two busybox";
     view.prints(&format!("{run} sh -c 'ip -o addr | grep -c inet.10'"), "2")?;
 
-    // As Docker 29.0 does.
+    // Require API version 1.44, as Docker 29.0 does.
     let rig = cluster.rig()?;
     rig.kill_engine(2)?;
     rig.start_engine_with_min_api(2, "1.44")?;

@@ -54,7 +54,7 @@ const FILL: &str = r#"cd /files; mkdir a b; echo a > a/f; echo b > b/f; echo 0 >
 const LISTING: &str = "cd /files; stat -c '%n %a %u:%g %h %F %s' hard outside pipe holes
     stat -c '%a %u:%g' .; cat ./#a*; test $(stat -c %b holes) -lt 999";
 
-/// The receiver waits outside its jail while `/run/hold` exists.
+/// The receiver waits before entering its chroot while `/run/hold` exists.
 const GATED_CHROOT: &str = r#"#!/bin/sh
 while [ "$3" = --server ] && [ -e /run/hold ]; do sleep 0.1; done
 exec /run/real/chroot "$@""#;
@@ -105,7 +105,7 @@ fn app(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     exec(cluster, host, "shop_app", &["sh", "-ec", script])
 }
 
-/// Waits for the task on a host, and checks that it sees the last writes of the one before it.
+/// Waits for the task on a host, and checks that it sees its predecessor's last writes.
 fn check_data(cluster: &Cluster, host: usize, listing: &str) -> Result<()> {
     let last = app(cluster, host, "cat /logs/last")?;
     assert_eq!(app(cluster, host, "cd /files; cat a/f b/f ./-c")?, last);
@@ -114,7 +114,7 @@ fn check_data(cluster: &Cluster, host: usize, listing: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits for the newest operation to be in one of some states, and returns that state.
+/// Waits until the newest operation is in one of `states`, and returns that state.
 fn reach(cluster: &Cluster, states: &[&str]) -> Result<String> {
     cluster.wait(&format!("the move to be {states:?}"), SLOW, |cluster| {
         let all = cluster.ctl_ok(0, &STATE.split(' ').collect::<Vec<_>>())?;
@@ -143,7 +143,7 @@ fn hold_in(cluster: &Cluster, from: usize, phase: &str) -> Result<String> {
 fn release_task(cluster: &Cluster, host: usize) -> Result<()> {
     let rig = cluster.rig()?;
     for container in rig.containers(host, "shop_app")? {
-        // The container may end before the command has.
+        // The container may exit before the command returns.
         rig.docker(host, &["exec", &container, "rm", "-f", "/tmp/hold"])?;
     }
     Ok(())
@@ -207,7 +207,7 @@ fn a_database_under_load_moves_without_losing_an_acknowledged_commit() -> Result
         println!("{acknowledged} commits were acknowledged, and {stored} are stored");
         assert!(stored >= acknowledged);
         acknowledged = stored;
-        // The task also follows a claim that it only prefers.
+        // The task also follows its volume when the claim is only a preference.
         ctl(cluster, 0, "cluster update --volumes warn")?.ok()?;
     }
     has(ctl(cluster, 0, "volume ls")?.ok()?, "shop_data.before-");

@@ -1,4 +1,4 @@
-//! Managers that cannot reach each other.
+//! Network partitions between managers.
 
 use crate::support::{SOON, cluster, sleepers, wait_true};
 
@@ -15,7 +15,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::R
     cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(witness)? != cut).then_some(()))
     })?;
-    // It must not take a write that nobody else would ever see.
+    // The isolated leader must not acknowledge a write that it cannot replicate.
     let alone = [
         "service",
         "create",

@@ -1,4 +1,4 @@
-//! Tasks on networks of the cluster, on different hosts, and ports that every host opens.
+//! Overlay networks across hosts, and the routing mesh.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,11 @@ use integration::Cluster;
 
 use crate::support::{SOON, cluster, service};
 
-/// Says who answers.
+/// Serves the task's host name.
 pub(crate) const SERVER: &str =
     "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www";
 
-/// Questions enough that each of three tasks is meant at least once, but for one time in 30,000.
+/// Enough requests to reach each of three tasks, except in about one run of 30,000.
 const QUESTIONS: usize = 30;
 
 pub(crate) fn create(
@@ -23,7 +23,7 @@ pub(crate) fn create(
     service(cluster, 0, name, flags, &["sh", "-c", command])
 }
 
-/// What a task of a service on a node prints for a command.
+/// Runs a shell command in a service's task on a node, and returns its output.
 pub(crate) fn within(
     cluster: &Cluster,
     node: usize,
@@ -37,7 +37,7 @@ pub(crate) fn within(
         .ok()
 }
 
-/// Who answers at a name, asked from a node often enough to hear of everybody.
+/// Returns the host names of all tasks that respond at `name` to the client on `node`.
 fn answering(cluster: &Cluster, node: usize, name: &str) -> anyhow::Result<BTreeSet<String>> {
     let ask = format!(
         "for i in $(seq {QUESTIONS}); do \
@@ -83,7 +83,7 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
         assert_eq!(answering(&cluster, node, "www")?, everybody);
     }
 
-    // A task that takes the place of another has its addresses, on whichever interfaces.
+    // A replacement task inherits the addresses, possibly on different interfaces.
     let addresses = |cluster: &Cluster| {
         let list = "ip -4 -o addr | awk '$4 ~ /^10[.]/ {print $4}' | sort";
         within(cluster, 1, "web", list)
@@ -98,13 +98,14 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     })?;
     assert_eq!(addresses(&cluster)?, had_all);
 
-    // A node whose daemon is stopped keeps what it knew, so it has to hear of that task first.
+    // A stopped daemon leaves its last known state in place, so it must learn of the new task
+    // first.
     cluster.wait("the new task to be asked", SOON, |cluster| {
         let all = answering(cluster, 2, "www")?;
         Ok((all.len() == 3 && all != everybody).then_some(()))
     })?;
 
-    // Without its manager's process a node's tasks go on talking to each other, also by name.
+    // Task traffic and DNS keep working while the node's daemon is stopped.
     let running = cluster.rig()?.containers(3, "web")?;
     cluster.stop(2)?;
     assert_eq!(answering(&cluster, 2, "www")?.len(), 3);
@@ -124,7 +125,7 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     let refused = cluster.ctl(0, &["network", "rm", "back"])?.refused(1)?;
     assert!(refused.contains("in use by service"), "{refused}");
     cluster.ctl_ok(0, &["service", "rm", "web", "client"])?;
-    // One by one: they need not be free at the same time, and none can be removed twice.
+    // Retry each separately: they may become unused at different times, and a second removal fails.
     for network in ["front", "back"] {
         cluster.wait(&format!("{network} to be removed"), SOON, |cluster| {
             cluster.ctl(0, &["network", "rm", network])?.ok().map(Some)
@@ -133,12 +134,12 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     Ok(())
 }
 
-/// Says who asks, and who answers.
+/// Serves the client IP address and the task's host name.
 pub(crate) const WITNESS: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
     printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' >who; chmod +x who; \
     exec httpd -f -p 80 -h /www";
 
-/// Who answers somebody outside at a port of a host, asked often enough to hear of everybody.
+/// Returns the host names of all tasks that respond to an external client on a published port.
 fn answering_outside(
     cluster: &Cluster,
     node: usize,
@@ -172,8 +173,8 @@ for s in held:
     print(s.makefile().read())
 ";
 
-/// As a balancer in front of the cluster does: its kernel gives a port to one connection for each
-/// address. All end at one task.
+/// Reuses one source port for all hosts, as the kernel of an external load balancer does. All
+/// connections reach the same task.
 fn one_port_of_a_client_asks_all_hosts(cluster: &Cluster) -> anyhow::Result<()> {
     let rig = cluster.rig()?;
     let mut line = vec!["python3", "-c", FROM_ONE_PORT, "9090"];
@@ -183,7 +184,7 @@ fn one_port_of_a_client_asks_all_hosts(cluster: &Cluster) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// From the host of the one task of `api`, and from the others.
+/// Connects both from the host of the only `api` task and from the other hosts.
 fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::Result<()> {
     let rig = cluster.rig()?;
     let global = ["--mode=global", "--network=back"];
@@ -210,7 +211,7 @@ fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::R
             Ok(tracked.matches("dport=80 ").count())
         };
         assert_eq!(ask(&[&task])?, 0);
-        // Both are tracked, and by the client's node alone.
+        // Both connections are tracked, and only on the client's node.
         assert_eq!(ask(&[&virtual_ip, &task])?, 2);
         ask(&[&task, &virtual_ip])?;
     }
@@ -252,7 +253,7 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
     one_port_of_a_client_asks_all_hosts(&cluster)?;
     only_what_meets_by_virtual_address_is_tracked(&cluster)?;
 
-    // Hosts ask as well, themselves and each other, whoever has the task.
+    // Hosts can reach the port on themselves and on each other, wherever the tasks run.
     let at = |node: usize| cluster.node(node).address.clone();
     for (asks, asked) in [
         (0, "localhost".to_owned()),
@@ -272,7 +273,7 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
         }
     }
 
-    // A port of localhost is there on every host, with or without a task, and for nobody else.
+    // A port published on localhost is open on every host, but only to local clients.
     for node in 0..3 {
         let ask = |address: &str| {
             let url = format!("http://{address}:8081/cgi-bin/who");
@@ -296,7 +297,7 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
     })
 }
 
-/// Answers each datagram at an address and port with a word, until its host ends.
+/// Replies `machine` to each datagram. It runs until its host is removed.
 const ANSWERS: &str = "
 import os, socket, sys
 server = socket.socket(type=socket.SOCK_DGRAM)
@@ -308,7 +309,7 @@ if os.fork() == 0:
         server.sendto(b'machine', server.recvfrom(99)[1])
 ";
 
-/// Prints the answer to a datagram to port 53 of an address.
+/// Sends a datagram to port 53 of an address, and prints the reply.
 const ASKS: &str = "
 import socket, sys
 client = socket.socket(type=socket.SOCK_DGRAM)
@@ -334,7 +335,7 @@ fn a_published_dns_server_leaves_the_resolver_of_the_machine_alone() -> anyhow::
         "machine\n"
     );
 
-    // The lowest hidden port is named, so this also shows that 53 is not one.
+    // The report names the lowest shadowed port, so this also shows that 53 is not shadowed.
     let add = [
         "service",
         "update",

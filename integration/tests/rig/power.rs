@@ -6,8 +6,8 @@ use integration::{Cluster, TaskRow};
 
 use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
 
-/// Waits until all tasks run without a node, and says after how long. The times that are promised
-/// are measured by `swarm-bench failover --power-cut`.
+/// Waits until all tasks run on nodes other than `away`, and prints the elapsed time. `swarm-bench
+/// failover --power-cut` measures the documented failover times.
 fn moved(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
     let start = Instant::now();
     let tasks = cluster.wait("the dead node's tasks to run elsewhere", SOON, |cluster| {
@@ -39,8 +39,8 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     cluster.cut_power(leader)?;
     let label = format!("cut={}", cluster.node(leader).name);
     let write = ["node", "update", "--label-add", &label, "n5"];
-    // Each try is a client of its own; one that is told of no leader, or that its write may be
-    // lost, tries again, as people do.
+    // Each attempt is a new client. Like a user, the test retries if there is no leader or the
+    // outcome of the write is unknown.
     cluster.wait("an acknowledged write", SOON, |cluster| {
         cluster.ctl(witness, &write)?.ok().map(Some)
     })?;
@@ -77,7 +77,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     for node in 0..5 {
         cluster.ready(node)?;
     }
-    // Those that died are listed as running until their nodes have told.
+    // Dead tasks are listed as running until their nodes report them.
     let tasks = cluster.wait("all tasks to be replaced", 2 * SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 10, Duration::ZERO)?;
         let is_new = |task: &TaskRow| dead.iter().all(|old| old.id != task.id);
@@ -110,7 +110,7 @@ fn only_a_down_worker_without_volumes_is_removed_automatically() -> anyhow::Resu
     })?;
     cluster.kill(2)?;
     cluster.kill(1)?;
-    // The setting outlasts its leader.
+    // The setting survives a leader restart.
     cluster.stop(0)?;
     cluster.resume(0)?;
     let left = cluster.wait("a node to be removed", 5 * SOON, |cluster| {

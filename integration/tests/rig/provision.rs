@@ -45,7 +45,7 @@ impl Lab {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Runs a line of shell that ends with a command of `swarmctl`. Returns its code and output.
+    /// Runs a `swarmctl` command line in a shell. Returns its exit code and output.
     fn run(&self, variables: &str, line: &str) -> Result<(i32, String)> {
         let script = format!("{variables} timeout 600 \"$0\" {line} 2>&1; printf '\\n%s' $?");
         let dir = self.path("");
@@ -82,12 +82,12 @@ impl Lab {
         self.sh(host, "hostname")
     }
 
-    /// One answer for each of these hosts.
+    /// Runs a script on each of the first `hosts` hosts, and returns the outputs.
     fn each(&self, hosts: usize, script: &str) -> Result<Vec<String>> {
         (1..=hosts).map(|host| self.sh(host, script)).collect()
     }
 
-    /// A directory with programs that have other checksums.
+    /// Returns a directory with copies of the binaries that have different checksums.
     fn other_programs(&self) -> Result<String> {
         let dir = self.path("new programs");
         std::fs::create_dir(&dir)?;
@@ -103,7 +103,7 @@ impl Lab {
     }
 }
 
-/// The commands in a piece of a message, once the product has said it.
+/// Checks that the output contains a message fragment, and returns the commands in it.
 fn advice(quote: &'static str, said: &str) -> Vec<&'static str> {
     assert!(said.contains(quote), "{said}");
     quote.split('`').skip(1).step_by(2).collect()
@@ -160,7 +160,7 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     assert_eq!(lab.each(3, "docker ps -q")?, containers);
     assert!(!lab.ok(&upgrade)?.contains("restart"));
 
-    // The context follows when its manager is removed.
+    // The context switches to another manager when its own is removed.
     let said = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
     assert!(said.contains("Context lab now connects to") && said.contains("two managers"));
     assert_eq!(lab.ok("machine ls -q")?.lines().count(), 2);
@@ -187,7 +187,7 @@ fn a_context_outlasts_the_loss_of_its_manager() -> Result<()> {
     )?;
     let said = lab.ok("node ls")?;
     assert!(said.contains("ssh://root@198.18.0.1 is unreachable; using"));
-    // A manager that the user has named is never replaced.
+    // An explicit `--host` never fails over.
     lab.refused("--host ssh://root@198.18.0.1 node ls", "cannot reach")?;
     let said = lab.ok(&format!("machine rm --force {first}"))?;
     assert!(said.contains("Context lab now connects to"));
@@ -353,7 +353,7 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
     )?;
     assert!(!lab.ok("node ls")?.contains("Drain"));
 
-    // A colleague has the cluster, but not the logins.
+    // Simulate a colleague who can access the cluster but has no recorded SSH logins.
     std::fs::remove_dir_all(lab.path("contexts"))?;
     lab.ok("context create lab ssh://root@198.18.0.1")?;
     lab.ok("context use lab")?;

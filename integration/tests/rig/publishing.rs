@@ -1,4 +1,4 @@
-//! Ports that are open in some places only, and nodes whose engine drops the routing mesh.
+//! Ports restricted to an address, interface or node, and engines that block the routing mesh.
 
 use anyhow::{Result, ensure};
 use integration::Cluster;
@@ -100,8 +100,8 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
     Ok(())
 }
 
-/// What Docker 29 does with its nftables backend, which no engine of the rig has: it drops what
-/// enters a bridge for a port that it has not published.
+/// Simulates the nftables backend of Docker 29, which the rig's engines lack. It drops packets that
+/// enter a bridge for a port that Docker has not published.
 fn imitate_nftables_backend(cluster: &Cluster, accept: &str) -> Result<()> {
     let table = format!(
         "table ip docker-bridges; delete table ip docker-bridges; table ip docker-bridges {{ \
@@ -112,7 +112,7 @@ fn imitate_nftables_backend(cluster: &Cluster, accept: &str) -> Result<()> {
     cluster.rig()?.on(2, &["nft", &table]).map(drop)
 }
 
-/// Waits until 30 requests in a row to each host are answered by so many tasks.
+/// Waits until 30 consecutive requests to each host succeed and reach `tasks` distinct tasks.
 fn all_are_answered_by(cluster: &Cluster, tasks: usize) -> Result<()> {
     let ask = "for i in $(seq 30); do for host in 1 2; do \
                curl -sSm 2 http://198.18.0.$host:8080/ || exit 1; done; done";

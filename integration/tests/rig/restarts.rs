@@ -1,4 +1,4 @@
-//! What restarts of the daemon and of the engine do to containers that serve requests.
+//! The effect of daemon and engine restarts on containers that serve requests.
 
 use anyhow::{Context, Result, ensure};
 use integration::Cluster;
@@ -26,7 +26,7 @@ fn serving() -> Result<Option<Cluster>> {
     Ok(Some(cluster))
 }
 
-/// How many tasks of `web` its task on a node finds in DNS.
+/// Returns the number of `web` tasks that DNS lists on a node.
 fn addresses(cluster: &Cluster, node: usize) -> Result<usize> {
     let ask = "nslookup -type=a tasks.web | grep -o '10[.].*'";
     Ok(within(cluster, node, "web", ask)?.lines().count())
@@ -51,7 +51,7 @@ fn every_life_of_a_daemon_keeps_its_containers_and_their_dns() -> Result<()> {
         return Ok(());
     };
     let containers = cluster.rig()?.containers(WORKER_HOST, "web")?;
-    // The first life began with `join`, the others begin with `run`.
+    // The first daemon process was started with `join`, and the later ones with `run`.
     for life in 1..=3 {
         cluster.stop(WORKER)?;
         let log = cluster.node(WORKER).logged();
@@ -125,7 +125,7 @@ fn the_mesh_corrects_its_reverse_path_filter_and_follows_the_mtu_of_its_link() -
     Ok(())
 }
 
-/// The shell command with which systemd answers at the driver's socket during a boot.
+/// Returns the command that systemd runs for the network driver's socket during boot.
 fn placeholder_command() -> Result<&'static str> {
     let unit = include_str!("../../../packaging/swarmd-driver@.service");
     let command = |line: &'static str| {
@@ -163,7 +163,7 @@ fn an_engine_that_starts_before_the_daemon_does_not_wait_for_the_driver() -> Res
         ],
     )?;
     rig.start_engine(1)?;
-    // An engine that gave up waiting says that the plugin was not found.
+    // An engine that had timed out would report that the plugin was not found.
     let error = rig
         .docker(1, &["inspect", "-f", "{{.State.Error}}", "app"])?
         .ok()?;

@@ -13,7 +13,7 @@ fn docker(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
     Ok(printed.trim().to_owned())
 }
 
-/// A service on a node that writes its name into a volume, and the name of its container.
+/// Creates a service on a node that writes its name to a volume. Returns the container name.
 fn writer(cluster: &Cluster, node: usize, name: &str, mount: &str) -> Result<String> {
     let place = format!("--constraint=node.hostname=={}", cluster.node(node).name);
     let flags = [&place, "--update-monitor=200ms", "--mount", mount];
@@ -22,7 +22,7 @@ fn writer(cluster: &Cluster, node: usize, name: &str, mount: &str) -> Result<Str
     Ok(cluster.rig()?.containers(node + 1, name)?.concat())
 }
 
-/// What was written to the volume of a container, whether it runs or not.
+/// Reads the log in the volume of a running or stopped container.
 fn written(cluster: &Cluster, node: usize, container: &str) -> Result<String> {
     let line = format!("run --rm --network=none --volumes-from={container} {IMAGE} cat /d/log");
     docker(cluster, node, &line)
@@ -77,7 +77,7 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
         Ok(())
     };
 
-    // In place, as the error says.
+    // Restore in place, as the error suggests.
     cluster.stop(0)?;
     fs::remove_file(dir.join("keys"))?;
     let said = cluster.swarmd(0, &["run"])?.refused(5)?;
@@ -85,7 +85,7 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     restore(&mut cluster, &file)?;
     is_unharmed(&cluster)?;
 
-    // Into an empty directory, beside a container that another node has left.
+    // Restore into an empty directory, on a host with another node's leftover container.
     cluster.kill(0)?;
     fs::remove_dir_all(&dir)?;
     let labels = "--label=com.docker.swarm.service.name=db --label=com.docker.swarm.node.id=";
@@ -102,7 +102,7 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     restore(&mut cluster, &file)?;
     is_unharmed(&cluster)?;
 
-    // A task that is removed on purpose still takes its anonymous volume along.
+    // Removing a service still deletes the anonymous volume of its task.
     let volume = docker(&cluster, 0, "ps --no-trunc --format={{.Mounts}}")?;
     ensure!(volume.len() == 64, "{volume}");
     cluster.ctl_ok(0, &["service", "rm", "db"])?;

@@ -54,9 +54,9 @@ fn the_old_task_runs_until_the_new_image_is_on_the_node() -> Result<()> {
     let refusal = run(&cluster, &typo)?.refused(1)?;
     ensure!(refusal.contains("nothing was changed"), "{refusal}");
     ensure!(cluster.list_tasks(0, "web")?.len() == 1);
-    // As a client of the Engine API sends it.
+    // Skip image resolution, as an Engine API client does.
     let failure = run(&cluster, &format!("{typo} --no-resolve-image"))?.refused(1)?;
-    // The classic image store and containerd's have their own words for it.
+    // The classic and containerd image stores word the error differently.
     let causes = ["manifest unknown", "app:typo: not found"];
     ensure!(causes.iter().any(|why| failure.contains(why)), "{failure}");
     ensure!(cluster.rig()?.containers(1, "web")? == before.0);
@@ -93,7 +93,7 @@ fn a_health_check_reaches_its_task_by_the_name_of_the_service() -> Result<()> {
     let flags = ["--network=front", "--health-interval=1s", check];
     create(&cluster, "web", &flags, SERVER)?;
     let task = cluster.rig()?.containers(1, "web")?;
-    // It stays healthy when the name leads to the virtual IP.
+    // The task stays healthy once the name resolves to the virtual IP.
     cluster.wait("five passed checks", SOON, |cluster| {
         let codes = inspect(
             cluster,

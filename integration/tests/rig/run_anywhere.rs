@@ -5,10 +5,10 @@ use integration::{Cluster, Docker, Engine, Role, rig_with_or_skip};
 
 use crate::support::prepared;
 
-/// The nodes of the containers that the flags of `docker ps` behind it select.
+/// Lists the node of each container. Append `docker ps` flags to filter.
 const NODES: &str = r#"docker ps --format '{{.Label "com.docker.swarm.node.name"}}'"#;
 
-/// Makes a container without starting it, which would only take time.
+/// Creates a container without starting it, to save time.
 const CREATE: &str = "docker create --network none";
 
 #[test]
@@ -68,12 +68,12 @@ fn on_hosts(
     cluster.join(0, Role::Worker, &[])?;
     cluster.wait_voters(0, 2)?;
     view.eventually("docker node ls | grep -c Ready", "3")?;
-    // Refused if the node describes itself anew meanwhile.
+    // Retry, because the update conflicts if the node reports a new description at the same time.
     view.eventually("docker node update --label-add size=xxl n3", "n3")?;
     scenario(&mut cluster, &view)
 }
 
-/// The node of a container that is made with these flags.
+/// Checks that a container created with these flags is placed on `node`.
 fn lands(view: &Docker, flags: &str, node: &str) -> Result<()> {
     let made = format!("$({CREATE} {flags} busybox true)");
     view.prints(
@@ -135,7 +135,7 @@ fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
         "site exited",
     )?;
     view.prints("docker start site; docker exec site echo up", "site up")?;
-    // Removed behind the cluster's back, it frees its name and its port all the same.
+    // Removing the container directly on its engine also frees its name and port.
     cluster.rig()?.engine(3)?.ok("docker rm -f site")?;
     lands(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
     view.prints("docker rm site", "site")
@@ -169,7 +169,7 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
     view.ok("docker rmi localhost:5000/app")?;
     rig.engine(3)?.prints(count, "0")?;
 
-    // What is built on one node is seen by affinities at once, and follows its containers.
+    // Affinities see a locally built image immediately, and it is copied to nodes that need it.
     for version in ["one", "two"] {
         let file = format!("FROM busybox\\nCMD echo {version}");
         view.ok(&format!(
@@ -237,7 +237,8 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
         "1",
     )?;
 
-    // The new db needs the node of the old one for its volume, and the port that this still holds.
+    // The new db needs the old one's node for its volume, and the port that the old one still
+    // holds.
     let done = view.sh(&format!("{two} up --exit-code-from probe"))?;
     ensure!(done.code == 7, "{done:?}");
     view.prints(&format!("docker logs {probe} | tail -2"), "one two")?;

@@ -37,7 +37,7 @@ const PROFILE: &str = r#"{
   "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]
 }"#;
 
-/// Service, script, and what that prints.
+/// Each entry is a service, a script and the expected output.
 const SEEN: [(&str, &str, &str); 9] = [
     (
         "root",
@@ -131,7 +131,7 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
         "other 90 0"
     );
 
-    // Without consent, what runs continues, and nothing new starts.
+    // Without `--allow`, running tasks continue and new ones stay pending.
     let before = cluster.wait_running(0, "app_root", 1, PATIENCE)?;
     cluster.stop(worker)?;
     cluster.node_mut(worker).flags.clear();

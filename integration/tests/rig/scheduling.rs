@@ -1,4 +1,4 @@
-//! Order, schedules, affinities, rehearsals and moves, with containers.
+//! Update order, cron jobs, affinities, dry runs and rebalancing, with containers.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use integration::{Cluster, Role, TaskRow};
 
 use crate::support::{IMAGE, SOON, cluster, count_on, prepared, sleepers, wait_true};
 
-/// A schedule by the minute is due after one minute at most.
+/// A job that runs every minute is due within one minute.
 const NEXT_MINUTE: Duration = Duration::from_secs(90);
 
 fn create(cluster: &Cluster, name: &str, flags: &[&str], command: &[&str]) -> anyhow::Result<()> {
@@ -168,7 +168,7 @@ fn a_container_of_higher_priority_takes_the_place_of_another_which_says_so_and_c
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
-    // All processors of a host: engines of the rig have those of the machine.
+    // Reserve all CPUs of a host. Every engine of the rig sees all CPUs of the machine.
     let whole = format!("--reserve-cpu={}", std::thread::available_parallelism()?);
     let sleep = ["sleep", "900"];
     let batch = ["--replicas=2", "--priority=10", &whole];

@@ -1,4 +1,4 @@
-//! Compose files.
+//! Stack deployment from Compose files, on real engines.
 
 use integration::Cluster;
 

@@ -1,4 +1,4 @@
-//! A stock Docker Engine as a worker: it joins with its own command and knows nothing of us.
+//! An unmodified Docker Engine as a worker, joined with `docker swarm join`.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -11,14 +11,14 @@ use types::{NodeRole, Timestamp};
 
 use crate::support::{IMAGE, SOON, count_on, prepared, sleepers};
 
-/// An engine that is a node.
+/// A stock engine that has joined the cluster.
 struct Engine {
     host: usize,
     id: String,
     name: String,
 }
 
-/// `docker swarm join` on a host.
+/// Runs `docker swarm join` on a host.
 fn join(cluster: &Cluster, via: usize, host: usize, role: Role) -> anyhow::Result<String> {
     let token = cluster.token(via, role)?;
     let (seed, own) = (cluster.node(via).endpoint(), cluster.rig()?.address(host));
@@ -73,7 +73,7 @@ fn create(
     cluster.ctl_ok(0, &line).map(drop)
 }
 
-/// Waits until a task of a service has ended with this reason and another one took its place.
+/// Waits until a task of a service has failed with this reason and has been replaced.
 fn wait_replaced(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Result<()> {
     let what = format!("a task of {service} to be replaced because of {reason:?}");
     cluster.wait(&what, SOON, |cluster| {
@@ -84,7 +84,7 @@ fn wait_replaced(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Resu
     })
 }
 
-/// The network and the log of a service's only container, as its engine made it.
+/// Returns the network mode and log configuration of a service's only container.
 fn network_and_log(cluster: &Cluster, host: usize, service: &str) -> anyhow::Result<String> {
     let names = cluster.rig()?.containers(host, service)?;
     let name = names.first().context("it has no container")?;
@@ -101,7 +101,7 @@ fn now() -> anyhow::Result<Timestamp> {
     Ok(Timestamp::from_secs(since.as_secs()))
 }
 
-/// Founds a cluster and gives it a root whose key the test knows.
+/// Creates a cluster and rotates to a root CA whose key the test knows.
 fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
     cluster.form(1, 0)?;
     let root = RootCa::generate(now()?, Serial::new(*b"a root of a test"))?;
@@ -117,7 +117,7 @@ fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateK
     Ok((0, root.key_pem().clone()))
 }
 
-/// Gives an engine a certificate nine tenths of whose life are over. Returns it.
+/// Installs and returns an engine certificate that is at 90% of its lifetime.
 fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<String> {
     let file = |name: &str| dir.join("swarm/certificates").join(name);
     let old = std::fs::read_to_string(file("swarm-node.crt"))?;
@@ -129,7 +129,7 @@ fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<Strin
         node_id: identity.node_id,
         role: NodeRole::Worker,
         cluster_id: identity.cluster_id,
-        // With the hour by which certificates are backdated: 108 of 120 minutes.
+        // Certificates are backdated by an hour, so 108 of 120 minutes have passed.
         now: now()?.minus(Duration::from_secs(48 * 60)),
         validity: Duration::from_secs(60 * 60),
         serial: Serial::new(*b"an old engine's "),
@@ -289,7 +289,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
     cluster.wait_running(first, "web", 2, SOON)?;
     let before = cluster.rig()?.containers(engine.host, "web")?;
 
-    // The one that it joined through, and has its session with.
+    // Kill the manager that the engine joined through and has its session with.
     cluster.kill(first)?;
     let via = 1;
     cluster.wait("the engine to go to another manager", SOON, |cluster| {
@@ -313,7 +313,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
     })?;
     let renewed = NodeChain::parse(&std::fs::read_to_string(&certificate)?)?.claimed_identity()?;
     assert_eq!(renewed.node_id.to_string(), engine.id);
-    // What ran ended with its engine, as with any engine; it runs again on the same node.
+    // The containers stopped with their engine. Their replacements run on the same node.
     let tasks = cluster.wait("the tasks to run again", SOON, |cluster| {
         let tasks = cluster.wait_running(via, "web", 3, Duration::ZERO)?;
         let real = cluster.rig()?.containers(engine.host, "web")?;
@@ -348,10 +348,10 @@ fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_n
         "the engine has its new certificate after {:.2} s",
         start.elapsed().as_secs_f64()
     );
-    // It follows to a new root as well, and from there to the next.
+    // The engine also follows two consecutive root rotations.
     for _ in 0..2 {
         let root = cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s"])?;
-        // An engine tells of a root before it has stored it.
+        // An engine reports a new root before it has stored it.
         cluster.wait("the engine to store the new root", SOON, |_| {
             let trusted = std::fs::read_to_string(file.with_file_name("swarm-root-ca.crt"))?;
             Ok((trusted.trim() == root.trim()).then_some(()))

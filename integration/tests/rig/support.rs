@@ -1,4 +1,4 @@
-//! Services of sleeping containers.
+//! Creates clusters on a rig, and services of sleeping containers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,13 +6,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use integration::{Cluster, TaskRow, rig_or_skip};
 
-/// Enough for some container starts on a busy machine; times that are promised have own limits.
+/// Long enough for a few container starts on a busy machine. Timing guarantees have their own
+/// limits.
 pub(crate) const SOON: Duration = Duration::from_secs(40);
 
 /// An image that every engine of a rig has.
 pub(crate) const IMAGE: &str = "busybox:latest";
 
-/// A cluster on as many hosts, or `None` where there can be none.
+/// Forms a cluster with one host per node. Returns `None` if the test is skipped.
 pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<Cluster>> {
     let Some(mut cluster) = prepared(managers + workers)? else {
         return Ok(None);
@@ -21,12 +22,12 @@ pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<
     Ok(Some(cluster))
 }
 
-/// Hosts without nodes.
+/// Boots hosts without starting any nodes. Returns `None` if the test is skipped.
 pub(crate) fn prepared(hosts: usize) -> anyhow::Result<Option<Cluster>> {
     rig_or_skip(hosts)?.map(Cluster::on_rig).transpose()
 }
 
-/// Makes a service of containers that end at once when asked, and waits for it.
+/// Creates a service whose stop signal is `SIGKILL`, and waits until it has converged.
 pub(crate) fn service(
     cluster: &Cluster,
     via: usize,
@@ -47,7 +48,7 @@ pub(crate) fn service(
     cluster.ctl_ok(via, &line).map(drop)
 }
 
-/// Makes a service of containers that sleep and end at once when asked, and waits for it.
+/// Creates a service of sleeping containers, and returns its tasks once they run.
 pub(crate) fn sleepers(
     cluster: &Cluster,
     via: usize,
@@ -59,7 +60,7 @@ pub(crate) fn sleepers(
     cluster.wait_running(via, name, replicas, SOON)
 }
 
-/// How many containers of a service run on each host, by its node's name.
+/// Returns the number of a service's running containers, by node name.
 fn containers(cluster: &Cluster, service: &str) -> anyhow::Result<BTreeMap<String, usize>> {
     let rig = cluster.rig()?;
     let mut found = BTreeMap::new();
@@ -72,7 +73,7 @@ fn containers(cluster: &Cluster, service: &str) -> anyhow::Result<BTreeMap<Strin
     Ok(found)
 }
 
-/// Waits until the engines run exactly the containers that the cluster speaks of.
+/// Waits until each engine runs as many containers as `tasks` lists for its node.
 pub(crate) fn wait_true(cluster: &Cluster, service: &str, tasks: &[TaskRow]) -> anyhow::Result<()> {
     let mut listed: BTreeMap<String, usize> = BTreeMap::new();
     for task in tasks {
@@ -89,7 +90,7 @@ pub(crate) fn wait_true(cluster: &Cluster, service: &str, tasks: &[TaskRow]) -> 
     )
 }
 
-/// How many tasks run on a node.
+/// Returns the number of tasks on a node.
 pub(crate) fn count_on(tasks: &[TaskRow], node: &str) -> usize {
     tasks.iter().filter(|task| task.node == node).count()
 }

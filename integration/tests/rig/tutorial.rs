@@ -1,7 +1,7 @@
 //! Runs the commands of `docs/tutorial.md` on three hosts, with Pebble and SeaweedFS.
 //!
-//! A block of `sh` is run, and any other is saved under the last name in the sentence before it.
-//! What the page asks a person to do to a machine is done when the test reaches that sentence.
+//! The test runs each `sh` block, and saves any other block under the last file name that precedes
+//! it. It performs manual steps, such as a power cut, when it reaches their sentence.
 
 use std::path::Path;
 use std::time::Instant;
@@ -16,7 +16,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
 const SSHD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/rig/sshd.sh");
 const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/postgres-image.sh");
 
-/// Gives the user's Docker the two base images, made from this machine's packages.
+/// Builds the two base images for the user's Docker from this machine's packages.
 const BASE_IMAGES: &str = r#"mkdir -p root/var/lib/postgresql/data; chmod -R 755 root
 cat > root/start <<END
 [ -e \$PGDATA/PG_VERSION ] || {
@@ -54,7 +54,7 @@ impl Lab {
         self.rig.client(&line)
     }
 
-    /// A machine with SSH, restic, and a state directory that survives a power cut.
+    /// Sets up a host with SSH, restic, and a state directory that survives a power cut.
     fn set_up(&self, host: usize, restic: &Path) -> Result<()> {
         let (dir, restic) = (self.path(), restic.display());
         let script = format!(
@@ -65,7 +65,7 @@ impl Lab {
         self.rig.on(host, &["sh", "-ec", &script]).map(drop)
     }
 
-    /// Starts Pebble on host 1, and leads `curl` and `ssh` to the hosts.
+    /// Starts Pebble on host 1, and points `curl` at that host.
     fn start_pebble(&self) -> Result<()> {
         let (dir, own) = (self.path(), self.rig.address(1));
         let config = serde_json::json!({"pebble": {
@@ -89,7 +89,7 @@ impl Lab {
         wait_for("Pebble", SLOW, || self.run("", &root).map(Some)).map(drop)
     }
 
-    /// Does what a paragraph asks for, or needs from outside. Returns how many things that were.
+    /// Performs the manual step that a paragraph requires, if any. Returns the number of steps.
     fn follow(&self, text: &str, restic: &Path) -> Result<usize> {
         if text.contains("Enable the [ingress]") {
             // The hosts reach no registry.
@@ -115,7 +115,7 @@ impl Lab {
     }
 }
 
-/// The page with the addresses and keys of the test's servers.
+/// Returns the tutorial with the addresses and keys of the test's servers substituted.
 fn adapted(lab: &Lab, s3: &S3Server) -> Result<String> {
     let (own, dir) = (lab.rig.address(1), lab.path());
     let acme = format!("--acme-directory=https://{own}:14000/dir --acme-ca={dir}/api.pem");

@@ -5,12 +5,12 @@ use integration::Cluster;
 
 use crate::support::{IMAGE, SOON, cluster, prepared, service};
 
-/// Adds a row at every start, so that the number of rows tells an empty volume from a kept one.
+/// Appends a row at every start, so the row count shows whether the volume was preserved.
 const COUNTS_STARTS: [&str; 3] = ["sh", "-c", "echo row >> /data/rows; exec sleep 900"];
 
 const MOUNT: &str = "--mount=source=data,target=/data";
 
-/// The rig's number of the worker.
+/// The worker's host number.
 const WORKER: usize = 2;
 
 fn ctl(cluster: &Cluster, line: &str) -> Result<integration::Output> {
@@ -28,7 +28,7 @@ fn wait_says(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     })
 }
 
-/// Waits until `db` runs on a host and sees so many rows. Returns its container.
+/// Waits until `db` runs on a host and sees `rows` rows. Returns its container.
 fn wait_rows(cluster: &Cluster, host: usize, rows: usize) -> Result<String> {
     cluster.wait(&format!("{rows} rows on host {host}"), SOON, |cluster| {
         cluster.wait_running(0, "db", 1, SOON)?;
@@ -48,7 +48,7 @@ fn volumes(cluster: &Cluster, host: usize) -> Result<String> {
     cluster.rig()?.docker(host, &["volume", "ls", "-q"])?.ok()
 }
 
-/// A manager and a worker. The worker has volume `data` with one row, made without the cluster.
+/// Forms a cluster whose worker already has a volume `data` with one row, and starts `db` on it.
 fn with_existing_volume() -> Result<Option<Cluster>> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(None);

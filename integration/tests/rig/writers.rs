@@ -31,7 +31,7 @@ fn in_volume(cluster: &Cluster, node: usize, command: &str) -> Result<String> {
     )
 }
 
-/// Waits until so many writers have started, each after the end of the one before.
+/// Waits until `count` writers have started, each after its predecessor exited.
 fn wait_for_writer(cluster: &Cluster, node: usize, count: usize) -> Result<()> {
     let expected = vec!["start\n"; count].join("end\n");
     cluster.wait("the writers to take turns", SOON, |cluster| {
@@ -57,7 +57,7 @@ fn a_writer_waits_for_the_one_that_stops_also_across_restarts_of_the_daemon() ->
     create(&cluster, 0, "db", "")?;
     wait_for_writer(&cluster, 0, 1)?;
 
-    // A renamed service: the managers know of no connection between the two tasks.
+    // Simulate a renamed service. To the managers, the two tasks are unrelated.
     cluster.ctl_ok(0, &["service", "rm", "--detach", "db"])?;
     create(&cluster, 0, "postgres", "")?;
     wait_for_reason(&cluster, "postgres", "writes to volume \"data\", to stop")?;

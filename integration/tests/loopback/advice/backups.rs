@@ -21,7 +21,7 @@ fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     Ok(String::from_utf8(done.stdout)?)
 }
 
-/// A manager that finds programs only in `bin` of the cluster's directory.
+/// Starts a manager whose `PATH` is only `bin` in the cluster's directory.
 fn manager() -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
     sh(&cluster, "mkdir bin store")?;
@@ -34,7 +34,7 @@ fn manager() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Makes a script the manager's restic.
+/// Installs a script as the manager's restic.
 fn install(cluster: &Cluster, script: &str) -> Result<()> {
     let (new, path) = (cluster.dir().join("new"), cluster.dir().join("bin/restic"));
     std::fs::write(&new, format!("#!/bin/sh\n{script}\n"))?;
@@ -80,7 +80,7 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
     Ok(())
 }
 
-/// A backup that hangs blocks the next one until it is canceled, and that is a problem.
+/// A hung backup blocks the next one until it is canceled. The cancellation raises an alert.
 fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
     install(cluster, "exec /bin/sleep 300")?;
     let often = ["backup", "target", "update", "disk", "--cron=*/5 * * * * *"];
@@ -130,7 +130,8 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
 
     cancel_a_hanging_backup(cluster)?;
 
-    // The next daemon takes over, and retention keeps one of two, and the one on demand.
+    // The restarted daemon resumes the schedule. Retention keeps the latest scheduled backup and
+    // the manual one.
     install(cluster, &real)?;
     cluster.kill(0)?;
     cluster.resume(0)?;

@@ -1,4 +1,4 @@
-//! The commands that the web console proposes on empty pages and in refusals.
+//! The commands that the web console suggests on empty pages and in errors.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -10,7 +10,7 @@ use super::{Advice, advice, commands_in, words};
 use crate::commands::{ctl, has};
 use crate::support::SOON;
 
-/// The proposed command, to be run in the cluster's directory.
+/// Builds the suggested command, to run in the cluster's directory.
 fn command(cluster: &Cluster, advice: &Advice) -> Result<Command> {
     let at = commands_in(&advice.text).pop().context("no command")?;
     let line = words(&advice.text[at]);
@@ -20,7 +20,7 @@ fn command(cluster: &Cluster, advice: &Advice) -> Result<Command> {
     Ok(command)
 }
 
-/// The first line of a command that never ends.
+/// Returns the first output line of a command that never exits.
 fn first_line(cluster: &Cluster, advice: &Advice) -> Result<String> {
     let mut child = command(cluster, advice)?.stdout(Stdio::piped()).spawn()?;
     let mut output = BufReader::new(child.stdout.take().context("no output")?);
@@ -78,7 +78,7 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     let look = advice("`swarmd status` on {name} says why it is away");
     has(look.run(cluster, 3)?, "worker");
     let doctor = advice("`swarmctl doctor` examines the nodes and suggests a fix");
-    // The machine of the test may have findings of its own.
+    // The exit code is ignored, because `doctor` may find real problems on the test machine.
     let examined = command(cluster, &doctor)?.output()?;
     has(String::from_utf8(examined.stdout)?, "quorum");
     // Simulated tasks run no commands.

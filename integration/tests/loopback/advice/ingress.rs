@@ -25,7 +25,7 @@ pub(crate) fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     Ok(String::from_utf8(done.stdout)?)
 }
 
-/// Waits until a URL is answered as expected through the first node.
+/// Waits until a request through the first node gets the expected response.
 pub(super) fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> Result<()> {
     let curl = format!(
         "curl -sS -m20 --noproxy '*' --cacert {ca} --connect-to ::{}: \
@@ -106,7 +106,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     a_certificate_comes_from_a_secret(cluster, port)?;
     conflicts_are_refused(cluster)?;
     let pid = sh(cluster, "cat $(find . -path '*n1*/proxy/*.pid')")?;
-    // Only root may look into a proxy.
+    // Only root can list the file descriptors of a proxy.
     let files = sh(cluster, &format!("ls -l /proc/{}/fd || true", pid.trim()))?;
     ensure!(!files.contains("raft"), "{files}");
     sh(cluster, &format!("kill -9 {pid}"))?;

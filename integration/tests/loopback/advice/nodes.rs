@@ -1,4 +1,4 @@
-//! Advice about joining, leaving, roles and lost majorities.
+//! Hints about joining, leaving, roles and quorum loss.
 
 use std::fs;
 use std::process::Command;
@@ -61,7 +61,7 @@ fn a_machine_founds_joins_and_leaves_as_it_is_told() -> Result<()> {
     let habit = |cluster: &Cluster, line| ctl(cluster, line)?.refused(2);
     let init = advice("swarmd init").heard(&habit(cluster, "swarm init")?)?;
     init.run(cluster, manager)?;
-    // Nobody is missed within the time of this test: a node that leaves has to say so.
+    // No heartbeat times out during this test, so a leaving node must notify the manager.
     ctl(cluster, "cluster update --dispatcher-heartbeat=1m")?.ok()?;
     let ([token, seed], dir) = (as_worker(cluster)?, state_dir(cluster, worker));
     let join = advice("swarmd join").heard(&habit(cluster, "swarm join")?)?;
@@ -152,7 +152,7 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
         has(left, "left cluster");
     }
 
-    // After an expiry that the cluster does not forgive, and after a removal that left something.
+    // These hints follow a certificate expiry beyond the grace period, and an incomplete removal.
     join_again(cluster, node)?;
     cluster.stop(node)?;
     let [token, seed] = as_worker(cluster)?;
@@ -215,7 +215,7 @@ fn a_majority_that_is_lost_is_given_up_as_advised() -> Result<()> {
     force.heard(&said)?.run(cluster, 0)?;
     write(cluster, 0, "alone")?;
 
-    // The other one is told to be demoted first, which the cluster takes while it is away.
+    // The other manager's hint is to demote it first, which works while it is offline.
     let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
     let demote = advice("demote it first with `swarmctl node demote`").heard(&said)?;
     demote.with(&["--detach", "n2"]).run(cluster, 0)?;

@@ -1,4 +1,4 @@
-//! Advice about services, and about commands that are elsewhere.
+//! Hints about services, and about the equivalents of Docker commands.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -18,7 +18,7 @@ fn alone(executor: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// What `task explain` says, once that has `part` in it.
+/// Waits until the output of `task explain` contains `part`, and returns it.
 fn explained(cluster: &Cluster, target: &str, part: &str) -> Result<String> {
     cluster.wait(&format!("advice with {part}"), SOON, |_| {
         let said = ctl(cluster, &format!("task explain {target}"))?.ok()?;
@@ -27,7 +27,7 @@ fn explained(cluster: &Cluster, target: &str, part: &str) -> Result<String> {
     })
 }
 
-/// Makes a service and returns the advice with `part` for it.
+/// Creates a service that stays pending, and returns its explanation once that contains `part`.
 fn waiting(cluster: &Cluster, name: &str, flags: &str, part: &str) -> Result<String> {
     ctl(cluster, &format!("{CREATE} --name={name} {flags} a"))?.ok()?;
     explained(cluster, name, part)
@@ -102,7 +102,7 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     let plan = plan.with(&["--replicas=2", "idle"]).run(cluster, 0)?;
     has(plan, "--check-version");
 
-    // A successor would look for the program while it is written.
+    // A replacement task could try to run the program while the test is writing it.
     let once = "--restart-condition=none";
     ctl(cluster, &format!("{CREATE} {once} --name=web a sleep 900"))?.ok()?;
     cluster.wait_running(0, "web", 1, SOON)?;
@@ -122,7 +122,7 @@ fn parent_of(pid: i32) -> Result<i32> {
     Ok(parent.context("no parent")?.trim().parse()?)
 }
 
-/// No sentence is read as "lost", so only the type that the agent sent can lead to this advice.
+/// No error message is parsed as "lost", so only the agent's typed reason can produce this hint.
 #[test]
 fn why_a_task_ended_reaches_the_leader_and_outlives_it() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
@@ -205,8 +205,8 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
     Ok(())
 }
 
-/// These are said after an interrupt, on real engines, to other clients, in metrics or by
-/// `swarmd dev`.
+/// This test cannot trigger these hints. They appear after an interrupt, on real engines, in other
+/// clients, in metrics or in `swarmd dev`.
 #[test]
 fn commands_for_services_work_as_they_are_written() -> Result<()> {
     let cluster = &mut alone("sim")?;

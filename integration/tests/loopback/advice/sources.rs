@@ -1,4 +1,4 @@
-//! Holds the sentences of the product's sources against those that tests quote.
+//! Checks that a test quotes every command that a message in the product's sources suggests.
 
 use std::ops::Range;
 use std::path::Path;
@@ -15,7 +15,7 @@ struct Literal {
     is_quote: bool,
 }
 
-/// The text of a literal that has been opened, and the code behind it.
+/// Parses a literal from after its opening quote. Returns its text and the remaining code.
 fn unescape(mut code: &str) -> (String, &str) {
     let mut text = String::new();
     while let Some(at) = code.find(['"', '\\']) {
@@ -56,7 +56,7 @@ fn literals(file: &str, mut code: &str) -> Vec<Literal> {
     found
 }
 
-/// The literals below a path, without those of tests that lie there.
+/// Collects the string literals under a directory, except those in unit tests.
 fn collect(path: &Path) -> Result<Vec<Literal>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -75,7 +75,7 @@ fn collect(path: &Path) -> Result<Vec<Literal>> {
     Ok(found)
 }
 
-/// What is wrong: quotes that are not of one sentence, and commands that no quote has.
+/// Reports quotes that do not match exactly one message, and commands that no quote covers.
 fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut quoted: Vec<(&str, Range<usize>)> = Vec::new();
@@ -119,7 +119,7 @@ fn every_command_that_a_sentence_proposes_is_run_by_a_test() -> Result<()> {
     let wrong = findings(&sentences, &quotes).join("\n");
     assert!(wrong.is_empty(), "see `advice` in advice.rs:\n{wrong}");
 
-    // A new sentence is found, also with a command that another one has.
+    // A new message is detected even if a covered message has the same command.
     sentences.extend(literals(
         "new.rs",
         "f('\"', \"go; `swarmd \\\n   run` helps\")",

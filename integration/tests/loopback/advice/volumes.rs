@@ -1,4 +1,4 @@
-//! Advice about volumes. The advice that needs an engine's volumes is followed in `rig/volumes.rs`.
+//! Hints about volumes. Those that need a real engine are tested in `rig/volumes.rs`.
 
 use anyhow::{Result, ensure};
 use integration::Cluster;
@@ -30,7 +30,7 @@ fn wait_on(cluster: &Cluster, service: &str, node: &str) -> Result<()> {
     })
 }
 
-/// What a command says on both streams, once that contains `part`.
+/// Repeats a command until its combined output contains `part`, and returns that output.
 fn says(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
     cluster.wait(&format!("{line} to say {part}"), SOON, |cluster| {
         let said = ctl(cluster, line)?;

@@ -1,4 +1,4 @@
-//! Certificates from a real ACME server, whatever happens to the leader that orders them.
+//! Certificates from a real ACME server, including leader failures during an order.
 
 use anyhow::Result;
 use integration::{Cluster, program_or_skip};
@@ -20,9 +20,9 @@ const STEPS: [&str; 7] = [
     "certZ",
 ];
 
-/// Starts Pebble and its DNS server on host 1, where they end with the rig. Names lead to host 2,
-/// except `closed.example.com` and `unknown.example.com`. Returns the files with the roots of its
-/// API and of its CA.
+/// Starts Pebble and its DNS server on host 1, for the lifetime of the rig. All names resolve to
+/// host 2, except `closed.example.com` and `unknown.example.com`. Returns the paths of the root
+/// certificates of its API and its CA.
 fn pebble(cluster: &Cluster) -> Result<(String, String)> {
     let (rig, dir) = (cluster.rig()?, cluster.dir().display());
     let (own, entry, closed) = (rig.address(1), rig.address(2), rig.client_address());
@@ -103,7 +103,7 @@ fn leaders_that_die_at_each_step_of_an_order_leave_one_certificate_that_is_renew
     assert_eq!([served(2)?, served(3)?], [first.clone(), first.clone()]);
     let log = std::fs::read_to_string(cluster.dir().join("pebble.log"))?;
     let counts = ["Added order", "Issued certificate"].map(|event| log.matches(event).count());
-    // No leader has learned of the first order.
+    // The response to the first order reached no leader, so there are two orders.
     assert_eq!(counts, [2, 1], "{log}");
     missing_certificates_are_explained(&cluster)?;
     cluster.wait("a renewal", SLOW, |cluster| {
@@ -173,7 +173,7 @@ fn the_published_console_has_a_certificate_from_acme_or_from_a_secret() -> Resul
         ctl(&cluster, 0, &format!("console publish {name} {flags}"))?;
         wait_listed(&cluster, 0, listed)?;
         for host in [1, 2] {
-            // Each try makes a link, of which a user may have only a few.
+            // Wait without logging in, because a user may have only a few login links.
             let url = format!("https://{name}/");
             let resolve = format!("{name}:443:{}", cluster.rig()?.address(host));
             let curl = ["curl", "-sm20", "--noproxy", "*", "--cacert", &ca];

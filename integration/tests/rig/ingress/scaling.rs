@@ -1,4 +1,4 @@
-//! Canaries, autoscaling and the figures of routes, with containers.
+//! Canaries, autoscaling and route metrics, with containers.
 
 use anyhow::{Context, Result, bail, ensure};
 use integration::Cluster;
@@ -13,10 +13,10 @@ const VERSIONED: &str = "mkdir -p /www/cgi-bin; echo 0 >/www/zero; cd /www/cgi-b
 
 const ECHO: &str = include_str!("echo.sh");
 
-/// Most rounds of changes until enough requests were sent.
+/// The maximum number of rounds for reaching the request count.
 const ROUNDS_MAX: usize = 30;
 
-/// Deploys services, each with its name, its script and more keys.
+/// Deploys services, each given as its name, its script and extra Compose keys.
 fn deploy(cluster: &Cluster, services: &[(&str, &str, &str)]) -> Result<String> {
     let mut compose = "services:\n".to_owned();
     for (name, script, keys) in services {
@@ -148,7 +148,7 @@ fn none_of_100_000_requests_fails_through_scaling_updates_upgrades_and_a_drain()
     Ok(())
 }
 
-/// Has the autoscaler add a task, and remove it.
+/// Makes the autoscaler add a task and then remove it.
 fn scale(cluster: &Cluster) -> Result<()> {
     for (requests, replicas) in [(1, 3), (100, 2)] {
         let policy = format!("--autoscale min=2,max=3,requests={requests},cooldown=5s");
