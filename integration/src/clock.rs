@@ -28,19 +28,19 @@ impl Faketime {
     ///
     /// # Errors
     /// If the offset file cannot be written.
-    pub fn set(&self, cluster: &mut Cluster, node: usize, by: &str) -> anyhow::Result<()> {
-        let own = |key: &str, value: String| (key.to_owned(), value);
+    pub fn set(&self, cluster: &mut Cluster, node: usize, offset: &str) -> anyhow::Result<()> {
+        let variable = |key: &str, value: String| (key.to_owned(), value);
         let file = cluster.clock_file(node).display().to_string();
         cluster.node_mut(node).environment = vec![
-            own("LD_PRELOAD", self.0.display().to_string()),
-            own("FAKETIME_TIMESTAMP_FILE", file),
-            own("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            own("FAKETIME_CACHE_DURATION", "1".into()),
+            variable("LD_PRELOAD", self.0.display().to_string()),
+            variable("FAKETIME_TIMESTAMP_FILE", file),
+            variable("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            variable("FAKETIME_CACHE_DURATION", "1".into()),
             // Under libfaketime, timed waits of jemalloc's background thread return immediately, so
             // the thread would spin.
-            own("_RJEM_MALLOC_CONF", "background_thread:false".into()),
+            variable("_RJEM_MALLOC_CONF", "background_thread:false".into()),
         ];
-        cluster.turn_clock(node, by)
+        cluster.turn_clock(node, offset)
     }
 }
 
@@ -53,10 +53,11 @@ impl Cluster {
     ///
     /// # Errors
     /// If the offset file cannot be written.
-    pub fn turn_clock(&self, node: usize, by: &str) -> anyhow::Result<()> {
+    // RENAME: set_clock_offset
+    pub fn turn_clock(&self, node: usize, offset: &str) -> anyhow::Result<()> {
         let file = self.clock_file(node);
         let new = file.with_extension("new");
-        fs::write(&new, by)?;
+        fs::write(&new, offset)?;
         Ok(fs::rename(new, file)?)
     }
 }

@@ -84,7 +84,7 @@ pub struct Cluster {
 // === impl Role ===
 
 impl Role {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Manager => "manager",
             Self::Worker => "worker",
@@ -101,13 +101,14 @@ impl Node {
     }
 
     /// Returns the standard output of the current process.
+    // RENAME: stdout_text
     pub fn said(&self) -> String {
-        text_of(&self.stdout)
+        read_regular_file(&self.stdout)
     }
 
     /// Returns the whole log.
     pub fn logged(&self) -> String {
-        text_of(&self.log)
+        read_regular_file(&self.log)
     }
 
     /// Returns the last lines of the log.
@@ -119,7 +120,7 @@ impl Node {
 }
 
 /// Returns nothing for a device such as `/dev/full`, because reading it would never end.
-fn text_of(path: &Path) -> String {
+fn read_regular_file(path: &Path) -> String {
     if !path.is_file() {
         return String::new();
     }
@@ -231,6 +232,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If no node has the name.
+    // RENAME: index_of
     pub fn named(&self, name: &str) -> anyhow::Result<usize> {
         let found = self.nodes.iter().position(|node| node.name == name);
         found.with_context(|| format!("no node is named {name:?}"))
@@ -638,7 +640,7 @@ impl Cluster {
     /// If the query fails.
     pub fn token(&self, via: usize, role: Role) -> anyhow::Result<String> {
         Ok(self
-            .ctl_ok(via, &["join-token", "-q", role.word()])?
+            .ctl_ok(via, &["join-token", "-q", role.as_str()])?
             .trim()
             .to_owned())
     }

@@ -87,10 +87,10 @@ impl Docker {
     /// # Errors
     /// If the script fails or its output differs.
     pub fn prints(&self, script: &str, expected: &str) -> anyhow::Result<()> {
-        let said = self.ok(script)?;
+        let output = self.ok(script)?;
         ensure!(
-            said.split_whitespace().eq(expected.split_whitespace()),
-            "{script}: {said:?}"
+            output.split_whitespace().eq(expected.split_whitespace()),
+            "{script}: {output:?}"
         );
         Ok(())
     }
@@ -164,9 +164,9 @@ impl Background {
     /// On timeout.
     pub fn wait_for(&self, text: &str) -> anyhow::Result<String> {
         wait_for(text, WAIT_MAX, || {
-            let said = std::fs::read_to_string(&self.output)?;
-            ensure!(said.contains(text), "{said}");
-            Ok(Some(said))
+            let output = std::fs::read_to_string(&self.output)?;
+            ensure!(output.contains(text), "{output}");
+            Ok(Some(output))
         })
     }
 }

@@ -16,7 +16,7 @@ use crate::process::{self, Process, signal};
 const NETWORKS: u32 = 64 * 256;
 
 /// The port of the listener that reserves a subnet.
-const HOLD_PORT: u16 = 10_001;
+const RESERVATION_PORT: u16 = 10_001;
 
 /// The argument that identifies the shim process between swarmd and a task.
 const SHIM: &str = "task-shim";
@@ -51,7 +51,7 @@ pub(crate) fn dir_or(default: &str) -> PathBuf {
 pub(crate) struct Network {
     prefix: String,
     /// Reserves the subnet by binding an address that no node uses.
-    _hold: TcpListener,
+    _reservation: TcpListener,
 }
 
 impl Network {
@@ -61,10 +61,11 @@ impl Network {
         let take = |n: u32| {
             let at = (own + n) % NETWORKS;
             let prefix = format!("127.{}.{}", 64 + at / 256, at % 256);
-            let hold = TcpListener::bind((format!("{prefix}.254"), HOLD_PORT)).ok()?;
+            let reservation =
+                TcpListener::bind((format!("{prefix}.254"), RESERVATION_PORT)).ok()?;
             Some(Self {
                 prefix,
-                _hold: hold,
+                _reservation: reservation,
             })
         };
         (0..NETWORKS)

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_is_among_all_and_has_memory() {
+    fn lists_this_process_and_reads_its_memory() {
         let own = i32::try_from(std::process::id()).unwrap();
         assert!(all().iter().any(|p| p.pid == own));
         assert!(resident_bytes(own).unwrap() > 0);

@@ -61,7 +61,7 @@ impl Engine {
 pub struct Rig {
     name: String,
     engines: bool,
-    _turn: Flock<File>,
+    _lane_lock: Flock<File>,
 }
 
 // === impl Rig ===
@@ -94,7 +94,7 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up(hosts: usize) -> anyhow::Result<Self> {
-        Self::make(hosts, true, &[])
+        Self::create_hosts(hosts, true, &[])
     }
 
     /// Creates one host for each engine, ignoring `RIG_ENGINES`. The first use of Docker 28 on a
@@ -103,7 +103,7 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up_with(engines: &[Engine]) -> anyhow::Result<Self> {
-        Self::make(engines.len(), true, engines)
+        Self::create_hosts(engines.len(), true, engines)
     }
 
     /// Creates hosts without Docker Engines, which boot faster.
@@ -111,22 +111,23 @@ impl Rig {
     /// # Errors
     /// If the hosts fail to boot.
     pub fn up_bare(hosts: usize) -> anyhow::Result<Self> {
-        Self::make(hosts, false, &[])
+        Self::create_hosts(hosts, false, &[])
     }
 
-    fn make(hosts: usize, engines: bool, chosen: &[Engine]) -> anyhow::Result<Self> {
+    fn create_hosts(hosts: usize, engines: bool, chosen: &[Engine]) -> anyhow::Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let prefix = name_prefix()?;
         let lock = format!("/tmp/swarm-rig-{prefix}.lock");
-        let turn = File::create(&lock).with_context(|| format!("create {lock}"))?;
-        let turn = Flock::lock(turn, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
+        let lane_lock = File::create(&lock).with_context(|| format!("create {lock}"))?;
+        let lane_lock =
+            Flock::lock(lane_lock, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
         let name = format!("{prefix}{}x{count}", std::process::id());
-        remove_left_over(&prefix)?;
+        remove_stale_rigs(&prefix)?;
         let rig = Self {
             name,
             engines,
-            _turn: turn,
+            _lane_lock: lane_lock,
         };
         let mut script = rig.script();
         if !chosen.is_empty() {
@@ -189,6 +190,7 @@ impl Rig {
     ///
     /// # Errors
     /// If the script fails.
+    // RENAME: drop_packets
     pub fn lose(&self, from: usize, to: usize, percent: u64) -> anyhow::Result<()> {
         let (from, to, percent) = (from.to_string(), to.to_string(), percent.to_string());
         self.hosts(&["loss", &from, &to, &percent]).map(drop)
@@ -280,8 +282,11 @@ impl Rig {
         script.args(["startd", &host.to_string()]);
         let done = script.env("RIG_DOCKERD_FLAGS", flags).output();
         let done = done.context("run rig/hosts.sh")?;
-        let said = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "rig/hosts.sh startd {host}: {said}");
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        ensure!(
+            done.status.success(),
+            "rig/hosts.sh startd {host}: {stderr}"
+        );
         Ok(())
     }
 
@@ -352,8 +357,8 @@ fn script(rig: &str) -> Command {
 
 fn run(mut script: Command, args: &[&str]) -> anyhow::Result<String> {
     let done = script.args(args).output().context("run rig/hosts.sh")?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "rig/hosts.sh {args:?}: {said}");
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "rig/hosts.sh {args:?}: {stderr}");
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
@@ -369,7 +374,7 @@ fn name_prefix() -> anyhow::Result<String> {
 
 /// Removes the hosts that killed test processes left behind. The caller must hold the lane's lock,
 /// so that no other rig of the lane is in use.
-fn remove_left_over(prefix: &str) -> anyhow::Result<()> {
+fn remove_stale_rigs(prefix: &str) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(DISKS).with_context(|| format!("list {DISKS}"))? {
         let file = entry?.file_name();
         let name = file.to_str().and_then(|f| f.strip_prefix(DISK_PREFIX));
@@ -417,8 +422,8 @@ pub fn rig_with_or_skip(engines: &[Engine]) -> anyhow::Result<Option<Rig>> {
 fn or_skip(up: impl FnOnce() -> anyhow::Result<Rig>) -> anyhow::Result<Option<Rig>> {
     match Rig::missing() {
         None => up().map(Some),
-        Some(why) => {
-            test_skip::skip(&why);
+        Some(reason) => {
+            test_skip::skip(&reason);
             Ok(None)
         }
     }

@@ -25,7 +25,7 @@ pub fn wait_for<T>(
         if start.elapsed() >= limit {
             let secs = limit.as_secs_f64();
             match found {
-                Err(why) => bail!("not within {secs} s: {what}: {why:#}"),
+                Err(reason) => bail!("not within {secs} s: {what}: {reason:#}"),
                 Ok(_) => bail!("not within {secs} s: {what}"),
             }
         }
@@ -40,11 +40,11 @@ mod tests {
     use anyhow::anyhow;
 
     #[test]
-    fn what_comes_late_is_found_and_what_never_comes_is_named_with_its_reason() {
-        let mut looks = 0;
+    fn polls_until_success_and_reports_the_last_error_on_timeout() {
+        let mut polls = 0;
         let third = wait_for("the third look", Duration::from_secs(5), || {
-            looks += 1;
-            Ok((looks == 3).then_some(looks))
+            polls += 1;
+            Ok((polls == 3).then_some(polls))
         });
         assert_eq!(third.unwrap(), 3);
 

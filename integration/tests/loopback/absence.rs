@@ -14,7 +14,7 @@ fn wait_status(cluster: &Cluster, node: usize, status: &str) -> anyhow::Result<(
     })
 }
 
-fn stand_in(cluster: &Cluster, node: usize) -> anyhow::Result<i32> {
+fn keep_alive_pid(cluster: &Cluster, node: usize) -> anyhow::Result<i32> {
     let file = cluster.node(node).state_dir.join("stand-in");
     Ok(std::fs::read_to_string(file)?.parse()?)
 }
@@ -33,13 +33,13 @@ fn task_on(cluster: &Cluster, node: usize) -> anyhow::Result<i32> {
 }
 
 #[test]
-fn a_stopped_daemon_is_awaited_for_as_long_as_its_tasks_run() -> anyhow::Result<()> {
+fn a_stopped_node_is_not_down_while_its_tasks_run() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 2)?;
     sleepers(&cluster, 0, SERVICE, 3)?;
     let task = task_on(&cluster, 1)?;
     cluster.stop(1)?;
-    let first = stand_in(&cluster, 1)?;
+    let first = keep_alive_pid(&cluster, 1)?;
     wait_status(&cluster, 1, "Disconnected")?;
     // A node that crashes later is marked down while the stopped one is still disconnected.
     cluster.kill(2)?;

@@ -14,15 +14,15 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Attempts a join that must fail, and returns the last line of the error.
 fn refused(cluster: &Cluster, node: usize, token: &str, addr: &str) -> anyhow::Result<String> {
     let start = Instant::now();
-    let said = cluster
+    let stderr = cluster
         .swarmd(node, &["join", "--token", token, addr])?
         .refused(1)?;
     anyhow::ensure!(
         start.elapsed() < ANSWER_TIME_MAX,
-        "after {:?}: {said}",
+        "after {:?}: {stderr}",
         start.elapsed()
     );
-    let last = said.lines().last().unwrap_or_default().to_owned();
+    let last = stderr.lines().last().unwrap_or_default().to_owned();
     eprintln!("{last}");
     Ok(last)
 }
@@ -38,17 +38,17 @@ fn wrong_tokens_are_refused_and_the_right_one_works_afterwards() -> anyhow::Resu
     let token = cluster.token(0, Role::Worker)?;
 
     let foreign = other.token(0, Role::Worker)?;
-    let said = refused(&cluster, joiner, &foreign, &seed)?;
-    assert!(said.contains("token"), "{said}");
+    let stderr = refused(&cluster, joiner, &foreign, &seed)?;
+    assert!(stderr.contains("token"), "{stderr}");
 
     for damaged in [&token[..token.len() - 3], "SWMTKN-1-x-y", "secret", ""] {
-        let said = refused(&cluster, joiner, damaged, &seed)?;
-        assert!(said.contains("token"), "{damaged:?}: {said}");
+        let stderr = refused(&cluster, joiner, damaged, &seed)?;
+        assert!(stderr.contains("token"), "{damaged:?}: {stderr}");
     }
 
     cluster.ctl_ok(0, &["join-token", "--rotate", "-q", "worker"])?;
-    let said = refused(&cluster, joiner, &token, &seed)?;
-    assert!(said.contains("token"), "{said}");
+    let stderr = refused(&cluster, joiner, &token, &seed)?;
+    assert!(stderr.contains("token"), "{stderr}");
     assert_eq!(
         cluster.list_nodes(0)?.len(),
         1,
@@ -70,12 +70,12 @@ fn addresses_without_a_manager_are_named_in_the_refusal() -> anyhow::Result<()> 
     let token = cluster.token(0, Role::Worker)?;
 
     let nobody = format!("{}:9", cluster.node(0).address);
-    let said = refused(&cluster, joiner, &token, &nobody)?;
-    assert!(said.contains(&nobody), "{said}");
+    let stderr = refused(&cluster, joiner, &token, &nobody)?;
+    assert!(stderr.contains(&nobody), "{stderr}");
 
     let worker = cluster.node(1).endpoint();
-    let said = refused(&cluster, joiner, &token, &worker)?;
-    assert!(said.contains(&worker), "{said}");
+    let stderr = refused(&cluster, joiner, &token, &worker)?;
+    assert!(stderr.contains(&worker), "{stderr}");
 
     // This server speaks a different protocol.
     let listener = TcpListener::bind((cluster.node(0).address.as_str(), 0))?;
@@ -86,24 +86,24 @@ fn addresses_without_a_manager_are_named_in_the_refusal() -> anyhow::Result<()> 
             drop(stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
         }
     });
-    let said = refused(&cluster, joiner, &token, &web)?;
-    assert!(said.contains(&web), "{said}");
+    let stderr = refused(&cluster, joiner, &token, &web)?;
+    assert!(stderr.contains(&web), "{stderr}");
 
-    let said = refused(&cluster, joiner, &token, "no.such.host.invalid:2377")?;
-    assert!(said.contains("no.such.host.invalid"), "{said}");
+    let stderr = refused(&cluster, joiner, &token, "no.such.host.invalid:2377")?;
+    assert!(stderr.contains("no.such.host.invalid"), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn a_port_in_use_is_named() -> anyhow::Result<()> {
+fn init_reports_a_port_in_use() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let endpoint = cluster.node(node).endpoint();
     let _taken = TcpListener::bind(&endpoint)?;
-    let said = cluster.swarmd(node, &["init"])?.refused(1)?;
+    let stderr = cluster.swarmd(node, &["init"])?.refused(1)?;
     assert!(
-        said.contains(&endpoint) && said.contains("in use"),
-        "{said}"
+        stderr.contains(&endpoint) && stderr.contains("in use"),
+        "{stderr}"
     );
     Ok(())
 }
@@ -113,17 +113,20 @@ fn a_state_directory_serves_one_process_of_one_cluster() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
     let holder = cluster.pid(0)?.to_string();
-    let said = cluster.swarmd(0, &["run"])?.refused(1)?;
-    assert!(said.contains("in use") && said.contains(&holder), "{said}");
+    let stderr = cluster.swarmd(0, &["run"])?.refused(1)?;
+    assert!(
+        stderr.contains("in use") && stderr.contains(&holder),
+        "{stderr}"
+    );
 
     cluster.stop(1)?;
-    let said = cluster.swarmd(1, &["init"])?.refused(1)?;
-    assert!(said.contains("already belongs to cluster"), "{said}");
+    let stderr = cluster.swarmd(1, &["init"])?.refused(1)?;
+    assert!(stderr.contains("already belongs to cluster"), "{stderr}");
     let (token, seed) = (cluster.token(0, Role::Manager)?, cluster.node(0).endpoint());
-    let said = cluster
+    let stderr = cluster
         .swarmd(1, &["join", "--token", &token, &seed])?
         .refused(1)?;
-    assert!(said.contains("already belongs to cluster"), "{said}");
+    assert!(stderr.contains("already belongs to cluster"), "{stderr}");
     // The rejected commands have not damaged the node.
     cluster.resume(1)?;
     cluster.wait("the worker to be ready", SOON, |cluster| {
@@ -135,8 +138,8 @@ fn a_state_directory_serves_one_process_of_one_cluster() -> anyhow::Result<()> {
 fn a_directory_of_no_cluster_or_of_a_newer_release_is_not_started() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let empty = cluster.add(&[]);
-    let said = cluster.swarmd(empty, &["run"])?.refused(1)?;
-    assert!(said.contains("belongs to no cluster"), "{said}");
+    let stderr = cluster.swarmd(empty, &["run"])?.refused(1)?;
+    assert!(stderr.contains("belongs to no cluster"), "{stderr}");
 
     cluster.start(empty, &["init"])?;
     cluster.ready(empty)?;
@@ -144,14 +147,17 @@ fn a_directory_of_no_cluster_or_of_a_newer_release_is_not_started() -> anyhow::R
     let version = cluster.node(empty).state_dir.join("VERSION");
     let kept = std::fs::read(&version)?;
     std::fs::write(&version, "99\n")?;
-    let said = cluster.swarmd(empty, &["run"])?.refused(1)?;
-    assert!(said.contains("99") && said.contains("newer"), "{said}");
+    let stderr = cluster.swarmd(empty, &["run"])?.refused(1)?;
+    assert!(
+        stderr.contains("99") && stderr.contains("newer"),
+        "{stderr}"
+    );
     std::fs::write(&version, kept)?;
     cluster.resume(empty)
 }
 
 #[test]
-fn flags_that_make_no_sense_are_usage_errors() -> anyhow::Result<()> {
+fn invalid_flags_are_usage_errors() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let lines: [&[&str]; 5] = [
@@ -162,8 +168,8 @@ fn flags_that_make_no_sense_are_usage_errors() -> anyhow::Result<()> {
         &["join"],
     ];
     for line in lines {
-        let said = cluster.swarmd(node, line)?.refused(2)?;
-        assert!(said.starts_with("error:"), "{line:?}: {said}");
+        let stderr = cluster.swarmd(node, line)?.refused(2)?;
+        assert!(stderr.starts_with("error:"), "{line:?}: {stderr}");
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ fn commands_in(text: &str) -> Vec<Range<usize>> {
 }
 
 /// Returns whether a word is a placeholder, such as `NODE` or `{name}`.
-fn is_open(word: &str) -> bool {
+fn is_placeholder(word: &str) -> bool {
     let is_name = word.starts_with('{') && !word.starts_with("{{");
     is_name
         || word
@@ -79,19 +79,20 @@ pub(crate) fn advice(quote: &'static str) -> Advice {
 
 impl Advice {
     /// Finds the fragment in real output, which fills in the placeholders in braces.
-    pub(crate) fn heard(mut self, said: &str) -> Result<Self> {
-        let missing = || format!("{:?} is not in: {said}", self.text);
+    // RENAME: printed_in
+    pub(crate) fn heard(mut self, output: &str) -> Result<Self> {
+        let missing = || format!("{:?} is not in: {output}", self.text);
         let mut fixed = self.text.split(['{', '}']).step_by(2);
         let first = fixed.next().unwrap_or_default();
-        let start = said.find(first).with_context(missing)?;
+        let start = output.find(first).with_context(missing)?;
         let mut end = start + first.len();
         for piece in fixed {
             end += match piece {
-                "" => said[end..].lines().next().unwrap_or_default().len(),
-                _ => said[end..].find(piece).with_context(missing)? + piece.len(),
+                "" => output[end..].lines().next().unwrap_or_default().len(),
+                _ => output[end..].find(piece).with_context(missing)? + piece.len(),
             };
         }
-        self.text = said[start..end].to_owned();
+        self.text = output[start..end].to_owned();
         Ok(self)
     }
 
@@ -108,7 +109,11 @@ impl Advice {
         let commands = commands_in(&self.text).into_iter();
         let mut lines: Vec<_> = commands.map(|at| words(&self.text[at])).collect();
         let mut own = self.own_words.into_iter();
-        for open in lines.iter_mut().flatten().filter(|word| is_open(word)) {
+        for open in lines
+            .iter_mut()
+            .flatten()
+            .filter(|word| is_placeholder(word))
+        {
             *open = own.next().with_context(|| format!("a word for {open}"))?;
         }
         lines.last_mut().context("no command")?.extend(own);
@@ -143,6 +148,7 @@ fn run(cluster: &mut Cluster, node: usize, line: &[&str]) -> Result<String> {
 }
 
 /// Returns the `swarmd join` arguments for joining the first node's cluster as a worker.
+// RENAME: worker_join_args
 pub(crate) fn as_worker(cluster: &Cluster) -> Result<[String; 2]> {
     let token = format!("--token={}", cluster.token(0, Role::Worker)?);
     Ok([token, cluster.node(0).endpoint()])

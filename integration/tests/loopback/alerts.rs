@@ -15,7 +15,7 @@ use crate::commands::{ctl, has};
 use crate::support::reserve_port;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
-const LATE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn has_prometheus() -> Result<bool> {
     let found = Command::new("promtool").arg("--version").output().is_ok();
@@ -70,7 +70,7 @@ fn break_a_service(cluster: &Cluster) -> Result<String> {
 
 #[test]
 #[ignore = "soak: waits for several rounds of the leader"]
-fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart() -> Result<()> {
+fn a_webhook_is_retried_until_accepted_and_not_resent_after_a_restart() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -79,13 +79,13 @@ fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart()
     std::thread::spawn(move || receive(&listener, &[500, 200, 200], &sender));
     cluster.ctl_ok(0, &["alert", "webhook", "add", "--delay=0", "chat", &url])?;
     break_a_service(&cluster)?;
-    let (refused, accepted) = (bodies.recv_timeout(LATE)?, bodies.recv_timeout(LATE)?);
+    let (refused, accepted) = (bodies.recv_timeout(TIMEOUT)?, bodies.recv_timeout(TIMEOUT)?);
     assert_eq!(refused, accepted);
     assert_eq!(
         accepted["problems"][0]["key"],
         "replicas-missing service web"
     );
-    cluster.wait("the delivery to be noted", LATE, |cluster| {
+    cluster.wait("the delivery to be noted", TIMEOUT, |cluster| {
         let listed = cluster.ctl_ok(0, &["alert", "webhook", "ls"])?;
         assert!(!listed.contains("canary"), "{listed}");
         Ok((!listed.contains("answered")).then_some(()))
@@ -101,14 +101,15 @@ fn a_webhook_hears_of_a_problem_until_it_accepts_and_not_again_after_a_restart()
     assert!(bodies.recv_timeout(Duration::from_secs(7)).is_err());
     cluster.ctl_ok(0, &["service", "rm", "web"])?;
     assert_eq!(
-        bodies.recv_timeout(LATE)?["resolved"][0],
+        bodies.recv_timeout(TIMEOUT)?["resolved"][0],
         "replicas-missing service web"
     );
     Ok(())
 }
 
 /// Generates a CA, and a certificate for 127.0.0.1 that it signs.
-const MAKE_KEYS: &str = "k='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+const GENERATE_KEYS: &str =
+    "k='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
     $k -subj /CN=ca -keyout $1-ca.key -out $1-ca.crt
     $k -subj /CN=chat -keyout $1.key -out $1.crt -CA $1-ca.crt -CAkey $1-ca.key \\
         -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE";
@@ -131,18 +132,18 @@ server.serve_forever()
 "#;
 
 /// Starts a receiver with its own CA. Returns the process, its port and its output lines.
-fn https_receiver(keys: &Path) -> Result<(Running, String, mpsc::Receiver<String>)> {
+fn https_receiver(keys: &Path) -> Result<(ChildGuard, String, mpsc::Receiver<String>)> {
     let mut sh = Command::new("sh");
-    let made = sh.args(["-ec", MAKE_KEYS, "sh"]).arg(keys).output()?;
-    ensure!(made.status.success(), "{made:?}");
+    let created = sh.args(["-ec", GENERATE_KEYS, "sh"]).arg(keys).output()?;
+    ensure!(created.status.success(), "{created:?}");
     let mut python = Command::new("python3");
     python.args(["-c", HTTPS_RECEIVER]).arg(keys);
-    let mut running = Running(python.stdout(Stdio::piped()).spawn()?);
+    let mut running = ChildGuard(python.stdout(Stdio::piped()).spawn()?);
     let output = BufReader::new(running.0.stdout.take().context("no output")?);
     let (sender, lines) = mpsc::channel();
     let mut printed = output.lines().map_while(Result::ok);
     std::thread::spawn(move || printed.try_for_each(|line| sender.send(line)));
-    Ok((running, lines.recv_timeout(LATE)?, lines))
+    Ok((running, lines.recv_timeout(TIMEOUT)?, lines))
 }
 
 #[test]
@@ -161,7 +162,7 @@ fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Re
         ctl(&cluster, &add)?.ok()?;
         ctl(&cluster, &format!("alert webhook test {name}"))
     };
-    for (name, host, why) in [
+    for (name, host, reason) in [
         (
             "a",
             format!("127.0.0.1:{other_port}"),
@@ -169,22 +170,25 @@ fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Re
         ),
         ("b", format!("localhost:{port}"), "not valid for name"),
     ] {
-        let said = test(name, &host)?.refused(1)?;
-        assert!(said.contains(why) && !said.contains("canary"), "{said}");
+        let stderr = test(name, &host)?.refused(1)?;
+        assert!(
+            stderr.contains(reason) && !stderr.contains("canary"),
+            "{stderr}"
+        );
     }
     test("chat", &format!("127.0.0.1:{port}"))?.ok()?;
-    has(requests.recv_timeout(LATE)?, "/hook?key=canary {");
+    has(requests.recv_timeout(TIMEOUT)?, "/hook?key=canary {");
     break_a_service(&cluster)?;
-    let report = requests.recv_timeout(LATE)?;
+    let report = requests.recv_timeout(TIMEOUT)?;
     has(&report, "replicas-missing service web");
     has(&report, "swarmctl task explain web");
     assert!(leaked.try_recv().is_err());
     Ok(())
 }
 
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
@@ -218,7 +222,7 @@ fn prometheus_scrapes_a_manager_and_raises_the_shipped_alerts() -> Result<()> {
     prometheus
         .arg("--storage.tsdb.path")
         .arg(cluster.dir().join("series"));
-    let _running = Running(prometheus.stderr(Stdio::null()).spawn()?);
+    let _running = ChildGuard(prometheus.stderr(Stdio::null()).spawn()?);
     break_a_service(&cluster)?;
     let line = "service create -d --name=crash --restart-delay=1s \
                 --container-label=sim.fail-start=no busybox";
@@ -230,7 +234,7 @@ fn prometheus_scrapes_a_manager_and_raises_the_shipped_alerts() -> Result<()> {
             .output()?;
         Ok(String::from_utf8(answer.stdout)?)
     };
-    cluster.wait("the alerts", LATE, |_| {
+    cluster.wait("the alerts", TIMEOUT, |_| {
         let alerts = curl(&[&format!("http://{web}/api/v1/alerts")])?;
         let expected = [
             "Service web runs no task",

@@ -9,16 +9,16 @@ use serde_json::Value;
 use crate::support::SOON;
 
 #[test]
-fn changes_and_refusals_are_told_by_the_manager_that_was_asked() -> anyhow::Result<()> {
+fn the_receiving_manager_audits_changes_and_rejections() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form_with(1, 0, &["--audit-log=stderr"])?;
     let path = cluster.dir().join("audit").display().to_string();
-    let asked = cluster.join(0, Role::Manager, &["--audit-log", &path])?;
+    let manager = cluster.join(0, Role::Manager, &["--audit-log", &path])?;
     fs::remove_file(&path)?;
-    signal(cluster.pid(asked)?, Signal::SIGHUP);
+    signal(cluster.pid(manager)?, Signal::SIGHUP);
     cluster.wait("the audit log to be reopened", SOON, |cluster| {
         Ok(cluster
-            .node(asked)
+            .node(manager)
             .logged()
             .contains("SIGHUP")
             .then_some(()))
@@ -32,17 +32,17 @@ fn changes_and_refusals_are_told_by_the_manager_that_was_asked() -> anyhow::Resu
         "--env=A=canary",
         "busybox",
     ];
-    let id = cluster.ctl_ok(asked, &create)?.trim().to_owned();
-    cluster.ctl(asked, &create)?.refused(1)?;
-    cluster.ctl_ok(asked, &["service", "rm", "web"])?;
-    let mut token = cluster.token(asked, Role::Worker)?;
+    let id = cluster.ctl_ok(manager, &create)?.trim().to_owned();
+    cluster.ctl(manager, &create)?.refused(1)?;
+    cluster.ctl_ok(manager, &["service", "rm", "web"])?;
+    let mut token = cluster.token(manager, Role::Worker)?;
     let mistyped = if token.pop() == Some('0') { '1' } else { '0' };
     token.push(mistyped);
-    let (joiner, seed) = (cluster.add(&[]), cluster.node(asked).endpoint());
-    let said = cluster
+    let (joiner, seed) = (cluster.add(&[]), cluster.node(manager).endpoint());
+    let stderr = cluster
         .swarmd(joiner, &["join", "--token", &token, &seed])?
         .refused(1)?;
-    assert!(said.contains("mistyped"), "{said}");
+    assert!(stderr.contains("mistyped"), "{stderr}");
 
     let text = fs::read_to_string(&path)?;
     assert!(!text.contains("canary") && !text.contains(&token), "{text}");
@@ -50,7 +50,7 @@ fn changes_and_refusals_are_told_by_the_manager_that_was_asked() -> anyhow::Resu
         .lines()
         .map(serde_json::from_str)
         .collect::<Result<Vec<Value>, _>>()?;
-    let told: Vec<_> = lines
+    let entries: Vec<_> = lines
         .iter()
         .map(|line| {
             ["who", "call", "object", "outcome"].map(|key| line[key].as_str().unwrap_or(""))
@@ -68,7 +68,7 @@ fn changes_and_refusals_are_told_by_the_manager_that_was_asked() -> anyhow::Resu
             "InvalidArgument",
         ],
     ];
-    assert_eq!(told, expected);
+    assert_eq!(entries, expected);
     assert!(lines[3]["from"].to_string().contains("127."), "{text}");
     let other = cluster.node(0).logged();
     assert!(

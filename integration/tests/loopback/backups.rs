@@ -20,16 +20,16 @@ fn backup(cluster: &mut Cluster, via: usize) -> anyhow::Result<String> {
     Ok(file)
 }
 
-fn refused(cluster: &mut Cluster, node: usize, file: &str, why: &str) -> anyhow::Result<()> {
+fn refused(cluster: &mut Cluster, node: usize, file: &str, reason: &str) -> anyhow::Result<()> {
     cluster.start(node, &["restore", file])?;
     ensure!(cluster.ended(node, SOON)?.code() == Some(1));
-    let said = cluster.node(node).log_tail(1);
-    ensure!(said.contains(why), "{said}");
+    let output = cluster.node(node).log_tail(1);
+    ensure!(output.contains(reason), "{output}");
     Ok(())
 }
 
 #[test]
-fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow::Result<()> {
+fn workers_keep_their_tasks_after_a_restore_on_another_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(2, 1, &["--availability", "drain"])?;
     allow_slow_restarts(&cluster)?;
@@ -71,7 +71,7 @@ fn a_backup_is_restored_elsewhere_and_workers_go_on_with_their_tasks() -> anyhow
 }
 
 #[test]
-fn a_drill_is_a_cluster_of_its_own_and_a_bad_file_makes_nothing() -> anyhow::Result<()> {
+fn a_drill_creates_a_separate_cluster_and_rejects_bad_files() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let (file, drill) = (backup(&mut cluster, 0)?, cluster.add(&[]));
@@ -83,12 +83,12 @@ fn a_drill_is_a_cluster_of_its_own_and_a_bad_file_makes_nothing() -> anyhow::Res
 
     let (whole, bad) = (fs::read(&file)?, format!("{file}.bad"));
     refused(&mut cluster, drill, &bad, "No such file")?;
-    for (bytes, why) in [
+    for (bytes, reason) in [
         (&whole[..whole.len() / 2], "cut short"),
         (&[], "is not a file of"),
     ] {
         fs::write(&bad, bytes)?;
-        refused(&mut cluster, drill, &bad, why)?;
+        refused(&mut cluster, drill, &bad, reason)?;
     }
 
     cluster.start(drill, &["restore", "--drill", &file])?;

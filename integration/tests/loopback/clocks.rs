@@ -16,14 +16,14 @@ fn faketime() -> anyhow::Result<Option<Faketime>> {
 }
 
 /// Checks that an error gives both clock readings and suggests NTP.
-fn names_both_times(said: &str) -> anyhow::Result<()> {
-    let last = said.lines().last().unwrap_or_default();
+fn check_clock_error(output: &str) -> anyhow::Result<()> {
+    let last = output.lines().last().unwrap_or_default();
     eprintln!("{last}");
     anyhow::ensure!(
         last.starts_with("swarmd: the clock of this machine says ")
             && last.matches(" UTC").count() == 2
             && last.contains("NTP"),
-        "{said}"
+        "{output}"
     );
     Ok(())
 }
@@ -37,11 +37,11 @@ fn a_node_whose_clock_is_hours_off_is_refused_before_it_is_in_the_cluster() -> a
     cluster.form(1, 0)?;
     let seed = cluster.node(0).endpoint();
     let joiner = cluster.add(&[]);
-    for (role, by) in [(Role::Worker, "+5h"), (Role::Manager, "-5h")] {
+    for (role, offset) in [(Role::Worker, "+5h"), (Role::Manager, "-5h")] {
         let token = cluster.token(0, role)?;
-        clock.set(&mut cluster, joiner, by)?;
+        clock.set(&mut cluster, joiner, offset)?;
         let line = ["join", "--token", &token, &seed];
-        names_both_times(&cluster.swarmd(joiner, &line)?.refused(1)?)?;
+        check_clock_error(&cluster.swarmd(joiner, &line)?.refused(1)?)?;
         assert_eq!(cluster.list_nodes(0)?.len(), 1, "it was left behind");
     }
     // The same command works once the clock is nearly right. A skew of minutes is tolerated.
@@ -71,14 +71,14 @@ fn a_manager_does_not_start_again_with_a_clock_that_the_others_contradict() -> a
         ended.map(Some)
     })?;
     assert_eq!(ended.code(), Some(1));
-    names_both_times(&cluster.node(2).log_tail(1))?;
+    check_clock_error(&cluster.node(2).log_tail(1))?;
     clock.set(&mut cluster, 2, "+0")?;
     cluster.resume(2)?;
     cluster.wait_voters(0, 3)
 }
 
 /// Creates a service whose tasks exit immediately, waits for several restarts, and removes it.
-fn restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
+fn check_restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     let line = [
         "service",
         "create",
@@ -99,7 +99,7 @@ fn restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: waits for several rounds of restarts"]
-fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::Result<()> {
+fn scheduling_survives_clock_steps_and_a_leader_change() -> anyhow::Result<()> {
     let Some(clock) = faketime()? else {
         return Ok(());
     };
@@ -116,28 +116,31 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
     sleepers(&cluster, first, "steady", 3)?;
     let before = processes(&cluster, "steady");
 
-    for (earlier, by) in ["+5h", "-5h"].into_iter().enumerate() {
-        cluster.turn_clock(first, by)?;
+    for (earlier, offset) in ["+5h", "-5h"].into_iter().enumerate() {
+        cluster.turn_clock(first, offset)?;
         cluster.wait(
             "the node to say that its clock was turned",
             SOON,
             |cluster| {
                 let log = cluster.node(first).logged();
-                let told = log.matches("the clock of this machine was turned");
-                Ok((told.count() > earlier).then_some(()))
+                let reports = log.matches("the clock of this machine was turned");
+                Ok((reports.count() > earlier).then_some(()))
             },
         )?;
-        restarts(&cluster, first, "hasty")?;
+        check_restarts(&cluster, first, "hasty")?;
         let nodes = cluster.list_nodes(first)?;
-        assert!(nodes.iter().all(|n| n.status == "Ready"), "{by}: {nodes:?}");
-        assert_eq!(cluster.leader(first)?, first, "{by}");
+        assert!(
+            nodes.iter().all(|n| n.status == "Ready"),
+            "{offset}: {nodes:?}"
+        );
+        assert_eq!(cluster.leader(first)?, first, "{offset}");
     }
     // The next leader's clock is correct, and hours away from the previous leader's.
     cluster.kill(first)?;
     cluster.wait("another leader", SOON, |cluster| {
         Ok((cluster.leader(1)? != first).then_some(()))
     })?;
-    restarts(&cluster, 1, "hastier")?;
+    check_restarts(&cluster, 1, "hastier")?;
     let now = processes(&cluster, "steady");
     assert!(
         before
@@ -148,8 +151,7 @@ fn a_leader_whose_clock_is_turned_goes_on_and_so_does_the_next_one() -> anyhow::
 }
 
 #[test]
-fn a_node_whose_own_clock_is_outside_its_certificate_says_so_and_what_to_do() -> anyhow::Result<()>
-{
+fn reports_a_clock_outside_the_certificate_validity() -> anyhow::Result<()> {
     let Some(clock) = faketime()? else {
         return Ok(());
     };
@@ -157,15 +159,15 @@ fn a_node_whose_own_clock_is_outside_its_certificate_says_so_and_what_to_do() ->
     cluster.form(1, 1)?;
     cluster.stop(1)?;
     clock.set(&mut cluster, 1, "+100d")?;
-    let said = cluster.swarmd(1, &["run"])?.refused(1)?;
-    let last = said.lines().last().unwrap_or_default();
+    let stderr = cluster.swarmd(1, &["run"])?.refused(1)?;
+    let last = stderr.lines().last().unwrap_or_default();
     eprintln!("{last}");
     for part in ["expired at", "clock says", "NTP"] {
         assert!(last.contains(part), "{part:?} is not in {last:?}");
     }
     clock.set(&mut cluster, 1, "-3d")?;
-    let said = cluster.swarmd(1, &["run"])?.refused(1)?;
-    let last = said.lines().last().unwrap_or_default();
+    let stderr = cluster.swarmd(1, &["run"])?.refused(1)?;
+    let last = stderr.lines().last().unwrap_or_default();
     eprintln!("{last}");
     assert!(
         last.contains("is valid from") && last.contains("NTP"),
@@ -177,7 +179,7 @@ fn a_node_whose_own_clock_is_outside_its_certificate_says_so_and_what_to_do() ->
 
 #[test]
 #[ignore = "soak: waits for six nodes to renew their certificates twice"]
-fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result<()> {
+fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     let Some(clock) = faketime()? else {
         return Ok(());
     };
@@ -203,12 +205,12 @@ fn a_cluster_that_was_off_beyond_its_certificates_comes_back() -> anyhow::Result
     })?;
 
     cluster.ctl_ok(0, &["node", "rm", "--force", "n6"])?;
-    let said = cluster.swarmd(removed, &["run"])?.refused(1)?;
-    anyhow::ensure!(said.contains("was removed"), "{said}");
+    let stderr = cluster.swarmd(removed, &["run"])?.refused(1)?;
+    anyhow::ensure!(stderr.contains("was removed"), "{stderr}");
     cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=24h"])?;
-    let said = cluster.swarmd(late, &["run"])?.refused(1)?;
-    anyhow::ensure!(said.contains("allows 1 d 0 h"), "{said}");
-    let longer = advice("`swarmctl cluster update --cert-grace` changes").heard(&said)?;
+    let stderr = cluster.swarmd(late, &["run"])?.refused(1)?;
+    anyhow::ensure!(stderr.contains("allows 1 d 0 h"), "{stderr}");
+    let longer = advice("`swarmctl cluster update --cert-grace` changes").heard(&stderr)?;
     longer.with(&["480h"]).run(&mut cluster, 0)?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;
     cluster.resume(late)?;

@@ -16,9 +16,10 @@ pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<Output> {
 }
 
 #[track_caller]
-pub(crate) fn has(said: impl AsRef<str>, part: &str) {
-    let said = said.as_ref();
-    assert!(said.contains(part), "no {part:?} in: {said}");
+// RENAME: assert_has
+pub(crate) fn has(output: impl AsRef<str>, part: &str) {
+    let output = output.as_ref();
+    assert!(output.contains(part), "no {part:?} in: {output}");
 }
 
 #[test]
@@ -78,12 +79,12 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
         "{CREATE} -d --name=db --constraint=node.hostname=={worker} a sleep 900"
     ))?
     .ok()?;
-    let said = cluster.wait("advice", SOON, |_| {
+    let output = cluster.wait("advice", SOON, |_| {
         Ok(Some(run("task explain db")?.ok()?).filter(|text| text.contains('`')))
     })?;
-    assert!(!said.contains("--constraint-rm"), "{said}");
+    assert!(!output.contains("--constraint-rm"), "{output}");
     let activate = advice("`swarmctl node update --availability active {host}` lets");
-    activate.heard(&said)?.run(&mut cluster, 0)?;
+    activate.heard(&output)?.run(&mut cluster, 0)?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
     let paused = ctl(&cluster, "service update --args=/no/such/program db")?.refused(1)?;
@@ -106,10 +107,10 @@ fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()>
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let line = "service create --name=loop --restart-delay=100ms a date +%s%N";
-    let said = ctl(&cluster, line)?.refused(1)?;
-    has(&said, "its tasks keep ending");
+    let stderr = ctl(&cluster, line)?.refused(1)?;
+    has(&stderr, "its tasks keep ending");
     let logs = advice("`swarmctl service logs --tail 20 {name}` shows");
-    let output = logs.heard(&said)?.run(&mut cluster, 0)?;
+    let output = logs.heard(&stderr)?.run(&mut cluster, 0)?;
     let times: Vec<_> = output.lines().map(|line| line.rsplit(' ').next()).collect();
     assert!(times.len() > 1 && times.is_sorted(), "{output}");
     Ok(())
@@ -159,7 +160,7 @@ fn following_logs_ends_when_the_service_is_removed() -> Result<()> {
 }
 
 #[test]
-fn a_manager_is_reached_through_ssh_and_tells_names() -> Result<()> {
+fn commands_and_name_completion_work_over_ssh() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let program = cluster.ctl_command(0, &[]).get_program().to_owned();
@@ -251,7 +252,7 @@ fn a_crash_loop_that_is_scaled_to_0_keeps_its_error_and_its_output() -> Result<(
 }
 
 #[test]
-fn what_is_taken_or_fails_is_told_in_the_words_of_who_asked() -> Result<()> {
+fn reports_pool_and_path_problems_and_expands_templates() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let create = |subnet: &str| ctl(&cluster, &format!("network create --subnet={subnet} a"));
@@ -262,9 +263,9 @@ fn what_is_taken_or_fails_is_told_in_the_words_of_who_asked() -> Result<()> {
     whole.ok()?;
 
     let file = cluster.dir().join("none/today").display().to_string();
-    let said = cluster.ctl(0, &["cluster", "backup", &file])?.refused(1)?;
+    let stderr = cluster.ctl(0, &["cluster", "backup", &file])?.refused(1)?;
     let expected = format!("{file}: No such file or directory (os error 2)\n");
-    assert!(said.ends_with(&expected), "{said}");
+    assert!(stderr.ends_with(&expected), "{stderr}");
 
     let role =
         r#"--env=ROLE={{if eq .Task.Slot "1"}}first{{else}}{{printf "no%02s" .Task.Slot}}{{end}}"#;

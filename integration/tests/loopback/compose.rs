@@ -142,16 +142,16 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
         shop.deploy(line, &migrated(1, 0, 50))?.ok()?;
         let old = shop.0.wait_running(0, "shop_app", 1, SOON)?;
         for line in [line.to_owned(), format!("{line} {detached}")] {
-            let said = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
-            has(said, "left as they were: shop_app");
+            let output = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
+            has(output, "left as they were: shop_app");
         }
         assert_eq!(
             shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id,
             old[0].id
         );
-        let said = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
+        let output = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
         assert_eq!(
-            said,
+            output,
             "updated service shop_migrate\nupdated service shop_app\n"
         );
 
@@ -175,7 +175,7 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
     let (up, deploy) = (format!("{UP} --no-wait"), format!("{DEPLOY} --detach"));
     shop.deploy(&deploy, file)?.ok()?;
     assert_eq!(shop.run(&deploy)?.err, "");
-    for (old, new, said) in [
+    for (old, new, output) in [
         (
             "back: {",
             "back: {internal: true, ",
@@ -193,10 +193,13 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
         ),
     ] {
         let before = shop.spec("shop_a")?;
-        has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, said);
+        has(
+            shop.deploy(&up, &file.replace(old, new))?.refused(1)?,
+            output,
+        );
         assert_eq!(shop.spec("shop_a")?, before);
         let deployed = shop.run(&deploy)?;
-        has(&deployed.err, said);
+        has(&deployed.err, output);
         deployed.ok()?;
     }
     Ok(())
@@ -259,8 +262,8 @@ volumes: {data: {}, shared: {}, uploads: {}}";
     shop.run("service create --name other --no-resolve-image --mount src=shop_shared,dst=/s a")?
         .ok()?;
     let doomed = |line: &str| -> Result<Vec<String>> {
-        let said = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
-        let names = said
+        let output = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
+        let names = output
             .lines()
             .filter_map(|line| line.strip_prefix("- volume "));
         // The name of an anonymous volume continues with a hash and the slot.

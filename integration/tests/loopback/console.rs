@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A process group that is killed on drop.
-struct Group(Child);
+struct ProcessGroup(Child);
 
-impl Group {
+impl ProcessGroup {
     fn start(command: &mut Command) -> anyhow::Result<Self> {
         Ok(Self(command.process_group(0).spawn()?))
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         signal(-self.0.id().cast_signed(), Signal::SIGKILL);
         let _ended = self.0.wait();
@@ -32,7 +32,7 @@ impl Drop for Group {
 /// Headless Chromium, through WebDriver. It resolves only `localhost` and the published console.
 struct Browser {
     session: String,
-    _driver: Group,
+    _driver: ProcessGroup,
 }
 
 fn post(url: &str, body: &Value) -> anyhow::Result<Value> {
@@ -56,7 +56,8 @@ impl Browser {
     fn start(cluster: &Cluster) -> anyhow::Result<Self> {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let mut driver = Command::new("chromedriver");
-        let driver = Group::start(driver.arg(format!("--port={port}")).stdout(Stdio::null()))?;
+        let driver =
+            ProcessGroup::start(driver.arg(format!("--port={port}")).stdout(Stdio::null()))?;
         let args = json!([
             "--headless",
             "--no-sandbox",
@@ -71,10 +72,11 @@ impl Browser {
             ),
             format!("--user-data-dir={}/browser", cluster.dir().display()),
         ]);
-        let wish = json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": args}}}});
+        let capabilities =
+            json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": args}}}});
         let url = format!("http://127.0.0.1:{port}/session");
-        let made = wait_for("a browser", LIMIT, || Ok(post(&url, &wish).ok()))?;
-        let id = made["sessionId"].as_str().context("no session")?;
+        let created = wait_for("a browser", LIMIT, || Ok(post(&url, &capabilities).ok()))?;
+        let id = created["sessionId"].as_str().context("no session")?;
         Ok(Self {
             session: format!("{url}/{id}"),
             _driver: driver,
@@ -132,7 +134,8 @@ fn a_user_follows_and_changes_a_cluster_in_a_browser() -> anyhow::Result<()> {
     }
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
-    let mut console = Group::start(cluster.ctl_command(0, &["console"]).stdout(Stdio::piped()))?;
+    let mut console =
+        ProcessGroup::start(cluster.ctl_command(0, &["console"]).stdout(Stdio::piped()))?;
     let output = BufReader::new(console.0.stdout.take().context("no output")?);
     let link = output.lines().next().context("no link")??;
     let browser = Browser::start(&cluster)?;
@@ -195,8 +198,8 @@ fn promote_a_canary(cluster: &Cluster, browser: &Browser) -> anyhow::Result<()> 
     browser.click("a.button.on", "Promote")?;
     browser.click("button", "Promote")?;
     cluster.wait("the update", LIMIT, |cluster| {
-        let said = ctl(cluster, "service inspect web")?;
-        Ok(said.contains("update completed").then_some(()))
+        let output = ctl(cluster, "service inspect web")?;
+        Ok(output.contains("update completed").then_some(()))
     })
 }
 

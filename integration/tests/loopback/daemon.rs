@@ -27,10 +27,14 @@ fn stop_and_status_point_out_a_state_directory_that_does_not_exist() -> anyhow::
     cluster.node_mut(node).state_dir.clone_from(&dir);
     for is_missing in [true, false] {
         for (verb, code) in [("stop", 0), ("status", 3)] {
-            let said = cluster.swarmd(node, &[verb])?;
-            assert_eq!(said.code, code, "{said:?}");
-            assert!(said.out.contains("not running in"), "{said:?}");
-            assert_eq!(said.err.contains("does not exist"), is_missing, "{said:?}");
+            let output = cluster.swarmd(node, &[verb])?;
+            assert_eq!(output.code, code, "{output:?}");
+            assert!(output.out.contains("not running in"), "{output:?}");
+            assert_eq!(
+                output.err.contains("does not exist"),
+                is_missing,
+                "{output:?}"
+            );
         }
         fs::create_dir_all(&dir)?;
     }
@@ -38,20 +42,20 @@ fn stop_and_status_point_out_a_state_directory_that_does_not_exist() -> anyhow::
 }
 
 #[test]
-fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<()> {
+fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let node = cluster.add(&[]);
-    let (founded, mut detached) = (cluster.node(0).said(), Detached(cluster, node));
+    let (init_output, mut detached) = (cluster.node(0).said(), Detached(cluster, node));
     let cluster = &mut detached.0;
-    let asked = cluster.ctl_ok(0, &["join-token", "worker"])?;
+    let token_output = cluster.ctl_ok(0, &["join-token", "worker"])?;
     let join = advice("    swarmd join --token {token} --detach {address}");
-    join.heard(&asked)?.run(cluster, node)?;
+    join.heard(&token_output)?.run(cluster, node)?;
     cluster.swarmd(node, &["stop"])?.ok()?;
     cluster.swarmd(node, &["leave"])?.ok()?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
     let join = advice("to add a worker:  swarmd join --token {worker} --detach {addr}");
-    join.heard(&founded)?.run(cluster, node)?;
+    join.heard(&init_output)?.run(cluster, node)?;
     let page = cluster.swarmd(node, &["status"])?.ok()?;
     assert!(
         page.contains(&cluster.row(0, node)?.id) && page.contains("worker"),
@@ -92,12 +96,12 @@ fn a_pasted_join_leaves_a_daemon_to_ask_hang_up_on_and_stop() -> anyhow::Result<
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave"])?.ok()?;
     let join = advice("to add a manager: swarmd join --token {manager} --detach {addr}");
-    join.heard(&founded)?.run(cluster, node)?;
+    join.heard(&init_output)?.run(cluster, node)?;
     cluster.wait_voters(0, 2)
 }
 
 #[test]
-fn a_service_manager_gives_settings_by_environment_and_hears_of_readiness() -> anyhow::Result<()> {
+fn reads_settings_from_the_environment_and_notifies_systemd() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let path = cluster.dir().join("notify").display().to_string();
@@ -122,14 +126,14 @@ fn a_service_manager_gives_settings_by_environment_and_hears_of_readiness() -> a
 }
 
 #[test]
-fn an_advertised_interface_is_resolved_and_what_is_no_address_is_refused() -> anyhow::Result<()> {
+fn advertise_addr_resolves_interfaces_and_rejects_invalid_values() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     for wrong in ["127.0.0.4/24", "no such host"] {
         let node = cluster.add(&["--advertise-addr", wrong]);
-        let said = cluster.swarmd(node, &["init"])?.refused(1)?;
+        let stderr = cluster.swarmd(node, &["init"])?.refused(1)?;
         assert!(
-            said.contains("--advertise-addr") && said.contains(wrong),
-            "{said}"
+            stderr.contains("--advertise-addr") && stderr.contains(wrong),
+            "{stderr}"
         );
     }
     let reserved = reserve_port()?;

@@ -76,8 +76,8 @@ impl Drop for Disk {
 pub(crate) fn run(program: &str, args: &[&str], path: &Path) -> anyhow::Result<()> {
     let done = Command::new(program).args(args).arg(path).output();
     let done = done.with_context(|| format!("run {program}"))?;
-    let said = String::from_utf8_lossy(&done.stderr);
-    ensure!(done.status.success(), "{program} {args:?}: {said}");
+    let stderr = String::from_utf8_lossy(&done.stderr);
+    ensure!(done.status.success(), "{program} {args:?}: {stderr}");
     Ok(())
 }
 
@@ -102,7 +102,7 @@ fn wait_written(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()>
 }
 
 #[test]
-fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow::Result<()> {
+fn a_manager_with_a_full_disk_is_read_only_and_recovers() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
     let state_dir = cluster.node(node).state_dir.clone();
@@ -117,15 +117,15 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
     // Writes in flight may have an unknown outcome. Later ones are rejected with the reason.
     let mut refused = 0;
     let mut number = 0;
-    let said = cluster.wait("writes to be refused", SOON, |cluster| {
+    let output = cluster.wait("writes to be refused", SOON, |cluster| {
         number += 1;
         let done = write(cluster, node, &format!("c{number}"))?;
         refused += i32::from(done.code != 0);
         Ok((refused >= 3).then_some(done.err))
     })?;
     ensure!(
-        said.contains("is full") && said.contains("free some space"),
-        "{said}"
+        output.contains("is full") && output.contains("free some space"),
+        "{output}"
     );
     let status = cluster.ctl_ok(node, &["cluster", "status"])?;
     ensure!(
@@ -150,7 +150,7 @@ fn a_manager_without_room_refuses_writes_answers_reads_and_recovers() -> anyhow:
 }
 
 #[test]
-fn a_node_goes_on_when_nobody_takes_what_it_says() -> anyhow::Result<()> {
+fn a_node_keeps_running_when_its_output_is_unwritable() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
     // Simulate a log on a full disk, and a caller that has exited.
@@ -171,7 +171,7 @@ fn a_node_goes_on_when_nobody_takes_what_it_says() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_leader_without_room_hands_over_to_one_that_has_some() -> anyhow::Result<()> {
+fn a_leader_with_a_full_disk_transfers_leadership() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let state_dir = cluster.node(node).state_dir.clone();
@@ -204,8 +204,7 @@ fn a_leader_without_room_hands_over_to_one_that_has_some() -> anyhow::Result<()>
 }
 
 #[test]
-fn a_worker_without_room_keeps_its_tasks_and_takes_new_ones_when_there_is_some()
--> anyhow::Result<()> {
+fn a_worker_with_a_full_disk_keeps_its_tasks_and_recovers() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     cluster.ctl_ok(0, &["node", "update", "--availability", "drain", "n1"])?;
@@ -224,8 +223,8 @@ fn a_worker_without_room_keeps_its_tasks_and_takes_new_ones_when_there_is_some()
     cluster.ctl_ok(0, &["service", "scale", "--detach", "steady=4"])?;
     cluster.wait("the new tasks to say what is wrong", SOON, |cluster| {
         let tasks = cluster.list_tasks(0, "steady")?;
-        let says = tasks.iter().any(|t| t.error.contains("No space left"));
-        Ok(says.then_some(()))
+        let has_error = tasks.iter().any(|t| t.error.contains("No space left"));
+        Ok(has_error.then_some(()))
     })?;
     let now = processes(&cluster, "steady");
     ensure!(before.iter().all(|task| now.contains(task)), "{now:?}");
@@ -248,7 +247,7 @@ fn a_worker_without_room_keeps_its_tasks_and_takes_new_ones_when_there_is_some()
 }
 
 #[test]
-fn a_read_only_state_directory_is_named() -> anyhow::Result<()> {
+fn reports_a_read_only_state_directory() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let state_dir = cluster.node(node).state_dir.clone();
@@ -259,46 +258,48 @@ fn a_read_only_state_directory_is_named() -> anyhow::Result<()> {
     cluster.ready(node)?;
     cluster.stop(node)?;
     disk.make_read_only(true)?;
-    let said = cluster.swarmd(node, &["run"])?.refused(1)?;
-    let last = said.lines().last().unwrap_or_default();
+    let stderr = cluster.swarmd(node, &["run"])?.refused(1)?;
+    let last = stderr.lines().last().unwrap_or_default();
     eprintln!("{last}");
-    ensure!(last.contains(&state_dir.display().to_string()), "{said}");
+    ensure!(last.contains(&state_dir.display().to_string()), "{stderr}");
     ensure!(
         last.contains("Read-only") && last.contains("make it writable"),
-        "{said}"
+        "{stderr}"
     );
-    ensure!(last.matches("Read-only").count() == 1, "said twice: {said}");
-    let said = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
     ensure!(
-        said.contains("Read-only") && said.contains("make the"),
-        "{said}"
+        last.matches("Read-only").count() == 1,
+        "said twice: {stderr}"
+    );
+    let stderr = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
+    ensure!(
+        stderr.contains("Read-only") && stderr.contains("make the"),
+        "{stderr}"
     );
     disk.make_read_only(false)?;
     cluster.resume(node)
 }
 
 #[test]
-fn what_cannot_be_rebuilt_in_a_state_directory_is_named_and_can_be_restored() -> anyhow::Result<()>
-{
+fn reports_damaged_state_files_and_starts_once_they_are_restored() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     cluster.stop(0)?;
     let dir = cluster.node(0).state_dir.clone();
     let version = fs::read(dir.join("VERSION"))?;
     fs::write(dir.join("VERSION"), "junk")?;
-    let said = cluster.swarmd(0, &["run"])?.refused(1)?;
-    ensure!(said.contains("VERSION file: restore it"), "{said}");
+    let stderr = cluster.swarmd(0, &["run"])?.refused(1)?;
+    ensure!(stderr.contains("VERSION file: restore it"), "{stderr}");
     fs::write(dir.join("VERSION"), version)?;
     // The node can rebuild this file.
     fs::write(dir.join("state.json"), "junk")?;
     cluster.resume(0)?;
     cluster.stop(0)?;
     fs::rename(dir.join("raft"), dir.join("elsewhere"))?;
-    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
-    let last = said.lines().last().unwrap_or_default();
+    let stderr = cluster.swarmd(0, &["run"])?.refused(5)?;
+    let last = stderr.lines().last().unwrap_or_default();
     ensure!(
         last.contains("no replicated log") && last.contains("backup"),
-        "{said}"
+        "{stderr}"
     );
     fs::remove_dir_all(dir.join("raft"))?;
     fs::rename(dir.join("elsewhere"), dir.join("raft"))?;
@@ -306,12 +307,12 @@ fn what_cannot_be_rebuilt_in_a_state_directory_is_named_and_can_be_restored() ->
 }
 
 #[test]
-fn a_mistyped_state_directory_is_not_made() -> anyhow::Result<()> {
+fn a_mistyped_state_directory_is_not_created() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     for verb in ["run", "leave"] {
-        let said = cluster.swarmd(node, &[verb])?.refused(1)?;
-        ensure!(said.contains("belongs to no cluster"), "{verb}: {said}");
+        let stderr = cluster.swarmd(node, &[verb])?.refused(1)?;
+        ensure!(stderr.contains("belongs to no cluster"), "{verb}: {stderr}");
         ensure!(!cluster.node(node).state_dir.exists(), "{verb} made it");
     }
     Ok(())

@@ -11,14 +11,14 @@ use crate::advice::advice;
 use crate::commands::{ctl, has};
 use crate::support::SOON;
 
-fn formed(managers: usize, workers: usize) -> Result<Cluster> {
+fn sim_cluster(managers: usize, workers: usize) -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(managers, workers)?;
     Ok(cluster)
 }
 
 /// Repeats `doctor` on a node until it prints all `texts`, and returns its exit code.
-fn reports(cluster: &Cluster, node: usize, texts: &[&str]) -> Result<i32> {
+fn wait_findings(cluster: &Cluster, node: usize, texts: &[&str]) -> Result<i32> {
     cluster.wait("the findings", 3 * SOON, |cluster| {
         let done = cluster.ctl(node, &["doctor"])?;
         ensure!(texts.iter().all(|text| done.out.contains(text)), "{done:?}");
@@ -28,11 +28,11 @@ fn reports(cluster: &Cluster, node: usize, texts: &[&str]) -> Result<i32> {
 
 #[test]
 fn it_examines_all_nodes_and_its_advice_can_be_followed() -> Result<()> {
-    let cluster = &mut formed(1, 2)?;
+    let cluster = &mut sim_cluster(1, 2)?;
     let findings = ["Examined 3 nodes", "warning: the cluster has one manager"];
-    reports(cluster, 0, &findings)?;
+    wait_findings(cluster, 0, &findings)?;
     assert_eq!(cluster.ctl(0, &["doctor", "--strict"])?.code, 1);
-    reports(
+    wait_findings(
         cluster,
         1,
         &["Examined 1 node", "ports         ok", "is a worker"],
@@ -43,7 +43,7 @@ fn it_examines_all_nodes_and_its_advice_can_be_followed() -> Result<()> {
         let promote = advice("add one with `swarmctl node promote NODE`");
         promote.with(&[node]).run(cluster, 0)?;
     }
-    reports(cluster, 1, &["Examined 3 nodes", "quorum        ok"])?;
+    wait_findings(cluster, 1, &["Examined 3 nodes", "quorum        ok"])?;
     let report: Value = serde_json::from_str(&ctl(cluster, "doctor --format=json")?.out)?;
     assert_eq!(report["Examined"], serde_json::json!(["n1", "n2", "n3"]));
     assert_eq!(report["Checks"]["engines"], "skipped");
@@ -56,21 +56,21 @@ fn it_examines_all_nodes_and_its_advice_can_be_followed() -> Result<()> {
 
 #[test]
 fn it_works_without_a_quorum_and_without_a_daemon() -> Result<()> {
-    let cluster = &mut formed(2, 1)?;
+    let cluster = &mut sim_cluster(2, 1)?;
     cluster.kill(1)?;
     let findings = [
         "the cluster has no quorum: it needs 2 of 2 managers",
         "clocks        ok",
         "Examined 1 node",
     ];
-    assert_eq!(reports(cluster, 0, &findings)?, 1);
+    assert_eq!(wait_findings(cluster, 0, &findings)?, 1);
     let closed = format!(
         "n3: cannot reach the manager at {}",
         cluster.node(1).endpoint()
     );
-    assert_eq!(reports(cluster, 2, &[&closed])?, 1);
+    assert_eq!(wait_findings(cluster, 2, &[&closed])?, 1);
     assert_eq!(
-        reports(
+        wait_findings(
             cluster,
             1,
             &["daemon        error", "quorum        skipped"]
@@ -86,11 +86,11 @@ fn it_finds_a_wrong_clock() -> Result<()> {
         test_skip::skip("needs faketime");
         return Ok(());
     };
-    let cluster = &mut formed(1, 1)?;
+    let cluster = &mut sim_cluster(1, 1)?;
     cluster.stop(1)?;
     clock.set(cluster, 1, "+600")?;
     cluster.resume(1)?;
-    reports(
+    wait_findings(
         cluster,
         0,
         &["warning: n2: the clock is ", "ahead of the manager"],
@@ -100,7 +100,7 @@ fn it_finds_a_wrong_clock() -> Result<()> {
 
 #[test]
 fn a_bundle_is_private_has_no_secrets_and_replaces_no_file() -> Result<()> {
-    let cluster = &mut formed(1, 0)?;
+    let cluster = &mut sim_cluster(1, 0)?;
     let create = "service create --detach --no-resolve-image --name=shop --env=KEY=hunter2 \
                   --label=key=hunter2 nginx hunter2";
     ctl(cluster, create)?.ok()?;

@@ -98,8 +98,8 @@ fn waiting_commands_and_logs_go_through_a_follower_and_outlast_the_leader() -> R
     )?;
     waiting.wait_for("converged")?;
     docker.ok("docker service update --env-add N=2 web")?;
-    let said = logs.wait_for("out2")?;
-    ensure!(said.matches("out1").count() == 1, "{said}");
+    let output = logs.wait_for("out2")?;
+    ensure!(output.matches("out1").count() == 1, "{output}");
     events.wait_for("updatestate.new=completed, updatestate.old=updating")?;
     docker.ok("docker service rollback web")?;
     docker.prints(
@@ -148,7 +148,7 @@ fn a_stack_that_is_deployed_again_or_written_back_keeps_its_tasks() -> Result<()
 }
 
 #[test]
-fn a_socket_rules_the_cluster_only_while_its_node_is_a_manager() -> Result<()> {
+fn a_socket_controls_the_cluster_only_on_a_manager() -> Result<()> {
     let Some(cluster) = cluster("sim", 1, 1)? else {
         return Ok(());
     };
@@ -192,10 +192,10 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
         return Ok(());
     };
     let docker = standby(&mut cluster)?;
-    let said = docker.ok("docker swarm init --autolock")?;
+    let output = docker.ok("docker swarm init --autolock")?;
     let old = docker.ok("docker swarm unlock-key -q")?;
     let new = docker.ok("docker swarm unlock-key -q --rotate")?;
-    ensure!(said.contains(old.trim()) && old.starts_with("SWMKEY-1-") && old != new);
+    ensure!(output.contains(old.trim()) && old.starts_with("SWMKEY-1-") && old != new);
     let unlock = |key: &str| format!("echo {} | docker swarm unlock", key.trim());
     let restart = |cluster: &mut Cluster| {
         cluster.kill(0)?;
@@ -225,7 +225,7 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
 
 #[test]
 #[ignore = "soak: creates ten clusters"]
-fn a_daemon_on_standby_founds_and_leaves_ten_times_and_not_with_bad_flags() -> Result<()> {
+fn a_standby_daemon_inits_and_leaves_repeatedly_and_rejects_bad_flags() -> Result<()> {
     let Some(mut cluster) = cluster("process", 0, 0)? else {
         return Ok(());
     };

@@ -16,7 +16,7 @@ use crate::support::SOON;
 const RECORDED: &str = include_str!("engine_api_recorded.jsonl");
 
 /// Columns: expected status, part of the expected message, request, body.
-const BAD: &str = r#"
+const BAD_REQUESTS: &str = r#"
 400 | not valid JSON | POST /services/create | {"Name":
 400 | the body: expected an object | POST /services/create | []
 400 | Spec.Image: expected | POST /services/create | {"TaskTemplate":{"ContainerSpec":{"Image":1}}}
@@ -120,7 +120,7 @@ fn bad_input_is_refused_with_dockers_status_and_changes_nothing() -> Result<()> 
             .map(|kind| docker.http(&format!("GET /v1.24/{kind}"), "").ok())
     };
     let (before, huge) = (lists(), "A".repeat(5 << 20));
-    for line in BAD.trim().lines() {
+    for line in BAD_REQUESTS.trim().lines() {
         let case: Vec<_> = line.split('|').map(str::trim).collect();
         let (status, answer) = docker.http(
             case[2],
@@ -196,10 +196,10 @@ fn a_read_only_socket_gives_no_secret_and_no_token() -> Result<()> {
         &events,
     ] {
         let (status, answer) = reader.http(&format!("GET /{path}"), "")?;
-        let tells = ["hidden", "SWMTKN", "PRIVATE"]
+        let leaks = ["hidden", "SWMTKN", "PRIVATE"]
             .iter()
             .any(|word| answer.to_string().contains(word));
-        ensure!(status == 200 && !tells, "{path}: {status} {answer}");
+        ensure!(status == 200 && !leaks, "{path}: {status} {answer}");
     }
     for request in [
         "GET /swarm",
@@ -224,7 +224,7 @@ fn a_read_only_socket_gives_no_secret_and_no_token() -> Result<()> {
 }
 
 #[test]
-fn only_a_socket_that_was_asked_for_keeps_a_node_from_starting() -> Result<()> {
+fn only_an_explicit_api_socket_can_fail_startup() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     let path = cluster.docker(node).0;
@@ -251,7 +251,7 @@ fn only_a_socket_that_was_asked_for_keeps_a_node_from_starting() -> Result<()> {
 }
 
 #[test]
-fn the_packaged_command_for_dockerds_place_waits_for_a_cluster() -> Result<()> {
+fn the_packaged_docker_socket_unit_starts_in_standby() -> Result<()> {
     let unit = include_str!("../../../packaging/docker-socket/swarmd.service.d/docker-socket.conf");
     let mut cluster = Cluster::loopback("sim")?;
     let unit = unit.replace("///run/", &format!("//{}/", cluster.dir().display()));

@@ -50,8 +50,8 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     let (_cluster, api) = formed()?;
     let options = json!({"com.docker.network.driver.overlay.vxlanid_list": "5000"});
     let network = json!({"Name": "front", "Driver": "overlay", "Options": options});
-    let made = post(&api, "/networks/create", &network)?;
-    assert!(made["Warning"].to_string().contains("vxlanid_list"));
+    let response = post(&api, "/networks/create", &network)?;
+    assert!(response["Warning"].to_string().contains("vxlanid_list"));
     assert_eq!(
         api.http("POST /networks/create", r#"{"Name":"front"}"#)?.0,
         409
@@ -68,7 +68,10 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
     // Docker 29 no longer sends this field.
     shown["Networks"] = Value::Null;
     let mut shown = update(&api, &shown)?;
-    assert_eq!(shown["TaskTemplate"]["Networks"][0]["Target"], made["Id"]);
+    assert_eq!(
+        shown["TaskTemplate"]["Networks"][0]["Target"],
+        response["Id"]
+    );
     shown["TaskTemplate"]["Networks"] = json!([]);
     assert!(update(&api, &shown)?["TaskTemplate"]["Networks"].is_null());
     Ok(())

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use integration::{Cluster, TaskProcess};
 
 use crate::support::{
-    SOON, allow_slow_restarts, count_on, ids, none_doubled, processes, sleepers, wait_true,
+    SOON, allow_slow_restarts, check_unique_slots, count_on, ids, processes, sleepers,
+    wait_processes_match,
 };
 
 const SERVICE: &str = "steady";
@@ -47,7 +48,7 @@ fn tasks_of_a_worker_without_power_run_elsewhere_in_seconds() -> anyhow::Result<
     cluster.wait("the worker to be back", SOON, |cluster| {
         Ok((cluster.row(0, 4)?.status == "Ready").then_some(()))
     })?;
-    wait_true(
+    wait_processes_match(
         &cluster,
         SERVICE,
         &cluster.wait_running(0, SERVICE, 10, SOON)?,
@@ -75,7 +76,7 @@ fn an_agent_that_is_killed_and_started_again_finds_its_tasks() -> anyhow::Result
         0,
         &["service", "scale", "--quiet", "--timeout=30s", "steady=8"],
     )?;
-    wait_true(
+    wait_processes_match(
         &cluster,
         SERVICE,
         &cluster.wait_running(0, SERVICE, 8, SOON)?,
@@ -105,7 +106,7 @@ fn all_daemons_killed_and_started_again_keep_every_task() -> anyhow::Result<()> 
 }
 
 #[test]
-fn a_power_cut_of_everything_brings_everything_back_and_doubles_nothing() -> anyhow::Result<()> {
+fn a_cluster_wide_power_cut_restarts_every_task_once() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     sleepers(&cluster, 0, SERVICE, 10)?;
@@ -114,14 +115,16 @@ fn a_power_cut_of_everything_brings_everything_back_and_doubles_nothing() -> any
     assert_eq!(processes(&cluster, SERVICE), []);
 
     start_all(&mut cluster)?;
-    let mut looks = Vec::new();
+    let mut samples = Vec::new();
     let after = cluster.wait("ten tasks again", Duration::from_secs(30), |cluster| {
-        looks.push(processes(cluster, SERVICE));
+        samples.push(processes(cluster, SERVICE));
         let tasks = cluster.wait_running(0, SERVICE, 10, Duration::ZERO)?;
         Ok((processes(cluster, SERVICE).len() == 10).then_some(tasks))
     })?;
-    looks.iter().try_for_each(|seen| none_doubled(seen))?;
-    wait_true(&cluster, SERVICE, &after)?;
+    samples
+        .iter()
+        .try_for_each(|seen| check_unique_slots(seen))?;
+    wait_processes_match(&cluster, SERVICE, &after)?;
     assert_eq!(cluster.list_services(1)?[0].replicas, "10/10");
     Ok(())
 }
@@ -142,7 +145,7 @@ fn start_all(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
-fn without_a_majority_a_write_is_refused_in_time_with_the_reason() -> anyhow::Result<()> {
+fn quorum_loss_rejects_writes_with_the_reason() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 0)?;
     sleepers(&cluster, 0, SERVICE, 3)?;
@@ -152,11 +155,11 @@ fn without_a_majority_a_write_is_refused_in_time_with_the_reason() -> anyhow::Re
     let line = [
         "service", "create", "--detach", "--name", "late", "busybox", "sleep", "900",
     ];
-    let said = cluster.ctl(0, &line)?.refused(1)?;
+    let stderr = cluster.ctl(0, &line)?.refused(1)?;
     // Only the manager's error has these words. A client-side timeout has neither.
     assert!(
-        said.contains("leader") || said.contains("majority"),
-        "{said}"
+        stderr.contains("leader") || stderr.contains("majority"),
+        "{stderr}"
     );
     // `cluster status` works without a leader, and tasks keep running.
     cluster.ctl_ok(0, &["cluster", "status"])?;
@@ -175,7 +178,7 @@ fn without_a_majority_a_write_is_refused_in_time_with_the_reason() -> anyhow::Re
 }
 
 #[test]
-fn a_leader_that_stands_still_is_replaced_and_follows_when_it_wakes() -> anyhow::Result<()> {
+fn a_frozen_leader_is_replaced_and_resumes_as_a_follower() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 0)?;
     let frozen = cluster.leader(0)?;
@@ -189,11 +192,11 @@ fn a_leader_that_stands_still_is_replaced_and_follows_when_it_wakes() -> anyhow:
     // The former leader catches up and serves the new state.
     let tasks = cluster.wait_running(frozen, SERVICE, 4, SOON)?;
     assert_eq!(cluster.leader(frozen)?, cluster.leader(witness)?);
-    wait_true(&cluster, SERVICE, &tasks)
+    wait_processes_match(&cluster, SERVICE, &tasks)
 }
 
 #[test]
-fn a_node_that_is_asked_to_stop_stops_in_time_and_leaves_its_tasks() -> anyhow::Result<()> {
+fn graceful_shutdown_is_timely_and_leaves_tasks_running() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 0)?;
     sleepers(&cluster, 0, SERVICE, 3)?;
@@ -210,11 +213,11 @@ fn a_node_that_is_asked_to_stop_stops_in_time_and_leaves_its_tasks() -> anyhow::
         Ok((cluster.leader(witness)? != leader).then_some(()))
     })?;
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
-    let said = cluster.node(leader).said();
-    let ready = said
+    let output = cluster.node(leader).said();
+    let ready = output
         .lines()
         .filter(|line| line.starts_with("node ready"))
         .count();
-    assert_eq!(ready, 1, "{said}");
+    assert_eq!(ready, 1, "{output}");
     cluster.resume(leader)
 }

@@ -9,9 +9,9 @@ use integration::Cluster;
 use crate::support::SOON;
 
 /// A child process that is killed on drop.
-struct Going(Child);
+struct ChildGuard(Child);
 
-impl Drop for Going {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ended = self.0.kill();
@@ -34,7 +34,7 @@ fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
 
 #[test]
 #[ignore = "soak: follows logs across a change of leader"]
-fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> anyhow::Result<()> {
+fn following_logs_loses_no_line_when_the_leader_dies() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     let counts = "i=0; while :; do i=$((i+1)); echo \"$SLOT $i\"; sleep 0.05; done";
@@ -66,10 +66,10 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
     command
         .stdout(File::create(&out)?)
         .stderr(File::create(&err)?);
-    let mut going = Going(command.spawn()?);
+    let mut follower = ChildGuard(command.spawn()?);
     let read = || numbers(&std::fs::read_to_string(&out).unwrap_or_default());
     let both_beyond = |numbers: &BTreeMap<String, Vec<u64>>, bound: u64| {
-        let beyond = |said: &&Vec<u64>| said.last().is_some_and(|last| *last > bound);
+        let beyond = |sequence: &&Vec<u64>| sequence.last().is_some_and(|last| *last > bound);
         numbers.values().filter(beyond).count() == 2
     };
     cluster.wait("lines of both tasks", SOON, |_| {
@@ -77,7 +77,7 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
     })?;
     let before = read()
         .values()
-        .filter_map(|said| said.last().copied())
+        .filter_map(|sequence| sequence.last().copied())
         .max();
 
     cluster.kill(leader)?;
@@ -88,7 +88,10 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
     })?;
 
     // A restarted agent resumes the stream without repeating lines.
-    let before = all.values().filter_map(|said| said.last().copied()).max();
+    let before = all
+        .values()
+        .filter_map(|sequence| sequence.last().copied())
+        .max();
     cluster.kill(4)?;
     cluster.resume(4)?;
     let bound = before.unwrap_or_default() + 60;
@@ -96,10 +99,10 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
         let now = read();
         Ok(both_beyond(&now, bound).then_some(now))
     })?;
-    assert!(going.0.try_wait()?.is_none(), "it goes on");
-    for (slot, said) in all {
-        let expected: Vec<u64> = (1..=said.len() as u64).collect();
-        assert_eq!(said, expected, "slot {slot} lost or repeated lines");
+    assert!(follower.0.try_wait()?.is_none(), "it goes on");
+    for (slot, sequence) in all {
+        let expected: Vec<u64> = (1..=sequence.len() as u64).collect();
+        assert_eq!(sequence, expected, "slot {slot} lost or repeated lines");
     }
     assert_eq!(std::fs::read_to_string(&err)?, "");
     Ok(())

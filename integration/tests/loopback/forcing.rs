@@ -9,7 +9,7 @@ use crate::support::{SOON, processes, sleepers};
 
 const FORCE: [&str; 2] = ["run", "--force-new-cluster"];
 
-fn three(executor: &str) -> anyhow::Result<Cluster> {
+fn three_managers(executor: &str) -> anyhow::Result<Cluster> {
     let mut cluster = Cluster::loopback(executor)?;
     cluster.form(3, 0)?;
     Ok(cluster)
@@ -23,14 +23,14 @@ fn refusal(cluster: &mut Cluster, node: usize) -> anyhow::Result<String> {
 }
 
 #[test]
-fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::Result<()> {
-    let mut cluster = three("sim")?;
+fn force_new_cluster_is_rejected_with_a_live_leader_or_after_demotion() -> anyhow::Result<()> {
+    let mut cluster = three_managers("sim")?;
     cluster.stop(1)?;
     write(&cluster, 0, "kept")?;
-    let said = refusal(&mut cluster, 1)?;
+    let stderr = refusal(&mut cluster, 1)?;
     ensure!(
-        said.contains("leads this cluster") && said.contains("start without"),
-        "{said}"
+        stderr.contains("leads this cluster") && stderr.contains("start without"),
+        "{stderr}"
     );
     cluster.resume(1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
@@ -38,8 +38,8 @@ fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::
     cluster.stop(1)?;
     cluster.ctl_ok(0, &["node", "demote", "--detach", "n2"])?;
     cluster.wait_voters(0, 2)?;
-    let said = refusal(&mut cluster, 1)?;
-    ensure!(said.contains("not a manager of its cluster"), "{said}");
+    let stderr = refusal(&mut cluster, 1)?;
+    ensure!(stderr.contains("not a manager of its cluster"), "{stderr}");
     cluster.start(1, &["run", "--force-new-cluster", "--allow-second-cluster"])?;
     wait_status(&cluster, 1, "Leader:    n2")?;
     write(&cluster, 0, "untouched")?;
@@ -48,7 +48,7 @@ fn a_manager_is_not_forced_while_the_others_lead_or_have_let_it_go() -> anyhow::
 
 #[test]
 fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
-    let mut cluster = three("sim")?;
+    let mut cluster = three_managers("sim")?;
     cluster.stop(1)?;
     // The second write persists the commit index of the first on both managers.
     write(&cluster, 0, "kept")?;
@@ -61,7 +61,7 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
     cluster.resume(1)?;
 
     resume_all(&mut cluster, &[0, 2])?;
-    let said = wait_status(&cluster, 2, "there are two clusters")?;
+    let output = wait_status(&cluster, 2, "there are two clusters")?;
     ensure!(logged(&cluster, 0, "there are two clusters")? == 1);
     ensure!(configs(&cluster, 2)?.contains("kept"));
 
@@ -70,7 +70,7 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
         cluster.node(1).state_dir.join("raft"),
         cluster.dir().join("given-up"),
     )?;
-    let join = advice("and `swarmd run --manager ADDR`").heard(&said)?;
+    let join = advice("and `swarmd run --manager ADDR`").heard(&output)?;
     join.with(&[&cluster.node(0).endpoint()])
         .run(&mut cluster, 1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
@@ -106,8 +106,8 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
 
 #[test]
 #[ignore = "soak: restarts managers several times"]
-fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Result<()> {
-    let mut cluster = three("sim")?;
+fn a_cloned_manager_exits_without_affecting_the_original() -> anyhow::Result<()> {
+    let mut cluster = three_managers("sim")?;
     let twin = cluster.add(&[]);
     write(&cluster, 1, "before")?;
     cluster.stop(1)?;
@@ -134,8 +134,8 @@ fn a_copy_of_a_running_manager_ends_and_takes_nothing_from_it() -> anyhow::Resul
 
 #[test]
 #[ignore = "soak: restarts managers several times"]
-fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::Result<()> {
-    let mut cluster = three("sim")?;
+fn a_diverged_log_is_logged_once_and_shown_on_every_manager() -> anyhow::Result<()> {
+    let mut cluster = three_managers("sim")?;
     let (dir, earlier) = (
         cluster.node(1).state_dir.clone(),
         cluster.dir().join("earlier"),
@@ -153,24 +153,24 @@ fn a_log_that_contradicts_the_leaders_is_told_once_and_everywhere() -> anyhow::R
     write(&cluster, 1, "other")?;
 
     cluster.start(0, &["run"])?;
-    let said = wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
+    let output = wait_status(&cluster, 2, "n1: this manager has committed another entry")?;
     wait_status(&cluster, 0, "Tables:    differ")?;
     ensure!(logged(&cluster, 0, "has committed another entry")? == 1);
     ensure!(
         logged(&cluster, 0, "refused a raft message")? <= 2,
         "once for each peer"
     );
-    for look in [
+    for hint in [
         advice("`swarmctl cluster status` on it says what to do"),
         advice("`swarmctl cluster status` on each manager shows which"),
     ] {
-        ensure!(look.run(&mut cluster, 0)?.contains("demote"));
+        ensure!(hint.run(&mut cluster, 0)?.contains("demote"));
     }
     for step in [
         advice("then `swarmctl node demote` it"),
         advice("`swarmctl node promote` it again"),
     ] {
-        step.heard(&said)?.with(&["n1"]).run(&mut cluster, 1)?;
+        step.heard(&output)?.with(&["n1"]).run(&mut cluster, 1)?;
     }
     cluster.wait_voters(1, 3)?;
     wait_status(&cluster, 0, "Tables:    as the leader's")?;

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "soak: watches an idle cluster"]
-fn a_cluster_in_which_nothing_happens_writes_nothing_to_the_log() -> anyhow::Result<()> {
+fn an_idle_cluster_appends_nothing_to_the_raft_log() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     sleepers(&cluster, 0, "still", 10)?;

@@ -103,8 +103,10 @@ fn a_second_push_sends_only_the_changed_layer_and_only_capable_nodes_get_the_tas
     let image = cluster.ctl_ok(0, &["service", "inspect", "--format", format, "web"])?;
     assert_eq!(image, second.out);
     cluster.wait("the task to wait for a node", SOON, |cluster| {
-        let why = cluster.ctl(0, &["task", "explain", "web"])?.out;
-        Ok(why.contains("has no access to pushed images").then_some(()))
+        let reason = cluster.ctl(0, &["task", "explain", "web"])?.out;
+        Ok(reason
+            .contains("has no access to pushed images")
+            .then_some(()))
     })?;
     let refused = cluster.ctl(0, &["image", "rm", "web:1"])?.refused(1)?;
     assert!(refused.contains("service web uses it"), "{refused}");

@@ -18,16 +18,16 @@ const PAGE: &str = "https://web.localhost:18443/cgi-bin/client";
 /// Repeats a script until its output contains `part`.
 fn wait_printed(cluster: &Cluster, script: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{script} to print {part}"), SLOW, |cluster| {
-        let said = sh(cluster, script)?;
-        ensure!(said.contains(part), "{said}");
+        let output = sh(cluster, script)?;
+        ensure!(output.contains(part), "{output}");
         Ok(Some(()))
     })
 }
 
-fn wait_said(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
+fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
-        let said = ctl(cluster, line)?.ok()?;
-        ensure!(said.contains(part), "{said}");
+        let output = ctl(cluster, line)?.ok()?;
+        ensure!(output.contains(part), "{output}");
         Ok(Some(()))
     })
 }
@@ -86,7 +86,7 @@ fn only_entry_nodes_accept_clients_and_only_a_trusted_proxy_may_name_one() -> Re
     let taken = TcpListener::bind((cluster.node(0).address.as_str(), 18_443))?;
     ctl(cluster, "node update --label-add edge=true n1")?.ok()?;
     let occupant = format!("(PID {}) listens on it", std::process::id());
-    wait_said(cluster, "ingress status", &occupant)?;
+    wait_output(cluster, "ingress status", &occupant)?;
     drop(taken);
     wait_printed(cluster, &curl(cluster, 0, PAGE), "for=127.")?;
     ctl(cluster, "node update --label-rm edge n2")?.ok()?;
@@ -211,8 +211,8 @@ fn nodes_of_0_2_0_get_no_routes_and_no_routed_tasks_until_they_are_upgraded() ->
         port.local_addr()?.port(),
         "--constraint node.hostname==n2",
     )?;
-    wait_said(&cluster, "service ps --no-trunc web", "no suitable node")?;
-    wait_said(&cluster, "task explain web.1", "needs swarmd 0.3.0")?;
+    wait_output(&cluster, "service ps --no-trunc web", "no suitable node")?;
+    wait_output(&cluster, "task explain web.1", "needs swarmd 0.3.0")?;
     println!("{}", ctl(&cluster, "ingress status")?.ok()?);
     ensure!(TcpStream::connect((cluster.node(1).address.as_str(), 18_443)).is_err());
     upgrade(&mut cluster, 1)?;

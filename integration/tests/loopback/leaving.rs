@@ -15,18 +15,18 @@ use crate::support::{SOON, processes, sleepers};
 const REMOVED: i32 = 4;
 
 /// Returns the number of task processes of `steady` on a node.
-fn on(cluster: &Cluster, node: usize) -> usize {
+fn task_count(cluster: &Cluster, node: usize) -> usize {
     let name = &cluster.node(node).name;
     let all = processes(cluster, "steady");
     all.iter().filter(|task| task.node == *name).count()
 }
 
 #[test]
-fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> anyhow::Result<()> {
+fn a_removed_node_stops_its_tasks_and_exits_with_code_4() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, "steady", 4)?;
-    assert_eq!(on(&cluster, 1), 2);
+    assert_eq!(task_count(&cluster, 1), 2);
     let worker = cluster.row(0, 1)?.id;
     cluster.ctl_ok(0, &["node", "rm", "--force", &worker])?;
     let ended = cluster.ended(1, SOON)?;
@@ -42,9 +42,9 @@ fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> a
             && log.contains("swarmd leave"),
         "{log}"
     );
-    assert_eq!(on(&cluster, 1), 0, "tasks of a removed node run on");
+    assert_eq!(task_count(&cluster, 1), 0, "tasks of a removed node run on");
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
-        Ok((on(cluster, 0) == 4).then_some(()))
+        Ok((task_count(cluster, 0) == 4).then_some(()))
     })?;
     // A restart fails with the same exit code.
     let again = cluster.swarmd(1, &["run"])?.refused(REMOVED)?;
@@ -62,17 +62,20 @@ fn a_stopped_node_that_leaves_ends_its_tasks() -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, "steady", 4)?;
     cluster.stop(1)?;
-    assert_eq!(on(&cluster, 1), 2, "tasks outlive the daemon");
-    let said = cluster.swarmd(1, &["leave"])?.ok()?;
-    assert!(said.contains("2 tasks were stopped and removed"), "{said}");
-    assert_eq!(on(&cluster, 1), 0);
-    // After leaving, both `leave` and `run` fail.
-    let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
-    assert!(said.contains("belongs to no cluster"), "{said}");
-    let said = cluster.swarmd(1, &["run"])?.refused(1)?;
+    assert_eq!(task_count(&cluster, 1), 2, "tasks outlive the daemon");
+    let output = cluster.swarmd(1, &["leave"])?.ok()?;
     assert!(
-        said.contains("swarmd init") && said.contains("swarmd join"),
-        "{said}"
+        output.contains("2 tasks were stopped and removed"),
+        "{output}"
+    );
+    assert_eq!(task_count(&cluster, 1), 0);
+    // After leaving, both `leave` and `run` fail.
+    let output = cluster.swarmd(1, &["leave"])?.refused(1)?;
+    assert!(output.contains("belongs to no cluster"), "{output}");
+    let output = cluster.swarmd(1, &["run"])?.refused(1)?;
+    assert!(
+        output.contains("swarmd init") && output.contains("swarmd join"),
+        "{output}"
     );
     Ok(())
 }
@@ -87,11 +90,11 @@ fn a_node_whose_port_is_taken_is_refused_before_it_is_in_the_cluster() -> anyhow
     let taken = TcpListener::bind(&endpoint)?;
     for role in [Role::Worker, Role::Manager] {
         let token = cluster.token(0, role)?;
-        let said = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?;
-        let said = said.refused(1)?;
+        let output = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?;
+        let output = output.refused(1)?;
         assert!(
-            said.contains(&endpoint) && said.contains("in use"),
-            "{said}"
+            output.contains(&endpoint) && output.contains("in use"),
+            "{output}"
         );
         assert_eq!(
             cluster.list_nodes(0)?.len(),
@@ -133,8 +136,8 @@ fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Re
     cluster.start(joiner, &["join", "--token", &token, &seed])?;
     cluster.wait("it to say what it waits for", SOON, |cluster| {
         let log = cluster.node(joiner).log_tail(20);
-        let said = log.contains("not ready yet") && log.contains(&nobody);
-        Ok((said && log.contains("--advertise-addr")).then_some(()))
+        let output = log.contains("not ready yet") && log.contains(&nobody);
+        Ok((output && log.contains("--advertise-addr")).then_some(()))
     })?;
     assert_eq!(cluster.node(joiner).said(), "", "it is not ready");
     // The reachable manager keeps serving.
@@ -149,17 +152,17 @@ fn mode(path: &Path) -> anyhow::Result<u32> {
 }
 
 #[test]
-fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
+fn the_files_of_a_detached_node_are_private() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
     // A detached node must not inherit the caller's file descriptors, such as a lock.
     let lock = cluster.dir().join("callers-lock");
     let flags = nix::fcntl::OFlag::O_CREAT | nix::fcntl::OFlag::O_RDWR;
     let _held = nix::fcntl::open(&lock, flags, nix::sys::stat::Mode::S_IRUSR)?;
-    let said = cluster.swarmd(node, &["init", "--detach"])?.ok()?;
+    let output = cluster.swarmd(node, &["init", "--detach"])?.ok()?;
     assert!(
-        said.lines().any(|line| line.starts_with("node ready")),
-        "{said}"
+        output.lines().any(|line| line.starts_with("node ready")),
+        "{output}"
     );
     let dir = cluster.node(node).state_dir.clone();
     let pid: i32 = std::fs::read_to_string(dir.join("lock"))?.trim().parse()?;
@@ -197,15 +200,15 @@ fn managers_are_started_in_the_background_one_after_the_other() -> anyhow::Resul
     // start the next one.
     cluster.start(0, &["run", "--detach"])?;
     let first = cluster.ended(0, SOON);
-    let said = cluster.node(0).said();
+    let output = cluster.node(0).said();
     let second = cluster.swarmd(1, &["run", "--detach"]);
     let formed = cluster.wait_voters(0, 2);
     stop_detached(&cluster, 1)?;
     stop_detached(&cluster, 0)?;
     assert!(first?.success());
     assert!(
-        said.starts_with("not ready yet: no leader is known") && said.contains("background"),
-        "{said}"
+        output.starts_with("not ready yet: no leader is known") && output.contains("background"),
+        "{output}"
     );
     second?.ok()?;
     formed

@@ -8,7 +8,7 @@ use integration::{Binaries, Cluster, Release, Role};
 
 use crate::advice::advice;
 use crate::managers::{configs, logged, write};
-use crate::secrecy::holds;
+use crate::secrecy::contains_text;
 use crate::support::{SOON, processes, sleepers};
 
 const LOCKED: &str = "this manager is locked";
@@ -57,7 +57,9 @@ fn wait_resealed(cluster: &Cluster, node: usize, times: usize) -> Result<()> {
 fn is_readable(cluster: &Cluster, node: usize) -> Result<bool> {
     let dir = &cluster.node(node).state_dir;
     cluster.wait("files that hold still", SOON, |_| {
-        Ok(Some(holds(dir, "PRIVATE KEY")? || holds(dir, "canary")?))
+        Ok(Some(
+            contains_text(dir, "PRIVATE KEY")? || contains_text(dir, "canary")?,
+        ))
     })
 }
 
@@ -67,8 +69,8 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     let first = cluster.add(&[]);
     cluster.start(first, &["init", "--autolock"])?;
     cluster.ready(first)?;
-    let founded = cluster.node(first).said();
-    let key = save_key(&cluster, "key", &founded)?;
+    let init_output = cluster.node(first).said();
+    let key = save_key(&cluster, "key", &init_output)?;
     let wrong = save_key(&cluster, "wrong", &format!("SWMKEY-1-{}", "A".repeat(43)))?;
     write(&cluster, first, "canary")?;
     sleepers(&cluster, first, "web", 1)?;
@@ -77,7 +79,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     cluster.ctl_ok(first, &["cluster", "backup", &backup])?;
     ensure!(unlock(&cluster, first, &key)?.contains("is not locked"));
     cluster.kill(first)?;
-    ensure!(!is_readable(&cluster, first)? && !holds(&backup, "canary")?);
+    ensure!(!is_readable(&cluster, first)? && !contains_text(&backup, "canary")?);
 
     start_locked(&mut cluster, first, &["run"])?;
     ensure!(
@@ -110,15 +112,15 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
 
     cluster.stop(first)?;
     fs::write(dir.join("keys"), "junk")?;
-    let said = cluster.swarmd(first, &["run"])?.refused(5)?;
+    let output = cluster.swarmd(first, &["run"])?.refused(5)?;
     let leave = advice("back, or `swarmd leave --force`");
-    leave.heard(&said)?.run(&mut cluster, first)?;
-    let from_backup = advice("a backup with `swarmd restore FILE`").heard(&said)?;
+    leave.heard(&output)?.run(&mut cluster, first)?;
+    let from_backup = advice("a backup with `swarmd restore FILE`").heard(&output)?;
     let restore = ["restore", &backup, "--unlock-key-file"];
-    let said = cluster.swarmd(first, &restore[..2])?.refused(1)?;
-    ensure!(said.contains("it is encrypted"), "{said}");
-    let said = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
-    ensure!(said.refused(1)?.contains("not the unlock key"));
+    let output = cluster.swarmd(first, &restore[..2])?.refused(1)?;
+    ensure!(output.contains("it is encrypted"), "{output}");
+    let output = cluster.swarmd(first, &[&restore[..], &[&wrong]].concat())?;
+    ensure!(output.refused(1)?.contains("not the unlock key"));
     from_backup
         .with(&restore[1..])
         .with(&[&key])
@@ -127,7 +129,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     cluster.kill(first)?;
     ensure!(!is_readable(&cluster, first)?);
     start_locked(&mut cluster, first, &["run"])?;
-    let give = advice("after a restart, `swarmctl cluster unlock`").heard(&founded)?;
+    let give = advice("after a restart, `swarmctl cluster unlock`").heard(&init_output)?;
     give.with(&[&input]).run(&mut cluster, first)?;
     cluster.ready(first).map(drop)
 }
@@ -137,8 +139,8 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 1)?;
     write(&cluster, 0, "canary")?;
-    let said = cluster.ctl(0, &["cluster", "unlock-key"])?.refused(1)?;
-    let lock = advice("`swarmctl cluster update --autolock` makes one").heard(&said)?;
+    let stderr = cluster.ctl(0, &["cluster", "unlock-key"])?.refused(1)?;
+    let lock = advice("`swarmctl cluster update --autolock` makes one").heard(&stderr)?;
     let locked = lock.with(&["--snapshot-interval=2"]).run(&mut cluster, 0)?;
     let old = save_key(&cluster, "old", &locked)?;
     (0..3).try_for_each(|node| wait_resealed(&cluster, node, 1))?;
@@ -183,7 +185,7 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
 }
 
 #[test]
-fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
+fn raising_the_feature_level_encrypts_the_state_of_0_1_0() -> Result<()> {
     let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
         return Ok(());
     };
@@ -195,9 +197,9 @@ fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
     cluster.stop(0)?;
     cluster.install(&new);
     cluster.resume(0)?;
-    let said = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
-    let look = advice("{SEALED_STORAGE}; `swarmctl cluster status` shows");
-    let status = look.heard(&said.refused(1)?)?.run(&mut cluster, 0)?;
+    let output = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
+    let hint = advice("{SEALED_STORAGE}; `swarmctl cluster status` shows");
+    let status = hint.heard(&output.refused(1)?)?.run(&mut cluster, 0)?;
     ensure!(status.contains("level 1, rises when"), "{status}");
     let dir = cluster.node(0).state_dir.clone();
     ensure!(!dir.join("keys").exists());
@@ -206,7 +208,7 @@ fn what_the_release_stored_in_clear_is_gone_after_the_rise() -> Result<()> {
     crate::managers::raise_level(&cluster, 0)?;
     wait_resealed(&cluster, 0, 1)?;
     cluster.kill(0)?;
-    ensure!(!holds(&dir, "canary")? && !holds(dir.join("raft"), "PRIVATE KEY")?);
+    ensure!(!contains_text(&dir, "canary")? && !contains_text(dir.join("raft"), "PRIVATE KEY")?);
     cluster.resume(0)?;
     let second = cluster.join(0, Role::Manager, &[])?;
     ensure!(configs(&cluster, second)?.len() == 5);

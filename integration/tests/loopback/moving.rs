@@ -15,27 +15,27 @@ fn readdress(cluster: &mut Cluster, node: usize) {
     node.address = format!("{network}.{}", host + 100);
 }
 
-fn move_away(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
+fn restart_at_new_address(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
     cluster.stop(node)?;
     readdress(cluster, node);
     cluster.resume(node)
 }
 
 /// Returns the manager addresses that `cluster status` lists.
-fn named(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
-    let said = cluster.ctl_ok(via, &["cluster", "status"])?;
+fn manager_addresses(cluster: &Cluster, via: usize) -> anyhow::Result<BTreeSet<String>> {
+    let output = cluster.ctl_ok(via, &["cluster", "status"])?;
     let is_address = |word: &&str| word.starts_with("127.") && word.ends_with(":2377");
-    let words = said.split_whitespace().filter(is_address);
+    let words = output.split_whitespace().filter(is_address);
     Ok(words.map(str::to_owned).collect())
 }
 
 /// Waits until each of `managers` lists the current addresses of the first `all` nodes.
-fn wait_named(cluster: &Cluster, managers: &[usize], all: usize) -> anyhow::Result<()> {
-    let there: BTreeSet<_> = (0..all).map(|node| cluster.node(node).endpoint()).collect();
+fn wait_addresses(cluster: &Cluster, managers: &[usize], all: usize) -> anyhow::Result<()> {
+    let expected: BTreeSet<_> = (0..all).map(|node| cluster.node(node).endpoint()).collect();
     for &via in managers {
         let what = format!("{} to name the new addresses", cluster.node(via).name);
         cluster.wait(&what, SOON, |cluster| {
-            Ok((named(cluster, via)? == there).then_some(()))
+            Ok((manager_addresses(cluster, via)? == expected).then_some(()))
         })?;
     }
     Ok(())
@@ -47,8 +47,8 @@ fn a_manager_that_comes_back_at_another_address_is_found_there() -> anyhow::Resu
     cluster.form(3, 1)?;
     let leader = cluster.leader(0)?;
     let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    move_away(&mut cluster, moved)?;
-    wait_named(&cluster, &[0, 1, 2], 3)?;
+    restart_at_new_address(&mut cluster, moved)?;
+    wait_addresses(&cluster, &[0, 1, 2], 3)?;
     let (name, endpoint) = (
         cluster.node(moved).name.clone(),
         cluster.node(moved).endpoint(),
@@ -61,7 +61,7 @@ fn a_manager_that_comes_back_at_another_address_is_found_there() -> anyhow::Resu
     cluster.kill(other)?;
     sleepers(&cluster, moved, "after", 2)?;
     cluster.resume(other)?;
-    wait_named(&cluster, &[0, 1, 2], 3)
+    wait_addresses(&cluster, &[0, 1, 2], 3)
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn all_managers_move_one_after_another_and_agents_follow() -> anyhow::Result<()>
         let leader = cluster.leader(some)?;
         let follower = left.iter().copied().find(|&m| m != leader);
         let next = follower.unwrap_or(some);
-        move_away(&mut cluster, next)?;
-        wait_named(&cluster, &[0, 1, 2], 3)?;
+        restart_at_new_address(&mut cluster, next)?;
+        wait_addresses(&cluster, &[0, 1, 2], 3)?;
         left.retain(|&m| m != next);
     }
     // No manager remains at the address that the worker joined through.
@@ -115,15 +115,15 @@ fn two_of_three_managers_that_move_at_once_find_the_third_and_are_found() -> any
     for node in [1, 2] {
         let what = format!("{} to be ready", cluster.node(node).name);
         cluster.wait(&what, Duration::from_secs(90), |cluster| {
-            let said = cluster.node(node).said();
-            Ok(said.contains("node ready").then_some(()))
+            let output = cluster.node(node).said();
+            Ok(output.contains("node ready").then_some(()))
         })?;
     }
-    wait_named(&cluster, &[0, 1, 2], 3)
+    wait_addresses(&cluster, &[0, 1, 2], 3)
 }
 
 #[test]
-fn all_managers_that_move_at_once_are_named_and_no_task_ends() -> anyhow::Result<()> {
+fn readdressing_all_managers_at_once_keeps_all_tasks() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 1)?;
     allow_slow_restarts(&cluster)?;
@@ -140,14 +140,14 @@ fn all_managers_that_move_at_once_are_named_and_no_task_ends() -> anyhow::Result
     for node in 0..4 {
         cluster.ready(node)?;
     }
-    wait_named(&cluster, &[0, 1, 2], 3)?;
+    wait_addresses(&cluster, &[0, 1, 2], 3)?;
     cluster.wait_running(0, "steady", 4, SOON)?;
     assert_eq!(processes(&cluster, "steady"), before);
     Ok(())
 }
 
 #[test]
-fn a_worker_believes_a_manager_that_was_restored_at_the_address_of_another() -> anyhow::Result<()> {
+fn a_worker_accepts_a_recovered_manager_at_the_address_of_another() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 1)?;
     for node in (0..3).rev() {

@@ -21,9 +21,9 @@ fn rotate(cluster: &Cluster) -> Result<String> {
 fn start_outdated(cluster: &mut Cluster, node: usize) -> Result<String> {
     cluster.start(node, &["run"])?;
     cluster.wait("the cause to be named", SOON, |cluster| {
-        let said = cluster.swarmd(node, &["status"])?.out;
-        ensure!(said.contains(OTHER_ROOT), "{said}");
-        Ok(Some(said))
+        let output = cluster.swarmd(node, &["status"])?.out;
+        ensure!(output.contains(OTHER_ROOT), "{output}");
+        Ok(Some(output))
     })
 }
 
@@ -38,8 +38,8 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
     for _ in 0..2 {
         let again = advice("run `swarmctl cluster backup FILE`").heard(&rotate(&cluster)?)?;
         again.with(&[&new]).run(&mut cluster, 0)?;
-        let said = refusal(&mut cluster, spare, &["restore", &old], 1)?;
-        ensure!(said.contains(OTHER_ROOT), "{said}");
+        let stderr = refusal(&mut cluster, spare, &["restore", &old], 1)?;
+        ensure!(stderr.contains(OTHER_ROOT), "{stderr}");
     }
     cluster.start(spare, &["restore", "--allow-second-cluster", &old])?;
     cluster.ready(spare).map(drop)
@@ -60,12 +60,12 @@ fn a_manager_that_missed_a_rotation_says_so_and_is_not_forced() -> Result<()> {
     cluster.wait_voters(0, 2)?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n3"])?;
     rotate(&cluster)?;
-    let said = refusal(&mut cluster, 2, &["run", "--force-new-cluster"], 1)?;
-    ensure!(said.contains(OTHER_ROOT), "{said}");
-    let said = start_outdated(&mut cluster, 2)?;
+    let output = refusal(&mut cluster, 2, &["run", "--force-new-cluster"], 1)?;
+    ensure!(output.contains(OTHER_ROOT), "{output}");
+    let output = start_outdated(&mut cluster, 2)?;
     cluster.stop(2)?;
     let leave = advice("stop this node, run `swarmd leave --force`");
-    leave.heard(&said)?.run(&mut cluster, 2)?;
+    leave.heard(&output)?.run(&mut cluster, 2)?;
     join_again(&mut cluster, 2)
 }
 
@@ -78,13 +78,13 @@ fn a_worker_that_missed_a_rotation_says_so_and_so_does_the_manager() -> Result<(
     cluster.kill(1)?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
     rotate(&cluster)?;
-    let said = start_outdated(&mut cluster, 1)?;
-    ensure!(!said.contains("new addresses"), "{said}");
+    let output = start_outdated(&mut cluster, 1)?;
+    ensure!(!output.contains("new addresses"), "{output}");
     logged(&cluster, 0, OTHER_ROOT)?;
     assert_eq!(processes(&cluster, "web"), before);
     cluster.stop(1)?;
     let leave = advice("stop this node, run `swarmd leave --force`");
-    leave.heard(&said)?.run(&mut cluster, 1)?;
+    leave.heard(&output)?.run(&mut cluster, 1)?;
     assert_eq!(processes(&cluster, "web"), []);
     join_again(&mut cluster, 1)
 }

@@ -13,12 +13,12 @@ use crate::support::{SOON, processes, sleepers};
 fn refusal(cluster: &mut Cluster, node: usize, code: i32) -> anyhow::Result<String> {
     cluster.start(node, &["run"])?;
     let ended = cluster.ended(node, 3 * SOON)?;
-    let said = cluster.node(node).log_tail(1);
-    ensure!(ended.code() == Some(code), "{ended}: {said}");
-    Ok(said)
+    let output = cluster.node(node).log_tail(1);
+    ensure!(ended.code() == Some(code), "{ended}: {output}");
+    Ok(output)
 }
 
-fn make_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
+fn create_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
     for n in 0..count {
         let name = format!("--name=s{n}");
         cluster.ctl_ok(
@@ -30,7 +30,7 @@ fn make_services(cluster: &Cluster, count: usize) -> anyhow::Result<()> {
 }
 
 /// Stops a manager and removes the last quarter of its raft log.
-fn cut_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
+fn truncate_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
     cluster.stop(node)?;
     let files = fs::read_dir(cluster.node(node).state_dir.join("raft/log"))?;
     let mut paths = files.flatten().map(|entry| entry.path());
@@ -42,19 +42,19 @@ fn cut_log(cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_only_manager_goes_on_with_a_shorter_log_only_when_told_to() -> anyhow::Result<()> {
+fn a_single_manager_accepts_a_truncated_log_only_on_request() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
-    make_services(&cluster, 20)?;
-    cut_log(&mut cluster, 0)?;
-    let said = refusal(&mut cluster, 0, 5)?;
+    create_services(&cluster, 20)?;
+    truncate_log(&mut cluster, 0)?;
+    let stderr = refusal(&mut cluster, 0, 5)?;
     assert!(
-        said.contains("cut short") && !said.contains("join"),
-        "{said}"
+        stderr.contains("cut short") && !stderr.contains("join"),
+        "{stderr}"
     );
-    assert_eq!(refusal(&mut cluster, 0, 5)?, said);
-    let go_on = advice("what is missing: `rm {}` and `swarmd run{}`");
-    go_on.heard(&said)?.run(&mut cluster, 0)?;
+    assert_eq!(refusal(&mut cluster, 0, 5)?, stderr);
+    let resume = advice("what is missing: `rm {}` and `swarmd run{}`");
+    resume.heard(&stderr)?.run(&mut cluster, 0)?;
     assert!((1..20).contains(&cluster.list_services(0)?.len()));
 
     for (lost, give_up) in [
@@ -69,8 +69,8 @@ fn the_only_manager_goes_on_with_a_shorter_log_only_when_told_to() -> anyhow::Re
     ] {
         cluster.stop(0)?;
         fs::remove_dir_all(cluster.node(0).state_dir.join(lost))?;
-        let said = refusal(&mut cluster, 0, 5)?;
-        give_up.heard(&said)?.run(&mut cluster, 0)?;
+        let stderr = refusal(&mut cluster, 0, 5)?;
+        give_up.heard(&stderr)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.list_services(0)?, []);
     }
     Ok(())
@@ -80,30 +80,30 @@ fn the_only_manager_goes_on_with_a_shorter_log_only_when_told_to() -> anyhow::Re
 fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
-    make_services(&cluster, 3)?;
+    create_services(&cluster, 3)?;
     let id = cluster.row(0, 1)?.id;
     let again = || advice("`mv {} {}` and `swarmd run` make this one join again");
-    cut_log(&mut cluster, 1)?;
-    let said = refusal(&mut cluster, 1, 5)?;
-    again().heard(&said)?.run(&mut cluster, 1)?;
+    truncate_log(&mut cluster, 1)?;
+    let stderr = refusal(&mut cluster, 1, 5)?;
+    again().heard(&stderr)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     assert_eq!(cluster.row(1, 1)?.id, id);
 
     cluster.stop(1)?;
     fs::remove_file(cluster.node(1).state_dir.join("keys"))?;
-    let said = refusal(&mut cluster, 1, 5)?;
-    assert!(said.contains("keys is lost"), "{said}");
-    again().heard(&said)?.run(&mut cluster, 1)?;
+    let stderr = refusal(&mut cluster, 1, 5)?;
+    assert!(stderr.contains("keys is lost"), "{stderr}");
+    again().heard(&stderr)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     Ok(())
 }
 
 #[test]
-fn a_manager_rebuilds_its_small_files_and_nothing_is_founded_over_them() -> anyhow::Result<()> {
+fn a_manager_rebuilds_lost_metadata_and_init_does_not_overwrite_it() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     cluster.ctl_ok(0, &["cluster", "update", "--snapshot-interval=5"])?;
-    make_services(&cluster, 7)?;
+    create_services(&cluster, 7)?;
     let (ready, dir) = (cluster.ready(0)?, cluster.node(0).state_dir.clone());
     let [chain, key, root] =
         ["node.crt", "node.key", "root-ca.crt"].map(|name| format!("certificates/swarm-{name}"));
@@ -121,9 +121,9 @@ fn a_manager_rebuilds_its_small_files_and_nothing_is_founded_over_them() -> anyh
                 false => fs::remove_file(dir.join(file))?,
             }
         }
-        let said = cluster.swarmd(0, &["init"])?.refused(1)?;
+        let stderr = cluster.swarmd(0, &["init"])?.refused(1)?;
         let start = advice("start it with `swarmd run`,");
-        start.heard(&said)?.run(&mut cluster, 0)?;
+        start.heard(&stderr)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.ready(0)?, ready, "{lost:?}");
         assert_eq!(cluster.list_services(0)?.len(), 7, "{lost:?}");
     }
@@ -133,15 +133,15 @@ fn a_manager_rebuilds_its_small_files_and_nothing_is_founded_over_them() -> anyh
     fs::remove_file(dir.join("cluster"))?;
     fs::remove_dir_all(dir.join("certificates"))?;
     fs::remove_dir_all(dir.join("raft/log"))?;
-    let said = cluster.swarmd(0, &["init"])?.refused(5)?;
-    assert!(said.contains("move it away"), "{said}");
+    let stderr = cluster.swarmd(0, &["init"])?.refused(5)?;
+    assert!(stderr.contains("move it away"), "{stderr}");
     fs::rename(&dir, dir.with_extension("old"))?;
     cluster.start(0, &["init"])?;
     cluster.ready(0).map(drop)
 }
 
 #[test]
-fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
+fn hints_for_a_worker_with_lost_files_work() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(1, 1, &["--availability=drain"])?;
     cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=1m"])?;
@@ -154,8 +154,8 @@ fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
     fs::write(dir.join("state.json"), "junk")?;
     let no_engine = format!("--docker-host=unix://{}/none", dir.display());
     cluster.node_mut(1).flags = vec!["--executor".into(), "auto".into(), no_engine];
-    let said = refusal(&mut cluster, 1, 2)?;
-    let name = advice("name one with `swarmd run --manager HOST:PORT`").heard(&said)?;
+    let stderr = refusal(&mut cluster, 1, 2)?;
+    let name = advice("name one with `swarmd run --manager HOST:PORT`").heard(&stderr)?;
     name.with(&[&cluster.node(0).endpoint()])
         .run(&mut cluster, 1)?;
     cluster.stop(1)?;
@@ -165,9 +165,9 @@ fn a_worker_is_told_the_way_back_for_what_it_lost() -> anyhow::Result<()> {
     cluster.stop(1)?;
     cluster.node_mut(1).flags.clear();
     fs::remove_dir_all(dir.join("certificates"))?;
-    let said = refusal(&mut cluster, 1, 1)?;
+    let stderr = refusal(&mut cluster, 1, 1)?;
     let leave = advice("restore it, or leave with `swarmd leave`");
-    leave.heard(&said)?.run(&mut cluster, 1)?;
+    leave.heard(&stderr)?.run(&mut cluster, 1)?;
     join_again(&mut cluster, 1)?;
     assert!(!processes(&cluster, "steady").contains(&before[0]));
     Ok(())
@@ -182,11 +182,11 @@ fn a_cloned_worker_is_refused_and_the_original_keeps_its_session() -> anyhow::Re
     cluster.stop(1)?;
     ensure!(Command::new("cp").arg("-a").args(dirs).status()?.success());
     cluster.resume(1)?;
-    let said = refusal(&mut cluster, clone, 5)?;
+    let stderr = refusal(&mut cluster, clone, 5)?;
     assert!(!cluster.node(1).logged().contains("session replaced"));
     assert!(cluster.node(0).logged().contains("refused a copy"));
     let leave = advice("leave here with `swarmd leave --force`");
-    leave.heard(&said)?.run(&mut cluster, clone)?;
+    leave.heard(&stderr)?.run(&mut cluster, clone)?;
     join_again(&mut cluster, clone)?;
     let shown = cluster.ctl_ok(0, &["node", "inspect", "n2"])?;
     assert!(shown.contains("a copy of this node at 127."), "{shown}");

@@ -23,15 +23,18 @@ async fn local(node: &Node) -> anyhow::Result<ControlClient<Channel>> {
 }
 
 #[test]
-fn a_name_is_taken_once() -> anyhow::Result<()> {
+fn rejects_a_duplicate_service_name() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     sleepers(&cluster, 0, "web", 1)?;
     let line = [
         "service", "create", "--detach", "--name", "web", "busybox", "sleep", "900",
     ];
-    let said = cluster.ctl(0, &line)?.refused(1)?;
-    assert!(said.contains("web") && said.contains("exist"), "{said}");
+    let stderr = cluster.ctl(0, &line)?.refused(1)?;
+    assert!(
+        stderr.contains("web") && stderr.contains("exist"),
+        "{stderr}"
+    );
     assert_eq!(cluster.list_services(0)?.len(), 1);
     Ok(())
 }
@@ -74,7 +77,7 @@ fn a_stale_version_changes_nothing() -> anyhow::Result<()> {
 }
 
 #[test]
-fn requests_that_are_too_large_are_refused_and_the_manager_goes_on() -> anyhow::Result<()> {
+fn rejects_oversized_requests_and_keeps_serving() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let codes = block_on(async {
@@ -111,7 +114,7 @@ fn requests_that_are_too_large_are_refused_and_the_manager_goes_on() -> anyhow::
 }
 
 #[test]
-fn a_workers_certificate_opens_nothing_that_is_for_managers() -> anyhow::Result<()> {
+fn a_worker_certificate_cannot_call_the_control_api() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
     let addr = cluster.node(0).endpoint();
@@ -136,7 +139,7 @@ fn a_workers_certificate_opens_nothing_that_is_for_managers() -> anyhow::Result<
 }
 
 #[test]
-fn a_removed_workers_certificate_opens_nothing_at_all() -> anyhow::Result<()> {
+fn rejects_the_certificate_of_a_removed_worker() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
     let worker = cluster.row(0, 1)?.id;
@@ -145,13 +148,13 @@ fn a_removed_workers_certificate_opens_nothing_at_all() -> anyhow::Result<()> {
     assert!(!ended.success(), "{ended}");
     let log = cluster.node(1).log_tail(5);
     assert!(log.contains("removed from the cluster"), "{log}");
-    let said = cluster.start(1, &["run"]).and_then(|()| cluster.ready(1));
-    assert!(said.is_err(), "a removed node served again: {said:?}");
+    let output = cluster.start(1, &["run"]).and_then(|()| cluster.ready(1));
+    assert!(output.is_err(), "a removed node served again: {output:?}");
     Ok(())
 }
 
 #[test]
-fn specs_that_make_no_sense_are_refused_with_the_field() -> anyhow::Result<()> {
+fn rejects_invalid_specs_and_names_the_field() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let cases: [(i32, &str, &[&str]); 8] = [
@@ -213,7 +216,7 @@ fn zero_replicas_converge_at_once() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_damaged_log_is_named_and_not_passed_over() -> anyhow::Result<()> {
+fn a_corrupt_raft_log_fails_startup() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     for n in 0..20 {
@@ -242,8 +245,8 @@ fn a_damaged_log_is_named_and_not_passed_over() -> anyhow::Result<()> {
         .context("find the end of the log")?;
     bytes[used / 2] ^= 0x10;
     fs::write(&file, &bytes)?;
-    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
-    assert!(said.contains("raft"), "{said}");
+    let stderr = cluster.swarmd(0, &["run"])?.refused(5)?;
+    assert!(stderr.contains("raft"), "{stderr}");
     bytes[used / 2] ^= 0x10;
     fs::write(&file, &bytes)?;
     cluster.resume(0)?;

@@ -34,9 +34,9 @@ pub(crate) fn refusal(
     let before = cluster.node(node).logged().len();
     cluster.start(node, verb)?;
     let ended = cluster.ended(node, 2 * SOON)?;
-    let said = cluster.node(node).logged().split_off(before);
-    ensure!(ended.code() == Some(code), "{ended}: {said}");
-    Ok(said)
+    let output = cluster.node(node).logged().split_off(before);
+    ensure!(ended.code() == Some(code), "{ended}: {output}");
+    Ok(output)
 }
 
 fn wait_state(cluster: &Cluster, via: usize, node: usize, state: &str) -> Result<()> {
@@ -65,8 +65,8 @@ fn a_manager_that_lost_its_log_is_restored_in_place_and_keeps_its_tasks() -> Res
     for lose in losses {
         cluster.stop(0)?;
         lose(&dir)?;
-        let said = refusal(&mut cluster, 0, &["run"], 5)?;
-        let remedy = advice("from a backup with `swarmd restore FILE`").heard(&said)?;
+        let stderr = refusal(&mut cluster, 0, &["run"], 5)?;
+        let remedy = advice("from a backup with `swarmd restore FILE`").heard(&stderr)?;
         remedy.with(&[&file]).run(&mut cluster, 0)?;
         sleepers(&cluster, 0, "later", 1)?;
         let rows: Vec<_> = cluster.list_nodes(0)?.into_iter().map(|n| n.id).collect();
@@ -89,11 +89,11 @@ fn intact_state_is_replaced_only_by_force_and_is_kept_until_the_node_leaves() ->
     let file = backup(&cluster)?;
     write(&cluster, 0, "newer")?;
     cluster.stop(0)?;
-    let said = cluster
+    let stderr = cluster
         .swarmd(0, &["restore", "--detach", &file])?
         .refused(1)?;
     let resume = advice("hint: `swarmd run` continues with that state");
-    resume.heard(&said)?.run(&mut cluster, 0)?;
+    resume.heard(&stderr)?.run(&mut cluster, 0)?;
     ensure!(configs(&cluster, 0)?.contains("newer"));
 
     cluster.stop(0)?;
@@ -114,7 +114,7 @@ fn intact_state_is_replaced_only_by_force_and_is_kept_until_the_node_leaves() ->
 }
 
 #[test]
-fn a_worker_becomes_the_manager_and_is_told_what_to_repeat() -> Result<()> {
+fn a_restore_on_a_worker_promotes_it_and_lists_the_changes_to_repeat() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form_with(1, 2, &["--availability=drain"])?;
     cluster.ctl_ok(0, &["node", "update", "--label-add=disk=ssd", "n2"])?;
@@ -131,24 +131,24 @@ fn a_worker_becomes_the_manager_and_is_told_what_to_repeat() -> Result<()> {
     cluster.kill(2)?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n3"])?;
     cluster.kill(1)?;
-    let said = refusal(&mut cluster, 1, &["restore", &file], 1)?;
-    ensure!(said.contains("leads this cluster"), "{said}");
+    let stderr = refusal(&mut cluster, 1, &["restore", &file], 1)?;
+    ensure!(stderr.contains("leads this cluster"), "{stderr}");
     ensure!(!cluster.node(1).state_dir.join("state.replaced-1").exists());
 
     cluster.kill(0)?;
     restore(&mut cluster, 1, &[&file])?;
-    let (row, said) = (cluster.row(1, 1)?, cluster.node(1).said());
+    let (row, stderr) = (cluster.row(1, 1)?, cluster.node(1).said());
     ensure!(row.id == id && row.manager_status == "Leader", "{row:?}");
     ensure!(
         cluster
             .ctl_ok(1, &["node", "inspect", "n2"])?
             .contains("ssd")
     );
-    let remove = advice("Remove each with `swarmctl node rm --force NODE`").heard(&said)?;
+    let remove = advice("Remove each with `swarmctl node rm --force NODE`").heard(&stderr)?;
     remove.with(&["n3"]).run(&mut cluster, 1)?;
     let rotate =
         advice("`swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`");
-    rotate.heard(&said)?.run(&mut cluster, 1)?;
+    rotate.heard(&stderr)?.run(&mut cluster, 1)?;
     ensure!(tokens(&cluster, 1)?.iter().all(|new| !leaked.contains(new)));
     let addr = cluster.node(1).endpoint();
     refusal(&mut cluster, 2, &["run", "--manager", &addr], 4)?;
@@ -187,8 +187,8 @@ fn a_restore_that_was_killed_can_be_repeated() -> Result<()> {
         cluster.kill(0)?;
         if marker.exists() {
             interrupted += 1;
-            let said = refusal(&mut cluster, 0, &["run"], 5)?;
-            let again = advice("hint: run `swarmd restore FILE` again").heard(&said)?;
+            let stderr = refusal(&mut cluster, 0, &["run"], 5)?;
+            let again = advice("hint: run `swarmd restore FILE` again").heard(&stderr)?;
             again.with(&[&file]).run(&mut cluster, 0)?;
         } else {
             cluster.resume(0)?;
@@ -213,7 +213,7 @@ fn a_restored_manager_reports_former_managers_that_come_back_and_takes_them_in()
     restore(&mut cluster, new, &[&file])?;
     write(&cluster, new, "restored")?;
     resume_all(&mut cluster, &[0, 1])?;
-    give_up(&mut cluster, &[0, 1], new)?;
+    rejoin_former(&mut cluster, &[0, 1], new)?;
     ensure!(configs(&cluster, 0)?.contains("restored"));
     Ok(())
 }
@@ -229,17 +229,17 @@ fn a_forced_manager_reports_the_majority_that_it_left() -> Result<()> {
     cluster.start(2, &["run", "--force-new-cluster"])?;
     cluster.ready(2)?;
     resume_all(&mut cluster, &[0, 1])?;
-    give_up(&mut cluster, &[0, 1], 2)
+    rejoin_former(&mut cluster, &[0, 1], 2)
 }
 
 /// Rejoins the `former` managers by following the recovered manager's hint.
-fn give_up(cluster: &mut Cluster, former: &[usize], recovered: usize) -> Result<()> {
-    let said = wait_status(cluster, recovered, "from before the recovery")?;
+fn rejoin_former(cluster: &mut Cluster, former: &[usize], recovered: usize) -> Result<()> {
+    let output = wait_status(cluster, recovered, "from before the recovery")?;
     former.iter().try_for_each(|node| cluster.kill(*node))?;
     for &node in former {
         let dir = &cluster.node(node).state_dir;
         fs::rename(dir.join("raft"), dir.with_extension("raft"))?;
-        let join = advice("and `swarmd run --manager ADDR`").heard(&said)?;
+        let join = advice("and `swarmd run --manager ADDR`").heard(&output)?;
         let addr = cluster.node(recovered).endpoint();
         join.with(&[&addr]).run(cluster, node)?;
     }
@@ -257,8 +257,8 @@ fn a_node_whose_tasks_run_without_its_daemon_is_removed_only_by_force() -> Resul
     sleepers(&cluster, 0, "db", 1)?;
     cluster.stop(1)?;
     wait_state(&cluster, 0, 1, "Disconnected")?;
-    let said = cluster.ctl(0, &["node", "rm", "n2"])?.refused(1)?;
-    ensure!(said.contains("its tasks are still running"), "{said}");
+    let stderr = cluster.ctl(0, &["node", "rm", "n2"])?.refused(1)?;
+    ensure!(stderr.contains("its tasks are still running"), "{stderr}");
     cluster.swarmd(1, &["leave"])?.ok()?;
     wait_state(&cluster, 0, 1, "Down")?;
     cluster.ctl_ok(0, &["node", "rm", "n2"]).map(drop)

@@ -2,18 +2,18 @@
 
 use integration::{Cluster, Role};
 
-use crate::support::{SOON, ids, processes, sleepers, wait_true};
+use crate::support::{SOON, ids, processes, sleepers, wait_processes_match};
 
 /// Waits until a node is a reachable manager or a ready worker, according to `role`.
 fn wait_role(cluster: &Cluster, via: usize, node: usize, role: Role) -> anyhow::Result<()> {
     let what = format!("{} to be a {role:?}", cluster.node(node).name);
     cluster.wait(&what, SOON, |cluster| {
         let row = cluster.row(via, node)?;
-        let is_there = match role {
+        let has_role = match role {
             Role::Manager => ["Leader", "Reachable"].contains(&row.manager_status.as_str()),
             Role::Worker => row.manager_status.is_empty() && row.status == "Ready",
         };
-        Ok(is_there.then_some(()))
+        Ok(has_role.then_some(()))
     })
 }
 
@@ -52,11 +52,11 @@ fn every_node_is_promoted_and_demoted_in_a_ring_and_no_task_notices() -> anyhow:
     let after = cluster.wait_running(managers[0], "steady", 5, SOON)?;
     assert_eq!(ids(&after), ids(&before));
     assert_eq!(processes(&cluster, "steady"), pids);
-    wait_true(&cluster, "steady", &after)
+    wait_processes_match(&cluster, "steady", &after)
 }
 
 #[test]
-fn a_manager_can_demote_itself_and_says_what_to_do_from_then_on() -> anyhow::Result<()> {
+fn a_manager_can_demote_itself_and_then_points_to_other_managers() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
     let leader = cluster.leader(0)?;
@@ -66,14 +66,14 @@ fn a_manager_can_demote_itself_and_says_what_to_do_from_then_on() -> anyhow::Res
     cluster.wait_voters(leader, 4)?;
     for node in [follower, leader] {
         let name = cluster.node(node).name.clone();
-        let said = cluster.ctl_ok(node, &["node", "demote", &name])?;
-        assert_eq!(said, format!("Node {name} is now a worker.\n"));
+        let output = cluster.ctl_ok(node, &["node", "demote", &name])?;
+        assert_eq!(output, format!("Node {name} is now a worker.\n"));
         let other = (leader + 2) % 3;
         wait_role(&cluster, other, node, Role::Worker)?;
         cluster.wait("the socket to say where to go", SOON, |cluster| {
-            let said = cluster.ctl(node, &["node", "ls"])?.refused(1)?;
-            let told = said.contains("run this command on a manager: 127.");
-            Ok(told.then_some(()))
+            let output = cluster.ctl(node, &["node", "ls"])?.refused(1)?;
+            let has_hint = output.contains("run this command on a manager: 127.");
+            Ok(has_hint.then_some(()))
         })?;
     }
     Ok(())
@@ -83,8 +83,8 @@ fn a_manager_can_demote_itself_and_says_what_to_do_from_then_on() -> anyhow::Res
 fn the_last_manager_cannot_be_demoted() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
-    let said = cluster.ctl(0, &["node", "demote", "n1"])?.refused(1)?;
-    assert!(said.contains("last manager"), "{said}");
+    let stderr = cluster.ctl(0, &["node", "demote", "n1"])?.refused(1)?;
+    assert!(stderr.contains("last manager"), "{stderr}");
     assert_eq!(cluster.row(0, 0)?.manager_status, "Leader");
     Ok(())
 }

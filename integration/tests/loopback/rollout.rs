@@ -17,8 +17,11 @@ fn run(cluster: &Cluster, line: &str) -> Result<Output> {
 fn a_run_that_passes_its_deadline_fails_the_command_that_waits_for_it() -> Result<()> {
     let cluster = cluster()?;
     let fails = |line: &str| {
-        let said = run(&cluster, &format!("{line} -q --timeout=60s"))?.refused(1)?;
-        ensure!(said.contains("exceeded its deadline of 500ms"), "{said}");
+        let stderr = run(&cluster, &format!("{line} -q --timeout=60s"))?.refused(1)?;
+        ensure!(
+            stderr.contains("exceeded its deadline of 500ms"),
+            "{stderr}"
+        );
         Ok(())
     };
     for (name, flags) in [
@@ -46,8 +49,11 @@ fn an_update_that_continues_over_a_rejected_image_fails_and_leaves_the_old_tasks
     run(&cluster, &create)?.ok()?;
     let update = "service update -q --timeout=60s --image=app:2 \
                   --container-label-add=sim.fail-prepare=absent web";
-    let said = run(&cluster, update)?.refused(1)?;
-    ensure!(said.contains("2 of 2 tasks keep the previous"), "{said}");
+    let stderr = run(&cluster, update)?.refused(1)?;
+    ensure!(
+        stderr.contains("2 of 2 tasks keep the previous"),
+        "{stderr}"
+    );
     let tasks = cluster.list_tasks(0, "web")?;
     ensure!(
         tasks.iter().filter(|t| t.is_running()).count() == 2,

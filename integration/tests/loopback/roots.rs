@@ -24,18 +24,18 @@ fn file(cluster: &Cluster, node: usize, name: &str) -> Result<String> {
 }
 
 /// Waits until `swarmctl ca` reports a rotation with all `words`, or no rotation if that is empty.
-fn wait_told(cluster: &Cluster, via: usize, words: &[&str]) -> Result<()> {
+fn wait_rotation(cluster: &Cluster, via: usize, words: &[&str]) -> Result<()> {
     cluster.wait("the rotation to get there", SOON * 6, |cluster| {
-        let told = cluster.ctl_command(via, &["ca"]).output()?;
-        let said = String::from_utf8(told.stderr)?;
+        let result = cluster.ctl_command(via, &["ca"]).output()?;
+        let stderr = String::from_utf8(result.stderr)?;
         let is_there =
-            said.is_empty() == words.is_empty() && words.iter().all(|w| said.contains(w));
-        ensure!(told.status.success() && is_there, "{said}");
+            stderr.is_empty() == words.is_empty() && words.iter().all(|w| stderr.contains(w));
+        ensure!(result.status.success() && is_there, "{stderr}");
         Ok(Some(()))
     })
 }
 
-fn all_trust(cluster: &Cluster, root: &str) -> Result<()> {
+fn check_trusted_root(cluster: &Cluster, root: &str) -> Result<()> {
     for node in 0..cluster.nodes().len() {
         ensure!(
             file(cluster, node, "swarm-root-ca.crt")? == root,
@@ -57,7 +57,7 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
     cluster.stop(away)?;
 
     cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
-    wait_told(
+    wait_rotation(
         &cluster,
         1,
         &["4 of 5 nodes have a certificate", "n5 (", "is down"],
@@ -67,20 +67,20 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
     cluster.ctl(1, &["ca", "--abort"])?.refused(1)?;
 
     cluster.ctl_ok(1, &["ca", "--rotate", "--detach"])?;
-    let said = cluster
+    let stderr = cluster
         .ctl(2, &["ca", "--rotate", "--timeout=1s"])?
         .refused(3)?;
-    ensure!(said.contains("n5 ("), "{said}");
+    ensure!(stderr.contains("n5 ("), "{stderr}");
     cluster.join(0, Role::Worker, &[])?;
     let leader = cluster.leader(0)?;
     cluster.stop(leader)?;
     cluster.resume(leader)?;
     cluster.resume(away)?;
-    wait_told(&cluster, 0, &[])?;
+    wait_rotation(&cluster, 0, &[])?;
 
     let second = root(&cluster, 0)?;
     ensure!(second != first && processes(&cluster, "web") == before);
-    all_trust(&cluster, &second)?;
+    check_trusted_root(&cluster, &second)?;
     let (late, seed) = (cluster.add(&[]), cluster.node(0).endpoint());
     cluster
         .swarmd(late, &["join", "--token", &token, &seed])?
@@ -98,7 +98,7 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
 
 #[test]
 #[ignore = "soak: rotates the root after an upgrade"]
-fn an_agent_of_the_release_follows_once_the_level_has_risen() -> Result<()> {
+fn an_agent_of_0_1_0_follows_a_root_rotation_after_the_level_is_raised() -> Result<()> {
     let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
         return Ok(());
     };
@@ -108,14 +108,14 @@ fn an_agent_of_the_release_follows_once_the_level_has_risen() -> Result<()> {
     cluster.stop(0)?;
     cluster.install(&new);
     cluster.resume(0)?;
-    let said = cluster.ctl(0, &ROTATE)?.refused(1)?;
-    ensure!(said.contains("need feature level 2"), "{said}");
+    let stderr = cluster.ctl(0, &ROTATE)?.refused(1)?;
+    ensure!(stderr.contains("need feature level 2"), "{stderr}");
     raise_level(&cluster, 0)?;
-    all_trust(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
+    check_trusted_root(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
 }
 
 /// Generates roots as operators do (`NAME.pem` and `NAME-key.pem`), and the files for CFSSL.
-const MAKE_ROOTS: &str = r#"
+const GENERATE_ROOTS: &str = r#"
 make() { name=$1; shift
   openssl req -x509 -nodes -subj "/O=Example/CN=$name" -keyout $name-key.pem -out $name.pem "$@"; }
 ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256'
@@ -135,7 +135,7 @@ echo '{"signing": {
 
 /// Forms a cluster whose directory has the generated roots. Returns `None` if the test is skipped.
 fn with_roots() -> Result<Option<Cluster>> {
-    let Some(mut cluster) = beside_roots()? else {
+    let Some(mut cluster) = empty_cluster_with_roots()? else {
         return Ok(None);
     };
     cluster.form(1, 1)?;
@@ -143,21 +143,21 @@ fn with_roots() -> Result<Option<Cluster>> {
 }
 
 /// Like [`with_roots`], without any nodes.
-fn beside_roots() -> Result<Option<Cluster>> {
+fn empty_cluster_with_roots() -> Result<Option<Cluster>> {
     let is_there = |tool: &str| Command::new(tool).arg("version").output().is_ok();
     if !is_there("cfssl") || !is_there("openssl") {
         test_skip::skip("needs the Debian packages golang-cfssl and openssl");
         return Ok(None);
     }
     let cluster = Cluster::loopback("sim")?;
-    let made = Command::new("sh")
-        .args(["-ec", MAKE_ROOTS])
+    let created = Command::new("sh")
+        .args(["-ec", GENERATE_ROOTS])
         .current_dir(cluster.dir())
         .output()?;
     ensure!(
-        made.status.success(),
+        created.status.success(),
         "{}",
-        String::from_utf8_lossy(&made.stderr)
+        String::from_utf8_lossy(&created.stderr)
     );
     Ok(Some(cluster))
 }
@@ -170,12 +170,12 @@ fn rotate(cluster: &Cluster, flags: &str) -> Result<integration::Output> {
 }
 
 #[test]
-fn a_root_that_is_given_is_checked_before_anything_changes() -> Result<()> {
+fn a_supplied_root_is_validated_before_rotation() -> Result<()> {
     let Some(cluster) = with_roots()? else {
         return Ok(());
     };
     let before = cluster.ctl_ok(0, &["cluster", "inspect"])?;
-    for (flags, why) in [
+    for (flags, reason) in [
         ("--ca-cert=@rsa.pem", "needs its key"),
         (
             "--ca-cert=@rsa.pem --ca-key=@outer-key.pem",
@@ -200,10 +200,10 @@ fn a_root_that_is_given_is_checked_before_anything_changes() -> Result<()> {
         ),
         ("--cert-expiry=1s", "one hour"),
     ] {
-        let said = rotate(&cluster, flags)?.refused(1)?;
+        let stderr = rotate(&cluster, flags)?.refused(1)?;
         ensure!(
-            said.contains(why) && said.trim().lines().count() == 1,
-            "{flags}: {said}"
+            stderr.contains(reason) && stderr.trim().lines().count() == 1,
+            "{flags}: {stderr}"
         );
     }
     ensure!(cluster.ctl_ok(0, &["cluster", "inspect"])? == before);
@@ -214,7 +214,7 @@ fn a_root_that_is_given_is_checked_before_anything_changes() -> Result<()> {
         )?
         .ok()?;
         let given = fs::read_to_string(cluster.dir().join(format!("{name}.pem")))?;
-        all_trust(&cluster, given.trim())?;
+        check_trusted_root(&cluster, given.trim())?;
     }
     Ok(())
 }
@@ -250,14 +250,14 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     let port = reserved.local_addr()?.port();
     let url = format!("https://127.0.0.1:{port}/api/v1/cfssl/sign");
     let flags = format!("--ca-cert=@outer.pem --external-ca=protocol=cfssl,url={url}");
-    let said = rotate(&cluster, &flags)?.refused(1)?;
-    ensure!(said.contains(&format!("{url} did not sign")), "{said}");
-    wait_told(&cluster, 0, &[])?;
+    let stderr = rotate(&cluster, &flags)?.refused(1)?;
+    ensure!(stderr.contains(&format!("{url} did not sign")), "{stderr}");
+    wait_rotation(&cluster, 0, &[])?;
 
     let _serving = Cfssl::serve(&cluster, port)?;
     let outer = cluster.wait("CFSSL to sign", SOON, |c| rotate(c, &flags)?.ok().map(Some))?;
     cluster.join(0, Role::Worker, &[])?;
-    all_trust(&cluster, outer.trim())?;
+    check_trusted_root(&cluster, outer.trim())?;
 
     // A manager recovers a lost certificate even without the signing key.
     cluster.stop(0)?;
@@ -270,12 +270,12 @@ fn cfssl_signs_for_the_cluster_and_hands_the_root_back() -> Result<()> {
     cluster.resume(0)?;
     let own = rotate(&cluster, "")?.ok()?;
     ensure!(own != outer && !cluster.ctl_ok(0, &["cluster", "inspect"])?.contains(&url));
-    all_trust(&cluster, own.trim())
+    check_trusted_root(&cluster, own.trim())
 }
 
 #[test]
 fn docker_swarm_init_and_update_take_an_external_ca() -> Result<()> {
-    let (Some(mut cluster), true) = (beside_roots()?, Docker::is_installed()?) else {
+    let (Some(mut cluster), true) = (empty_cluster_with_roots()?, Docker::is_installed()?) else {
         return Ok(());
     };
     let docker = standby(&mut cluster)?;
@@ -292,11 +292,14 @@ fn docker_swarm_init_and_update_take_an_external_ca() -> Result<()> {
     cluster.wait("CFSSL to listen", SOON, |_| {
         Ok(TcpStream::connect(("127.0.0.1", port)).ok())
     })?;
-    let said = docker.ok(&init)?;
-    ensure!(said.contains(&cluster.token(0, Role::Worker)?), "{said}");
+    let output = docker.ok(&init)?;
+    ensure!(
+        output.contains(&cluster.token(0, Role::Worker)?),
+        "{output}"
+    );
     cluster.join(0, Role::Worker, &[])?;
     let outer = fs::read_to_string(outer)?;
-    all_trust(&cluster, outer.trim())?;
+    check_trusted_root(&cluster, outer.trim())?;
     let shown = advice("continues in the background; `swarmctl ca`").run(&mut cluster, 0)?;
     ensure!(shown.contains(outer.trim()), "{shown}");
 

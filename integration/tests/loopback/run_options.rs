@@ -13,8 +13,8 @@ use crate::support::SOON;
 
 fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> Result<String> {
     cluster.wait(&format!("{task} to wait with {text:?}"), SOON, |cluster| {
-        let said = ctl(cluster, &format!("task explain {task}"))?.out;
-        Ok(said.contains(text).then_some(said))
+        let output = ctl(cluster, &format!("task explain {task}"))?.out;
+        Ok(output.contains(text).then_some(output))
     })
 }
 
@@ -106,11 +106,11 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     cluster.form(1, 1)?;
     cluster.install(&new);
     let create = "service create -d --name db --shm-size 1g --constraint node.role==worker a";
-    let said = ctl(&cluster, create)?.refused(1)?;
-    let look = advice(
+    let stderr = ctl(&cluster, create)?.refused(1)?;
+    let hint = advice(
         "options needs feature level 3; upgrade all managers, and see `swarmctl cluster status`",
     );
-    has(look.heard(&said)?.run(&mut cluster, 0)?, "level 2");
+    has(hint.heard(&stderr)?.run(&mut cluster, 0)?, "level 2");
     cluster.stop(0)?;
     cluster.resume(0)?;
     let container = json!({"Image": "a", "Labels": {"swarmd.run.shm-size": "1"}});

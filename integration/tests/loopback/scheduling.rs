@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use integration::{Cluster, Role, TaskRow};
 
-use crate::support::{SOON, count_on, ids, processes, sleepers, wait_true};
+use crate::support::{SOON, count_on, ids, processes, sleepers, wait_processes_match};
 
 const SERVICE: &str = "web";
 
@@ -21,7 +21,7 @@ fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<Strin
     cluster.ctl_ok(0, &line)
 }
 
-fn hurry(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
+fn shorten_update_monitor(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
     let line = [
         "service",
         "update",
@@ -76,8 +76,7 @@ fn a_drained_node_keeps_a_start_first_task_until_its_replacement_runs() -> anyho
 }
 
 #[test]
-fn a_drain_that_is_waited_for_ends_when_nothing_runs_there_and_says_what_holds_it_up()
--> anyhow::Result<()> {
+fn drain_with_wait_ends_on_an_empty_node_or_reports_blocking_tasks() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 2)?;
     sleepers(&cluster, 0, SERVICE, 6)?;
@@ -100,15 +99,15 @@ fn a_drain_that_is_waited_for_ends_when_nothing_runs_there_and_says_what_holds_i
     let flags = ["--constraint", &bound, "--update-order", "start-first"];
     create(&cluster, "bound", &flags)?;
     cluster.wait_running(0, "bound", 1, SOON)?;
-    let said = drain("5s")?.refused(3)?;
+    let stderr = drain("5s")?.refused(3)?;
     for words in ["1 task still runs", "bound.1", "no suitable node"] {
-        ensure!(said.contains(words), "{words} is missing: {said}");
+        ensure!(stderr.contains(words), "{words} is missing: {stderr}");
     }
     Ok(())
 }
 
 #[test]
-fn a_rollback_puts_the_spec_before_back() -> anyhow::Result<()> {
+fn a_rollback_restores_the_previous_spec() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, SERVICE, 2)?;
@@ -225,7 +224,7 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
 
     create(&cluster, "none", &["--affinity", "service==nothing"])?;
     cluster.wait("the reason", SOON, |cluster| {
-        let said = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
+        let output = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
         // "0 of 3 fit" alone would also match a new task that still waits for the allocator.
         for words in [
             "0 of 3 fit",
@@ -234,7 +233,7 @@ fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()
             "Refused by:",
             "Nearest:",
         ] {
-            ensure!(said.contains(words), "{words} is missing: {said}");
+            ensure!(output.contains(words), "{words} is missing: {output}");
         }
         Ok(Some(()))
     })?;
@@ -259,25 +258,27 @@ fn a_service_waits_for_those_it_depends_on_and_says_so() -> anyhow::Result<()> {
             .any(|t| t.error.contains("waits for service db"))
             .then_some(()))
     })?;
-    let said = cluster.ctl_ok(0, &["task", "explain", "web.1"])?;
-    ensure!(said.contains("another service"), "{said}");
+    let output = cluster.ctl_ok(0, &["task", "explain", "web.1"])?;
+    ensure!(output.contains("another service"), "{output}");
     create(&cluster, "db", &[])?;
     cluster.wait_running(0, SERVICE, 1, SOON).map(drop)
 }
 
 /// Returns the commit index of the only manager.
 fn committed(cluster: &Cluster) -> anyhow::Result<u64> {
-    let said = cluster.ctl_ok(0, &["cluster", "status", "--format", "json"])?;
-    let status: serde_json::Value = serde_json::from_str(&said)?;
-    status["CommitIndex"].as_u64().with_context(|| said.clone())
+    let output = cluster.ctl_ok(0, &["cluster", "status", "--format", "json"])?;
+    let status: serde_json::Value = serde_json::from_str(&output)?;
+    status["CommitIndex"]
+        .as_u64()
+        .with_context(|| output.clone())
 }
 
 #[test]
-fn a_rehearsal_writes_nothing_and_its_version_guards_the_change() -> anyhow::Result<()> {
+fn a_dry_run_writes_nothing_and_its_version_guards_the_change() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, SERVICE, 2)?;
-    hurry(&cluster, SERVICE)?;
+    shorten_update_monitor(&cluster, SERVICE)?;
     let before = cluster.wait_running(0, SERVICE, 2, SOON)?;
     let written = committed(&cluster)?;
     let line = [
@@ -348,11 +349,11 @@ fn a_rehearsal_writes_nothing_and_its_version_guards_the_change() -> anyhow::Res
 }
 
 #[test]
-fn tasks_are_moved_to_a_node_that_joined_when_somebody_asks() -> anyhow::Result<()> {
+fn manual_rebalance_moves_tasks_to_a_new_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, SERVICE, 6)?;
-    hurry(&cluster, SERVICE)?;
+    shorten_update_monitor(&cluster, SERVICE)?;
     let before = cluster.wait_running(0, SERVICE, 6, SOON)?;
     let late = cluster.join(0, Role::Worker, &[])?;
     let late = cluster.row(0, late)?.hostname;
@@ -377,14 +378,14 @@ fn tasks_are_moved_to_a_node_that_joined_when_somebody_asks() -> anyhow::Result<
         4,
         "no more moved than had to"
     );
-    wait_true(&cluster, SERVICE, &after)?;
+    wait_processes_match(&cluster, SERVICE, &after)?;
     let plan = cluster.ctl_ok(0, &["cluster", "rebalance", "--plan"])?;
     ensure!(plan.contains("nothing to move"), "{plan}");
     Ok(())
 }
 
 #[test]
-fn a_service_that_levels_itself_moves_to_a_node_that_joined() -> anyhow::Result<()> {
+fn automatic_rebalance_moves_tasks_to_a_new_node() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     let flags = ["--replicas=4", "--rebalance=auto", "--update-monitor=200ms"];

@@ -9,7 +9,7 @@ use integration::{Cluster, Role};
 use crate::support::{SOON, processes, sleepers};
 
 /// Returns whether a file, or any file under a directory, contains `text`.
-pub(crate) fn holds(path: impl AsRef<Path>, text: &str) -> anyhow::Result<bool> {
+pub(crate) fn contains_text(path: impl AsRef<Path>, text: &str) -> anyhow::Result<bool> {
     let status = Command::new("grep")
         .args(["-rqaF", text])
         .arg(path.as_ref())
@@ -26,22 +26,22 @@ fn a_join_token_is_in_neither_arguments_nor_environment_however_it_came() -> any
     let file = cluster.dir().join("token").display().to_string();
     fs::write(&file, format!("\u{feff}\r\n{token} \r\n"))?;
     let joined = format!("--token={token}");
-    let ways: [&[&str]; 4] = [
+    let variants: [&[&str]; 4] = [
         &["--token", &token],
         &[&joined],
         &["--token-file", &file],
         &[],
     ];
-    for way in ways {
-        let node = cluster.add(way);
-        if way.is_empty() {
+    for flags in variants {
+        let node = cluster.add(flags);
+        if flags.is_empty() {
             cluster.node_mut(node).environment = vec![("SWARMD_JOIN_TOKEN".into(), token.clone())];
         }
         cluster.start(node, &["join", &seed])?;
         cluster.ready(node)?;
         for shown in ["cmdline", "environ"] {
             let path = format!("/proc/{}/{shown}", cluster.pid(node)?);
-            assert!(!holds(path, &token)?, "{way:?}: {shown}");
+            assert!(!contains_text(path, &token)?, "{flags:?}: {shown}");
         }
     }
     Ok(())
@@ -68,13 +68,16 @@ fn the_environment_of_a_service_leaves_the_disks_of_workers_and_of_managers_that
     )?;
     let database = worker.join("worker/tasks.db");
     cluster.wait("it to be stored", SOON, |_| {
-        Ok(holds(&database, "canary")?.then_some(()))
+        Ok(contains_text(&database, "canary")?.then_some(()))
     })?;
     cluster.ctl_ok(0, &["service", "rm", "db"])?;
     sleepers(&cluster, 0, "steady", 1)?;
     let before = processes(&cluster, "steady");
     cluster.wait("it to go, and the rest to stay", 2 * SOON, |_| {
-        Ok((!holds(&worker, "canary")? && holds(&database, "steady")?).then_some(()))
+        Ok(
+            (!contains_text(&worker, "canary")? && contains_text(&database, "steady")?)
+                .then_some(()),
+        )
     })?;
     cluster.stop(1)?;
     cluster.resume(1)?;
@@ -82,9 +85,9 @@ fn the_environment_of_a_service_leaves_the_disks_of_workers_and_of_managers_that
     assert!(!cluster.node(1).logged().contains("database"));
 
     cluster.stop(0)?;
-    assert!(!holds(&manager, "canary")? && manager.join("keys").exists());
+    assert!(!contains_text(&manager, "canary")? && manager.join("keys").exists());
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
-    assert!(!holds(&manager, "canary")? && !holds(&manager, "PRIVATE KEY")?);
+    assert!(!contains_text(&manager, "canary")? && !contains_text(&manager, "PRIVATE KEY")?);
     assert!(!manager.join("keys").exists() && !manager.join("raft/log").exists());
     Ok(())
 }

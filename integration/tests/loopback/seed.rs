@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use integration::Cluster;
 
-use crate::support::{SOON, count_on, processes, sleepers, wait_true};
+use crate::support::{SOON, count_on, processes, sleepers, wait_processes_match};
 
 /// A new leader waits 6 s for the node of an unresponsive manager, and 15 s for other nodes. This
 /// is the highest limit that distinguishes the two.
@@ -49,7 +49,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
             "not spread: {tasks:?}"
         );
     }
-    wait_true(&cluster, "helloworld", &tasks)?;
+    wait_processes_match(&cluster, "helloworld", &tasks)?;
 
     let leader = cluster.leader(0)?;
     let drained = (leader + 1) % 3;
@@ -59,7 +59,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
         let tasks = cluster.wait_running(0, "helloworld", 10, Duration::ZERO)?;
         Ok((count_on(&tasks, &name) == 0).then_some(tasks))
     })?;
-    wait_true(&cluster, "helloworld", &tasks)?;
+    wait_processes_match(&cluster, "helloworld", &tasks)?;
 
     cluster.ctl_ok(0, &["node", "update", "--availability", "active", &name])?;
     assert_eq!(cluster.row(0, drained)?.availability, "Active");
@@ -84,7 +84,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
         "ten of ten again after {:.2} s",
         start.elapsed().as_secs_f64()
     );
-    wait_true(&cluster, "helloworld", &tasks)?;
+    wait_processes_match(&cluster, "helloworld", &tasks)?;
     let waited = secs_until_down(&cluster, &dead_name)?;
     ensure!(waited < DOWN_SECS_MAX, "it was awaited for {waited:.1} s");
 
@@ -94,7 +94,7 @@ fn ten_replicas_survive_a_drain_and_the_death_of_the_leader() -> anyhow::Result<
         Ok((row.status == "Ready" && row.manager_status == "Reachable").then_some(()))
     })?;
     let tasks = cluster.wait_running(dead, "helloworld", 10, SOON)?;
-    wait_true(&cluster, "helloworld", &tasks)?;
+    wait_processes_match(&cluster, "helloworld", &tasks)?;
     assert_eq!(processes(&cluster, "helloworld").len(), 10);
     Ok(())
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use integration::Cluster;
 
-use crate::support::{SOON, ids, processes, sleepers, wait_true};
+use crate::support::{SOON, ids, processes, sleepers, wait_processes_match};
 
 const SERVICE: &str = "web";
 
 #[test]
-fn a_service_is_made_scaled_updated_and_removed_through_any_manager() -> anyhow::Result<()> {
+fn a_service_is_created_scaled_updated_and_removed_through_any_manager() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     let follower = (cluster.leader(0)? + 1) % 3;
@@ -19,7 +19,7 @@ fn a_service_is_made_scaled_updated_and_removed_through_any_manager() -> anyhow:
     let five = cluster.wait_running(0, SERVICE, 5, SOON)?;
     let nodes: BTreeSet<_> = five.iter().map(|task| &task.node).collect();
     assert_eq!(nodes.len(), 5, "one on each node: {five:?}");
-    wait_true(&cluster, SERVICE, &five)?;
+    wait_processes_match(&cluster, SERVICE, &five)?;
 
     cluster.ctl_ok(
         follower,
@@ -39,7 +39,7 @@ fn a_service_is_made_scaled_updated_and_removed_through_any_manager() -> anyhow:
         ids(&four).is_subset(&ids(&eight)),
         "scaling down replaced tasks"
     );
-    wait_true(&cluster, SERVICE, &four)?;
+    wait_processes_match(&cluster, SERVICE, &four)?;
 
     let update = [
         "service",
@@ -58,7 +58,7 @@ fn a_service_is_made_scaled_updated_and_removed_through_any_manager() -> anyhow:
         ids(&blue).is_disjoint(&ids(&four)),
         "the update left old tasks"
     );
-    wait_true(&cluster, SERVICE, &blue)?;
+    wait_processes_match(&cluster, SERVICE, &blue)?;
     for process in processes(&cluster, SERVICE) {
         assert_eq!(process.variable("COLOUR").as_deref(), Some("blue"));
     }
@@ -91,21 +91,21 @@ fn logs_of_all_tasks_come_with_their_names() -> anyhow::Result<()> {
     ];
     cluster.ctl_ok(0, &line)?;
     let lines = cluster.wait("two lines of each task", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "talker"])?;
-        let lines: Vec<_> = said
+        let output = cluster.ctl(0, &["service", "logs", "talker"])?;
+        let lines: Vec<_> = output
             .out
             .lines()
-            .chain(said.err.lines())
+            .chain(output.err.lines())
             .map(str::to_owned)
             .collect();
         Ok((lines.len() == 8).then_some(lines))
     })?;
     for slot in 1..=4 {
         let own = |l: &&String| l.starts_with(&format!("talker.{slot}."));
-        let said: Vec<_> = lines.iter().filter(own).collect();
-        assert_eq!(said.len(), 2, "slot {slot}: {lines:#?}");
-        assert!(said.iter().any(|l| l.ends_with("one")), "{said:?}");
-        assert!(said.iter().any(|l| l.ends_with("two")), "{said:?}");
+        let output: Vec<_> = lines.iter().filter(own).collect();
+        assert_eq!(output.len(), 2, "slot {slot}: {lines:#?}");
+        assert!(output.iter().any(|l| l.ends_with("one")), "{output:?}");
+        assert!(output.iter().any(|l| l.ends_with("two")), "{output:?}");
     }
     let raw = cluster.ctl(0, &["service", "logs", "--raw", "talker"])?;
     let mut ones: Vec<_> = raw.out.lines().collect();
@@ -115,8 +115,7 @@ fn logs_of_all_tasks_come_with_their_names() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_task_that_cannot_be_placed_says_why_and_the_command_ends_with_its_own_code()
--> anyhow::Result<()> {
+fn an_unschedulable_task_has_a_reason_and_the_command_exits_with_3() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let line = [
@@ -136,14 +135,14 @@ fn a_task_that_cannot_be_placed_says_why_and_the_command_ends_with_its_own_code(
     assert_eq!(late.code, 3, "{late:?}");
     cluster.wait("the reason", SOON, |cluster| {
         let tasks = cluster.list_tasks(0, "nowhere")?;
-        let told =
+        let has_reason =
             |t: &integration::TaskRow| t.state == "pending" && t.error.contains("constraint");
-        Ok(tasks.iter().any(told).then_some(()))
+        Ok(tasks.iter().any(has_reason).then_some(()))
     })
 }
 
 #[test]
-fn a_task_that_ends_at_once_is_tried_again_at_its_pace() -> anyhow::Result<()> {
+fn a_crashing_task_honors_the_restart_delay() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let starts = cluster.dir().join("starts");

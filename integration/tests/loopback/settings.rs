@@ -11,8 +11,8 @@ fn settings_that_are_corrected_reach_sessions_and_certificates() -> anyhow::Resu
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     for flag in ["--dispatcher-heartbeat=9999h", "--max-snapshots=101"] {
-        let said = cluster.ctl(0, &["cluster", "update", flag])?.refused(1)?;
-        assert!(said.contains("at most"), "{said}");
+        let stderr = cluster.ctl(0, &["cluster", "update", flag])?.refused(1)?;
+        assert!(stderr.contains("at most"), "{stderr}");
     }
     cluster.ctl_ok(0, &["cluster", "update", "--dispatcher-heartbeat=10m"])?;
     let worker = cluster.join(0, Role::Worker, &[])?;
@@ -45,10 +45,10 @@ fn networks_get_their_subnets_from_the_pool_that_was_chosen() -> anyhow::Result<
     let mut cluster = Cluster::loopback("sim")?;
     let node = cluster.add(&[]);
     for pool in ["10.9.0.0/25", "fd00::/8", "10.9"] {
-        let said = cluster
+        let stderr = cluster
             .swarmd(node, &["init", "--default-addr-pool", pool])?
             .refused(2)?;
-        assert!(said.contains("--default-addr-pool"), "{said}");
+        assert!(stderr.contains("--default-addr-pool"), "{stderr}");
     }
     cluster.start(
         node,

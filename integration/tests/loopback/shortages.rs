@@ -163,7 +163,7 @@ fn machines_that_join_while_the_quorum_is_lost_get_in_once_each() -> anyhow::Res
 
 #[test]
 #[ignore = "soak: fills the buffers of stalled readers"]
-fn readers_of_logs_that_stand_still_hold_up_no_other() -> anyhow::Result<()> {
+fn stalled_log_readers_do_not_block_others() -> anyhow::Result<()> {
     /// Several times what may be in flight to one reader.
     const BYTES: usize = 8_000_000;
     let mut cluster = Cluster::loopback("process")?;

@@ -61,8 +61,11 @@ fn a_shutdown_is_announced_before_the_daemon_ends_and_a_restart_is_not() -> Resu
     ensure!(log.contains("its tasks get no new connections"), "{log}");
     let id = cluster.row(0, 1)?.id;
     cluster.wait("the tasks to run on the manager", SOON, |cluster| {
-        let told = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &id])?;
-        ensure!(told.contains("the machine is shutting down"), "{told}");
+        let details = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &id])?;
+        ensure!(
+            details.contains("the machine is shutting down"),
+            "{details}"
+        );
         let tasks = cluster.wait_running(0, "web", 2, SOON)?;
         Ok(tasks
             .iter()

@@ -45,7 +45,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;
     let b = "depends_on: [a]";
-    for (good, bad, why) in [
+    for (good, bad, reason) in [
         (b, "deploy: {replicas: 2000000}", "service shop_b: mode"),
         (b, "ports: ['8200:1']", "published by service shop_a"),
         (b, "ports: ['4700-4800:1/udp']", "4789/udp carries"),
@@ -71,7 +71,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         for flags in ["shop", "--dry-run shop"] {
             has(
                 deploy(&cluster, SHOP.replace(good, bad), flags)?.refused(1)?,
-                why,
+                reason,
             );
         }
     }
@@ -84,23 +84,26 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         "published by service shop_a",
     );
     let changed = SHOP.replace("A=1", "A=3").replace("first", "second");
-    for (good, bad, why) in [
+    for (good, bad, reason) in [
         (b, "deploy: {mode: global}", "the mode cannot change"),
         ("b: {image: busybox", "c: {image: UPPER", "service shop_c"),
         ("welcome", "bye", "config site exists with another value"),
     ] {
         has(
             deploy(&cluster, changed.replace(good, bad), "--prune shop")?.refused(1)?,
-            why,
+            reason,
         );
     }
-    let said = deploy(&cluster, SHOP, "shop")?.ok()?;
-    assert_eq!(said, "unchanged service shop_a\nunchanged service shop_b\n");
+    let output = deploy(&cluster, SHOP, "shop")?.ok()?;
+    assert_eq!(
+        output,
+        "unchanged service shop_a\nunchanged service shop_b\n"
+    );
     Ok(())
 }
 
 #[test]
-fn deploying_again_goes_by_meaning_and_numbers_changed_secrets() -> Result<()> {
+fn redeploy_ignores_formatting_and_versions_changed_secrets() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(2, 0)?;
     deploy(&cluster, SHOP, "shop")?.ok()?;
@@ -113,8 +116,11 @@ fn deploying_again_goes_by_meaning_and_numbers_changed_secrets() -> Result<()> {
         .replace("'8200:80', '8201:81'", "'8201:81', '8200:80'");
     let same = format!("\u{feff}{}", same.replace('\n', "\r\n"));
     let utf16: Vec<_> = same.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let said = deploy(&cluster, utf16, "shop")?.ok()?;
-    assert_eq!(said, "unchanged service shop_a\nunchanged service shop_b\n");
+    let output = deploy(&cluster, utf16, "shop")?.ok()?;
+    assert_eq!(
+        output,
+        "unchanged service shop_a\nunchanged service shop_b\n"
+    );
 
     let second = SHOP.replace("first", "second");
     has(

@@ -9,9 +9,9 @@ use crate::disks::{DISK_MIB, Disk, run};
 use crate::managers::{PAYLOAD, configs, lead, logged, wait_status, write};
 
 /// A file system that can be frozen to simulate a stalled disk.
-struct Volume(PathBuf);
+struct FreezableDisk(PathBuf);
 
-impl Volume {
+impl FreezableDisk {
     fn mount(path: &Path) -> anyhow::Result<Option<Self>> {
         if !nix::unistd::geteuid().is_root() {
             test_skip::skip("needs root");
@@ -30,7 +30,7 @@ impl Volume {
     }
 }
 
-impl Drop for Volume {
+impl Drop for FreezableDisk {
     fn drop(&mut self) {
         // A process that waits for a frozen file system cannot be killed.
         let _was_thawed = self.freeze(false);
@@ -41,9 +41,9 @@ impl Drop for Volume {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_says_so_and_gives_way_where_it_can() -> anyhow::Result<()> {
+fn a_leader_reports_a_stalled_disk_and_steps_down_if_possible() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
-    let Some(volume) = Volume::mount(&cluster.dir().join("volume"))? else {
+    let Some(volume) = FreezableDisk::mount(&cluster.dir().join("volume"))? else {
         return Ok(());
     };
     cluster.add(&[]);
@@ -54,10 +54,10 @@ fn a_leader_whose_disk_hangs_says_so_and_gives_way_where_it_can() -> anyhow::Res
     cluster.ready(0)?;
 
     volume.freeze(true)?;
-    let said = cluster
+    let stderr = cluster
         .ctl(0, &["config", "create", "late", PAYLOAD])?
         .refused(1)?;
-    ensure!(said.contains("disk of this manager hangs"), "{said}");
+    ensure!(stderr.contains("disk of this manager hangs"), "{stderr}");
     let status = wait_status(&cluster, 0, "Disk:      stalled")?;
     ensure!(status.contains("Leader:    n1"), "{status}");
     volume.freeze(false)?;
@@ -77,7 +77,7 @@ fn a_leader_whose_disk_hangs_says_so_and_gives_way_where_it_can() -> anyhow::Res
 }
 
 #[test]
-fn the_full_disk_of_a_follower_is_told_on_the_leader() -> anyhow::Result<()> {
+fn the_leader_reports_the_full_disk_of_a_follower() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     let Some(disk) = Disk::mount(&cluster.dir().join("n2"), DISK_MIB)? else {
         return Ok(());
@@ -87,18 +87,18 @@ fn the_full_disk_of_a_follower_is_told_on_the_leader() -> anyhow::Result<()> {
     cluster.join(0, Role::Manager, &["--metrics-addr", &metrics])?;
     lead(&cluster, 0)?;
     disk.fill()?;
-    let told = "n2: the disk of this manager is full";
-    ensure!(wait_status(&cluster, 0, told)?.contains("disk-full"));
-    ensure!(cluster.ctl(0, &["node", "ls"])?.err.contains(told));
+    let problem = "n2: the disk of this manager is full";
+    ensure!(wait_status(&cluster, 0, problem)?.contains("disk-full"));
+    ensure!(cluster.ctl(0, &["node", "ls"])?.err.contains(problem));
     let mut scrape = std::net::TcpStream::connect(metrics)?;
     std::io::Write::write_all(&mut scrape, b"GET /metrics HTTP/1.0\r\n\r\n")?;
     ensure!(
         std::io::read_to_string(scrape)?.contains("swarm_manager_problem{kind=\"disk-full\"} 1")
     );
-    let said = cluster
+    let stderr = cluster
         .ctl(0, &["config", "create", "late", PAYLOAD])?
         .refused(1)?;
-    ensure!(said.contains(told), "{said}");
+    ensure!(stderr.contains(problem), "{stderr}");
     ensure!(logged(&cluster, 1, "free some space on it")? == 1);
     disk.empty()?;
     write(&cluster, 0, "room")?;

@@ -71,7 +71,7 @@ pub(crate) fn processes(cluster: &Cluster, service: &str) -> Vec<TaskProcess> {
 }
 
 /// Checks that no slot has two processes.
-pub(crate) fn none_doubled(processes: &[TaskProcess]) -> anyhow::Result<()> {
+pub(crate) fn check_unique_slots(processes: &[TaskProcess]) -> anyhow::Result<()> {
     let slots: BTreeSet<_> = processes.iter().map(|p| &p.slot).collect();
     ensure!(
         slots.len() == processes.len(),
@@ -81,7 +81,11 @@ pub(crate) fn none_doubled(processes: &[TaskProcess]) -> anyhow::Result<()> {
 }
 
 /// Waits until the running processes match `tasks`: one per slot, on the listed node.
-pub(crate) fn wait_true(cluster: &Cluster, service: &str, tasks: &[TaskRow]) -> anyhow::Result<()> {
+pub(crate) fn wait_processes_match(
+    cluster: &Cluster,
+    service: &str,
+    tasks: &[TaskRow],
+) -> anyhow::Result<()> {
     let listed: BTreeSet<_> = tasks.iter().map(|t| (slot(t), t.node.clone())).collect();
     cluster.wait(
         "the processes to be those that are listed",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use integration::Cluster;
 
-use crate::overlay::within;
+use crate::overlay::in_task;
 use crate::support::{SOON, cluster, service};
 
 const REPLICAS: usize = 10;
@@ -22,10 +22,10 @@ fn addresses(cluster: &Cluster, node: usize) -> anyhow::Result<BTreeMap<String, 
     );
     cluster.wait("every slot to answer", 3 * SOON, |cluster| {
         cluster.wait_running(node, "helloworld", REPLICAS, SOON)?;
-        let said = within(cluster, node, "helloworld", &ask)?;
-        let pairs = said.lines().filter_map(|line| line.split_once(' '));
+        let output = in_task(cluster, node, "helloworld", &ask)?;
+        let pairs = output.lines().filter_map(|line| line.split_once(' '));
         let all: BTreeMap<_, _> = pairs.map(|(slot, at)| (slot.into(), at.into())).collect();
-        ensure!(all.len() == REPLICAS, "{said}");
+        ensure!(all.len() == REPLICAS, "{output}");
         Ok(Some(all))
     })
 }
@@ -72,10 +72,14 @@ fn every_slot_has_its_first_address_after_drain_update_and_power_cuts() -> anyho
         cluster.rig()?.boot(node + 1)?;
         cluster.start(node, &["run"])?;
     }
-    let asker = cluster.wait("a task to run again", 2 * SOON, |cluster| {
-        let runs = |node: &usize| within(cluster, *node, "helloworld", "true").is_ok();
+    let client_node = cluster.wait("a task to run again", 2 * SOON, |cluster| {
+        let runs = |node: &usize| in_task(cluster, *node, "helloworld", "true").is_ok();
         Ok((0..3).find(runs))
     })?;
-    assert_eq!(addresses(&cluster, asker)?, first, "after all restarted");
+    assert_eq!(
+        addresses(&cluster, client_node)?,
+        first,
+        "after all restarted"
+    );
     Ok(())
 }

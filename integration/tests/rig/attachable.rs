@@ -21,7 +21,7 @@ fn lookup(container: &str, name: &str) -> String {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
-    on_two_hosts(|cluster| are_shown_and_refused(&cluster.docker(0), &cluster.docker(1)))
+    on_two_hosts(|cluster| check_listing_and_errors(&cluster.docker(0), &cluster.docker(1)))
 }
 
 #[test]
@@ -62,12 +62,12 @@ fn on_two_hosts(scenario: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()>
     ];
     let command = ["nc", "-ll", "-p", "80", "-e", "hostname"];
     service(&cluster, 0, "web", &flags, &command)?;
-    reach_and_are_reached(&manager, &worker)?;
+    check_connectivity(&manager, &worker)?;
     scenario(&mut cluster)?;
-    leave_nothing(&cluster)
+    check_cleanup(&cluster)
 }
 
-fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
+fn check_connectivity(manager: &Docker, worker: &Docker) -> Result<()> {
     let first = "docker run --rm --network front busybox nc -w 20 web 80";
     worker.prints(first, "task")?;
     let run = "docker run -d --network front --network-alias db";
@@ -83,7 +83,7 @@ fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
     manager.prints(&lookup(task, "db"), "10.9.0.50 10.9.0.51")
 }
 
-fn are_shown_and_refused(manager: &Docker, worker: &Docker) -> Result<()> {
+fn check_listing_and_errors(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.prints(&format!("{NETWORKS} far"), "front 10.9.0.50")?;
     let rows = "docker ps -f network=front --format '{{.Names}} {{.Networks}}'";
     worker.prints(rows, "far front")?;
@@ -92,12 +92,12 @@ fn are_shown_and_refused(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.prints(listed, "true far")?;
     manager.prints(listed, "true near")?;
     let run = |flags| format!("docker run --rm {flags} busybox true");
-    for (flags, why) in [
+    for (flags, reason) in [
         ("--network closed", "network closed not manually attachable"),
         ("--network front --ip 10.9.0.51", "already in use"),
         ("--network nowhere", "network nowhere not found"),
     ] {
-        worker.refuses(&run(flags), why)?;
+        worker.refuses(&run(flags), reason)?;
     }
     manager.refuses("docker network disconnect back near", "back")
 }
@@ -169,7 +169,7 @@ fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
     worker.eventually(ask, "b")
 }
 
-fn leave_nothing(cluster: &Cluster) -> Result<()> {
+fn check_cleanup(cluster: &Cluster) -> Result<()> {
     let (manager, engine) = (cluster.docker(0), cluster.rig()?.engine(2)?);
     engine.ok("docker ps -aq | xargs -r docker rm -f")?;
     manager.ok("docker rm -f near; docker service rm web; docker network rm front")?;

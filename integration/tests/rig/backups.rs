@@ -60,9 +60,9 @@ pub(crate) fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<Output> {
 }
 
 #[track_caller]
-pub(crate) fn has(said: impl AsRef<str>, part: &str) {
-    let said = said.as_ref();
-    assert!(said.contains(part), "no {part:?} in: {said}");
+pub(crate) fn assert_has(output: impl AsRef<str>, part: &str) {
+    let output = output.as_ref();
+    assert!(output.contains(part), "no {part:?} in: {output}");
 }
 
 pub(crate) fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
@@ -104,8 +104,8 @@ pub(crate) fn transactions(cluster: &Cluster, host: usize) -> Result<u64> {
 
 pub(crate) fn wait_listed(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
-        let said = cluster.ctl_ok(via, &line.split(' ').collect::<Vec<_>>())?;
-        Ok(said.contains(part).then_some(()))
+        let output = cluster.ctl_ok(via, &line.split(' ').collect::<Vec<_>>())?;
+        Ok(output.contains(part).then_some(()))
     })
 }
 
@@ -132,7 +132,7 @@ fn back_up_under_load(cluster: &Cluster, host: usize) -> Result<u64> {
     };
     let before = grown(idle)?;
     let done = ctl(cluster, 0, "volume backup shop_data")?;
-    has(&done.err, "containers were paused for");
+    assert_has(&done.err, "containers were paused for");
     done.ok()?;
     grown(count()?)?;
     Ok(before)
@@ -159,7 +159,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     );
     let wrong = file(&cluster, "wrong", &format!("{keys}x"))?;
     let refused = ctl(&cluster, 0, &format!("{add} {wrong}"))?.refused(1)?;
-    has(refused, "cannot open the repository");
+    assert_has(refused, "cannot open the repository");
     let keys = file(&cluster, "keys", &keys)?;
     let password = ctl(&cluster, 0, &format!("{add} {keys} --cron=@yearly"))?.ok()?;
     deploy_on_worker(&cluster, DATABASE)?;
@@ -169,9 +169,9 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     cluster.cut_power(1)?;
     wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
     let hint = "swarmctl volume restore shop_data --node NODE --abandon n2";
-    has(ctl(&cluster, 0, "cluster status")?.err, hint);
+    assert_has(ctl(&cluster, 0, "cluster status")?.err, hint);
     let restore = "volume restore shop_data --node n1";
-    has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");
+    assert_has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");
     ctl(&cluster, 0, &format!("{restore} --abandon n2"))?.ok()?;
     assert!(transactions(&cluster, 1)? >= before);
     assert_eq!(
@@ -182,8 +182,11 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     let before = back_up_under_load(&cluster, 1)?;
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
     ctl(&cluster, 0, "backup ls shop_data")?.ok()?;
-    let said = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
-    assert!(said.contains("no backup of volume \"shop_date\""), "{said}");
+    let stderr = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
+    assert!(
+        stderr.contains("no backup of volume \"shop_date\""),
+        "{stderr}"
+    );
     ctl(&cluster, 0, "volume ls")?.ok()?;
     cluster.cut_power(0)?;
     let state = cluster.dir().join("state").display().to_string();
@@ -278,7 +281,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
          {password} -r | cut -c1-64); restic --no-cache -r {}/store/volumes/shop_files ls latest",
         cluster.dir().display()
     );
-    has(
+    assert_has(
         cluster.rig()?.on(1, &["sh", "-c", &by_hand])?,
         "/_data/-a \"b\"",
     );
@@ -287,7 +290,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     let packs = cluster.dir().join("store/volumes/shop_files/data");
     std::fs::rename(&packs, packs.with_extension("away"))?;
     let restore = format!("volume restore shop_files --snapshot {}", first.trim());
-    has(ctl(cluster, 0, &restore)?.refused(1)?, "cannot download");
+    assert_has(ctl(cluster, 0, &restore)?.refused(1)?, "cannot download");
     std::fs::rename(packs.with_extension("away"), &packs)?;
     assert_eq!(cluster.rig()?.containers(2, "shop_app")?, running);
 
@@ -304,7 +307,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
         .rig()?
         .docker(2, &[&run[..], &["sleep", "900"]].concat())?
         .ok()?;
-    has(ctl(cluster, 0, &restore)?.refused(1)?, "uses the volume");
+    assert_has(ctl(cluster, 0, &restore)?.refused(1)?, "uses the volume");
     cluster.rig()?.docker(2, &["rm", "-f", "other"])?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "three");
     assert_eq!(volumes(cluster)?, ["drill", "shop_dumped", "shop_files"]);
@@ -312,7 +315,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     ctl(cluster, 0, &restore)?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "one");
     let previous = volumes(cluster)?.pop().context("no volume")?;
-    has(
+    assert_has(
         ctl(cluster, 0, "backup ps")?.ok()?,
         &format!("previous data in {previous}"),
     );
@@ -328,7 +331,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
             .map(Some)
     })?;
     ctl(cluster, 0, "service scale -d shop_app=1")?.ok()?;
-    has(
+    assert_has(
         ctl(cluster, 0, "volume backup shop_files")?.refused(1)?,
         "does not exist",
     );
@@ -354,7 +357,7 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
     cluster.ctl_ok(0, &[&update[..], &["--cron=*/15 * * * * *"]].concat())?;
     wait_listed(cluster, 0, "volume ls", "never (failed)")?;
     let warning = "the dump command in service shop_app exited with code 1: cat: can't open";
-    has(ctl(cluster, 0, "cluster status")?.err, warning);
+    assert_has(ctl(cluster, 0, "cluster status")?.err, warning);
     ctl(cluster, 0, "backup status")?.ok()?;
     assert_eq!(ctl(cluster, 0, "backup ls -q shop_dumped")?.ok()?, "");
 
@@ -370,10 +373,10 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
             .then_some(()))
     })?;
     let refused = ctl(cluster, 0, "volume restore shop_dumped")?.refused(1)?;
-    has(refused, "holds the output of a command");
+    assert_has(refused, "holds the output of a command");
     ctl(cluster, 0, "volume restore shop_dumped --as sql")?.ok()?;
     assert_eq!(in_volume(cluster, "sql", "cat /v/dump")?, "rows");
-    has(
+    assert_has(
         ctl(cluster, 0, "backup target rm disk")?.refused(1)?,
         "service shop_app",
     );

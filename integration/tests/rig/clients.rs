@@ -127,8 +127,8 @@ fn play(cluster: &Cluster, flags: &[&str], changes: usize) -> Result<()> {
         .args(flags);
     ansible.env("HOME", cluster.dir()).env("LC_ALL", "C.UTF-8");
     ansible.env("ANSIBLE_REMOTE_TMP", cluster.dir());
-    let said = output(ansible.env("ANSIBLE_PIPELINING", "1"))?;
-    ensure!(said.contains(&format!(" changed={changes} ")), "{said}");
+    let text = output(ansible.env("ANSIBLE_PIPELINING", "1"))?;
+    ensure!(text.contains(&format!(" changed={changes} ")), "{text}");
     Ok(())
 }
 

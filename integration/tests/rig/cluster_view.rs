@@ -14,7 +14,7 @@ const ECHO: [&str; 3] = ["sh", "-c", "echo up; touch /say; exec tail -f /say"];
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn containers_of_other_nodes_are_as_those_of_one_engine() -> Result<()> {
+fn containers_of_other_nodes_behave_like_local_ones() -> Result<()> {
     let Some(mut cluster) = prepared(3)? else {
         return Ok(());
     };
@@ -35,13 +35,13 @@ fn containers_of_other_nodes_are_as_those_of_one_engine() -> Result<()> {
         let flags = [&quick[..], &["--network=front", &place]].concat();
         service(&cluster, 0, name, &flags, &ECHO)?;
     }
-    looks(&view)?;
-    streams(&view, cluster.dir().display())?;
+    check_inspection(&view)?;
+    check_streams(&view, cluster.dir().display())?;
     for refused in ["ps", "logs far.1", "exec far.1 true", "kill far.1"] {
         reader.refuses(&format!("docker {refused}"), "read-only")?;
     }
     cluster.docker(0).prints("docker ps -q", "")?;
-    clients_leave_nothing_behind(&cluster, &view)?;
+    check_no_connection_leak(&cluster, &view)?;
 
     view.refuses("docker rm -f far.1", "a task of service far")?;
     view.refuses("docker rename far.1 other", "not offered")?;
@@ -76,7 +76,7 @@ fn containers_of_other_nodes_are_as_those_of_one_engine() -> Result<()> {
     view.refuses("docker top far.1", "node n3 is down")
 }
 
-fn looks(view: &Docker) -> Result<()> {
+fn check_inspection(view: &Docker) -> Result<()> {
     let rows = r#"'{{.Label "com.docker.swarm.node.name"}} {{.Networks}} {{.State}}'"#;
     let expected = "n2 front running n3 front running";
     view.prints(&format!("docker ps --format {rows} | sort"), expected)?;
@@ -91,13 +91,13 @@ fn looks(view: &Docker) -> Result<()> {
     view.refuses("docker top nobody", "No such container")
 }
 
-fn streams(view: &Docker, dir: impl std::fmt::Display) -> Result<()> {
+fn check_streams(view: &Docker, dir: impl std::fmt::Display) -> Result<()> {
     let followed = view.spawn("docker logs -f far.1")?;
     let attached = view.spawn("docker attach --no-stdin --sig-proxy=false far.1")?;
     followed.wait_for("up")?;
     let done = view.sh("docker exec far.1 sh -c 'echo a; echo b >&2; exit 5'")?;
-    let said = (done.code, &*done.out, &*done.err);
-    ensure!(said == (5, "a\n", "b\n"), "{done:?}");
+    let output = (done.code, &*done.out, &*done.err);
+    ensure!(output == (5, "a\n", "b\n"), "{done:?}");
     view.ok(&format!(
         "cd {dir}; head -c 3000000 /dev/urandom >sent; docker cp sent far.1:/big
          docker cp far.1:/big copied; cmp sent copied
@@ -113,7 +113,7 @@ fn streams(view: &Docker, dir: impl std::fmt::Display) -> Result<()> {
 }
 
 /// Counts the file descriptors of the third node, which holds one for each request.
-fn clients_leave_nothing_behind(cluster: &Cluster, view: &Docker) -> Result<()> {
+fn check_no_connection_leak(cluster: &Cluster, view: &Docker) -> Result<()> {
     const CLIENTS: usize = 3;
     let pid = std::fs::read_to_string(cluster.node(2).state_dir.join("lock"))?;
     let files = format!("/proc/{}/fd", pid.trim());
@@ -151,8 +151,10 @@ fn clients_leave_nothing_behind(cluster: &Cluster, view: &Docker) -> Result<()> 
 /// Opens an exec stream and stops reading. The command writes far more than the buffers hold.
 fn stall(view: &Docker) -> Result<UnixStream> {
     let command = r#"{"AttachStdout": true, "Cmd": ["head", "-c", "50000000", "/dev/zero"]}"#;
-    let (_, made) = view.http("POST /containers/far.1/exec", command)?;
-    let id = made["Id"].as_str().with_context(|| made.to_string())?;
+    let (_, created) = view.http("POST /containers/far.1/exec", command)?;
+    let id = created["Id"]
+        .as_str()
+        .with_context(|| created.to_string())?;
     let mut stream = UnixStream::connect(&view.0)?;
     stream.set_read_timeout(Some(SOON))?;
     write!(

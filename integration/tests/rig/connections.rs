@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use integration::Cluster;
 
-use crate::overlay::{create, within};
+use crate::overlay::{create, in_task};
 use crate::support::{IMAGE, SOON, cluster, prepared};
 
 /// Delays its responses, so that a task always has a request in flight.
-const SLOW: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
+const SLOW_SERVER: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
     printf '#!/bin/sh\\nsleep 0.2; echo; echo served\\n' >slow; chmod +x slow; \
     exec httpd -f -p 80 -h /www";
 
 /// A health check that keeps requests away until the server listens.
-const CHECKED: [&str; 3] = [
+const HEALTH_CHECK: [&str; 3] = [
     "--health-cmd=netstat -ltn | grep -q ':80 '",
     "--health-interval=1s",
     "--health-retries=30",
@@ -34,12 +34,12 @@ fn start(cluster: &Cluster, name: &str, flags: &[&str], command: &str) -> anyhow
 }
 
 /// Waits until a name resolves to the same `count` addresses on both hosts, and returns them.
-fn meaning(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String> {
+fn resolve(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String> {
     let ask = format!("nslookup -type=a {name} | grep -o '10[.].*' | sort");
     cluster.wait(&format!("{name} to be known"), SOON, |cluster| {
         let (one, other) = (
-            within(cluster, 0, "client", &ask)?,
-            within(cluster, 1, "client", &ask)?,
+            in_task(cluster, 0, "client", &ask)?,
+            in_task(cluster, 1, "client", &ask)?,
         );
         ensure!(
             one == other && one.lines().count() == count,
@@ -49,20 +49,20 @@ fn meaning(cluster: &Cluster, name: &str, count: usize) -> anyhow::Result<String
     })
 }
 
-fn names_mean_the_same_everywhere(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_dns_is_consistent(cluster: &Cluster) -> anyhow::Result<()> {
     let (tasks, service) = (
-        meaning(cluster, "tasks.web", 2)?,
-        meaning(cluster, "web", 1)?,
+        resolve(cluster, "tasks.web", 2)?,
+        resolve(cluster, "web", 1)?,
     );
     ensure!(!tasks.contains(&service), "the host name hides the service");
-    let log = meaning(cluster, "log.1", 1)?;
-    assert_eq!(meaning(cluster, "collector-1", 1)?, log);
-    let id = within(cluster, 0, "client", "hostname")?;
-    let client = meaning(cluster, id.trim(), 1)?;
+    let log = resolve(cluster, "log.1", 1)?;
+    assert_eq!(resolve(cluster, "collector-1", 1)?, log);
+    let id = in_task(cluster, 0, "client", "hostname")?;
+    let client = resolve(cluster, id.trim(), 1)?;
     let reverse = format!("nslookup {} | sed -n 's/.*name = //p'", client.trim());
-    let name = within(cluster, 0, "client", &reverse)?;
-    assert_eq!(within(cluster, 1, "client", &reverse)?, name);
-    assert_eq!(meaning(cluster, name.trim(), 1)?, client);
+    let name = in_task(cluster, 0, "client", &reverse)?;
+    assert_eq!(in_task(cluster, 1, "client", &reverse)?, name);
+    assert_eq!(resolve(cluster, name.trim(), 1)?, client);
     Ok(())
 }
 
@@ -70,7 +70,7 @@ fn names_mean_the_same_everywhere(cluster: &Cluster) -> anyhow::Result<()> {
 fn wait_for_datagrams(cluster: &Cluster, service: &str) -> anyhow::Result<()> {
     cluster.wait(&format!("datagrams at {service}"), SOON, |cluster| {
         ensure!(cluster.rig()?.containers(1, service)?.len() == 1);
-        let count = within(
+        let count = in_task(
             cluster,
             0,
             service,
@@ -87,7 +87,7 @@ fn udp_senders_follow(cluster: &Cluster) -> anyhow::Result<()> {
         "syslogd -R log:514 -R {host}:5514; \
          (for i in $(seq 1500); do logger x; sleep 0.2; done) >/dev/null 2>&1 &"
     );
-    within(cluster, 0, "client", &send)?;
+    in_task(cluster, 0, "client", &send)?;
     for (service, order) in [("log", "stop-first"), ("outer", "start-first")] {
         wait_for_datagrams(cluster, service)?;
         let update = [
@@ -110,10 +110,10 @@ fn a_task_leaves_no_ended_connections_to_its_engine(cluster: &Cluster) -> anyhow
     let lingers = "service create --quiet --no-resolve-image --name=lingers --replicas=2 \
         --constraint=node.hostname==n1 --publish=8090:80 --update-monitor=100ms \
         --stop-signal=CONT --stop-grace-period=10m";
-    let line = lingers.split(' ').chain([IMAGE, "sh", "-c", SLOW]);
+    let line = lingers.split(' ').chain([IMAGE, "sh", "-c", SLOW_SERVER]);
     cluster.ctl_ok(0, &line.collect::<Vec<_>>())?;
     let (rig, host) = (cluster.rig()?, &cluster.node(0).address);
-    let until_known_of = |tasks: usize| {
+    let wait_tracked = |tasks: usize| {
         cluster.wait(&format!("ended connections of {tasks} tasks"), SOON, |_| {
             rig.client(&["wget", "-T2", "-qO-", &format!("http://{host}:8090/")])?;
             let list = "conntrack -L -p tcp --dport 8090 --state TIME_WAIT | awk '{print $9}'";
@@ -122,9 +122,9 @@ fn a_task_leaves_no_ended_connections_to_its_engine(cluster: &Cluster) -> anyhow
             Ok(Some(()))
         })
     };
-    until_known_of(2)?;
+    wait_tracked(2)?;
     cluster.ctl_ok(0, &["service", "scale", "--detach", "lingers=1"])?;
-    until_known_of(1)?;
+    wait_tracked(1)?;
     assert_eq!(rig.containers(1, "lingers")?.len(), 2);
     Ok(())
 }
@@ -136,7 +136,7 @@ fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
          printf 'GET /cgi-bin/slow HTTP/1.0\\r\\n\\r\\n' | timeout 10 nc $to | grep served \
          || echo lost $to; done) >>/tmp/answers 2>&1 & done"
     );
-    within(cluster, 0, "client", &ask)?;
+    in_task(cluster, 0, "client", &ask)?;
     for change in [
         "service update --quiet --force --update-order=stop-first web",
         "service update --quiet --force --update-order=start-first --update-parallelism=2 web",
@@ -149,7 +149,7 @@ fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
         Ok((cluster.rig()?.containers(1, "web")?.len() == 1).then_some(()))
     })?;
     assert_eq!(
-        within(cluster, 0, "client", "sort -u /tmp/answers")?,
+        in_task(cluster, 0, "client", "sort -u /tmp/answers")?,
         "served\n"
     );
     Ok(())
@@ -158,7 +158,7 @@ fn no_request_fails(cluster: &Cluster) -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn clients_find_tasks_by_name_on_every_host() -> anyhow::Result<()> {
-    with_services(names_mean_the_same_everywhere)
+    with_services(check_dns_is_consistent)
 }
 
 #[test]
@@ -192,19 +192,19 @@ fn a_task_serves_until_a_stalled_node_has_stopped_sending_to_it() -> anyhow::Res
         "--publish=8080:80",
         "--constraint=node.hostname==n1",
     ];
-    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    start(&cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
     start(&cluster, "client", &["--mode=global"], IDLE)?;
-    meaning(&cluster, "tasks.web", 3)?;
+    resolve(&cluster, "tasks.web", 3)?;
     let (rig, worker) = (cluster.rig()?, &cluster.node(1).address);
     let burst = |to: &str| {
         format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- {to} || exit 1; done")
     };
     let outside = burst(&format!("http://{worker}:8080/"));
     // Use the IP address, because the stalled daemon answers no DNS query.
-    let inside = burst(&format!("http://{}/", meaning(&cluster, "web", 1)?.trim()));
+    let inside = burst(&format!("http://{}/", resolve(&cluster, "web", 1)?.trim()));
     let both = || {
         rig.client(&["sh", "-c", &outside])?;
-        within(&cluster, 1, "client", &inside)
+        in_task(&cluster, 1, "client", &inside)
     };
     cluster.wait("the mesh", SOON, |_| both().map(Some))?;
     for left in [2, 1] {
@@ -261,18 +261,18 @@ fn a_task_is_reported_and_stopped_only_after_the_rules_of_its_node_have_followed
         let rules = rig.on(1, &["nft", "list", "table", "ip", "swarmd_mesh"])?;
         Ok(rules.contains(&format!("chain {name}")))
     };
-    let is_led_to = || has_chain("client_tcp_8080");
+    let is_routed = || has_chain("client_tcp_8080");
 
-    start(&cluster, "web", &["--publish=8080:80"], SLOW)?;
+    start(&cluster, "web", &["--publish=8080:80"], SLOW_SERVER)?;
     cluster.wait_running(0, "web", 1, SOON)?;
     let was_known_first = has_chain("peer_tcp_8080")?;
-    cluster.wait("the port", SOON, |_| Ok(is_led_to()?.then_some(())))?;
+    cluster.wait("the port", SOON, |_| Ok(is_routed()?.then_some(())))?;
 
     cluster.ctl_ok(0, &["service", "scale", "--detach", "web=0"])?;
     cluster.wait("the task to stop", SOON, |_| {
         Ok(rig.containers(1, "web")?.is_empty().then_some(()))
     })?;
-    let was_left_first = !is_led_to()?;
+    let was_left_first = !is_routed()?;
     assert_eq!((was_known_first, was_left_first), (true, true));
     Ok(())
 }
@@ -284,7 +284,7 @@ fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result
     };
     cluster.ctl_ok(0, &["network", "create", "front"])?;
     let web = ["--replicas=2", "--hostname=web", "--publish=8080:80"];
-    start(&cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    start(&cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
     let pinned = "--constraint=node.hostname==n1";
     start(
         &cluster,
@@ -294,13 +294,13 @@ fn with_services(scenario: fn(&Cluster) -> anyhow::Result<()>) -> anyhow::Result
     )?;
     start(&cluster, "outer", &[pinned, "--publish=5514:514/udp"], IDLE)?;
     start(&cluster, "client", &["--mode=global"], IDLE)?;
-    meaning(&cluster, "tasks.any", 6)?;
+    resolve(&cluster, "tasks.any", 6)?;
     scenario(&cluster)
 }
 
 /// Returns a script that sends requests, each on a new connection, while `dir/on` exists. It logs
 /// every response and failure to `dir/answers`. One request in fifty is slow.
-fn asking(dir: &str, to: &str) -> String {
+fn load_script(dir: &str, to: &str) -> String {
     format!(
         "urls=\"$(yes http://{to}/ | head -n 49) http://{to}/cgi-bin/slow\"; \
          (while [ -e {dir}/on ]; do busybox timeout 30 busybox wget -q -O- $urls \
@@ -320,7 +320,7 @@ fn change_everything(cluster: &Cluster) -> anyhow::Result<()> {
         ] {
             eprintln!(
                 "{}: {change}",
-                within(cluster, 0, "client", "date +%T")?.trim()
+                in_task(cluster, 0, "client", "date +%T")?.trim()
             );
             cluster.ctl_ok(0, &change.split(' ').collect::<Vec<_>>())?;
         }
@@ -355,7 +355,7 @@ fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
 }
 
 /// Collects the nodes' warnings and container events, which may explain a failed request.
-fn evidence(cluster: &Cluster) -> anyhow::Result<String> {
+fn diagnostics(cluster: &Cluster) -> anyhow::Result<String> {
     let events = "events --since=10m --until=0s --filter=event=start --filter=event=kill";
     let format = [
         "--format",
@@ -376,28 +376,28 @@ fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()>
     let create = ["network", "create"].into_iter().chain(network.split(' '));
     cluster.ctl_ok(0, &create.collect::<Vec<_>>())?;
     let web = ["--replicas=3", "--hostname=web", "--publish=8080:80"];
-    start(cluster, "web", &[web, CHECKED].concat(), SLOW)?;
+    start(cluster, "web", &[web, HEALTH_CHECK].concat(), SLOW_SERVER)?;
     let clients = ["--mode=global", "--constraint=node.hostname!=n3"];
     start(cluster, "client", &clients, IDLE)?;
-    meaning(cluster, "tasks.web", 3)?;
+    resolve(cluster, "tasks.web", 3)?;
 
     let (rig, outside) = (cluster.rig()?, cluster.dir().display().to_string());
     std::fs::write(cluster.dir().join("on"), "")?;
     for node in cluster.nodes() {
-        let ask = asking(&outside, &format!("{}:8080", node.address));
+        let ask = load_script(&outside, &format!("{}:8080", node.address));
         rig.client(&["sh", "-c", &ask])?;
     }
     let ipv6 = "nslookup -type=aaaa web | sed -n 's/^Address: \\(fd.*\\)/[\\1]/p'";
-    let ipv6 = within(cluster, 0, "client", ipv6)?;
+    let ipv6 = in_task(cluster, 0, "client", ipv6)?;
     ensure!(ipv6.is_empty() != network.contains("--ipv6"), "{ipv6}");
     let web = ipv6.lines().next().unwrap_or("web");
-    let ask = format!("set -f; touch /tmp/on; {}", asking("/tmp", web));
-    (0..2).try_for_each(|node| within(cluster, node, "client", &ask).map(drop))?;
+    let ask = format!("set -f; touch /tmp/on; {}", load_script("/tmp", web));
+    (0..2).try_for_each(|node| in_task(cluster, node, "client", &ask).map(drop))?;
     for round in 1.. {
         change_everything(cluster)?;
         let mut answers = vec![std::fs::read_to_string(cluster.dir().join("answers"))?];
         for node in 0..2 {
-            answers.push(within(cluster, node, "client", "cat /tmp/answers")?);
+            answers.push(in_task(cluster, node, "client", "cat /tmp/answers")?);
         }
         let counts: Vec<_> = answers
             .iter()
@@ -406,7 +406,8 @@ fn send_100_000_requests(cluster: &Cluster, network: &str) -> anyhow::Result<()>
         let lines = answers.iter().flat_map(|answers| answers.lines());
         let failed: Vec<_> = lines.filter(|line| *line != "served").collect();
         eprintln!("round {round}: served outside, on n1, on n2: {counts:?}");
-        let explain = || evidence(cluster).unwrap_or_else(|why| format!("no evidence: {why:#}"));
+        let explain =
+            || diagnostics(cluster).unwrap_or_else(|reason| format!("no evidence: {reason:#}"));
         ensure!(failed.is_empty(), "{failed:#?}\n{}", explain());
         if counts.iter().sum::<usize>() >= 100_000 {
             break;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{IMAGE, SOON, cluster, count_on, sleepers, wait_true};
+use crate::support::{IMAGE, SOON, cluster, count_on, sleepers, wait_containers_match};
 
 #[test]
-fn containers_are_made_scaled_updated_drained_and_removed() -> anyhow::Result<()> {
+fn containers_are_created_scaled_updated_drained_and_removed() -> anyhow::Result<()> {
     let Some(cluster) = cluster(3, 2)? else {
         return Ok(());
     };
     let five = sleepers(&cluster, 1, "web", 5)?;
     let nodes: BTreeSet<_> = five.iter().map(|task| &task.node).collect();
     assert_eq!(nodes.len(), 5, "one on each node: {five:?}");
-    wait_true(&cluster, "web", &five)?;
+    wait_containers_match(&cluster, "web", &five)?;
 
     cluster.ctl_ok(
         1,
@@ -25,7 +25,7 @@ fn containers_are_made_scaled_updated_drained_and_removed() -> anyhow::Result<()
         Ok((count_on(&tasks, "n5") == 0).then_some(tasks))
     })?;
     assert!(count_on(&eight, "n5") > 0);
-    wait_true(&cluster, "web", &moved)?;
+    wait_containers_match(&cluster, "web", &moved)?;
 
     cluster.ctl_ok(
         2,
@@ -44,7 +44,7 @@ fn containers_are_made_scaled_updated_drained_and_removed() -> anyhow::Result<()
     ];
     cluster.ctl_ok(0, &update)?;
     let blue = cluster.wait_running(0, "web", 3, SOON)?;
-    wait_true(&cluster, "web", &blue)?;
+    wait_containers_match(&cluster, "web", &blue)?;
     for task in &blue {
         let host = cluster.named(&task.node)? + 1;
         let name = cluster.rig()?.containers(host, "web")?.remove(0);
@@ -53,7 +53,7 @@ fn containers_are_made_scaled_updated_drained_and_removed() -> anyhow::Result<()
     }
 
     cluster.ctl_ok(0, &["service", "rm", "web"])?;
-    wait_true(&cluster, "web", &[])
+    wait_containers_match(&cluster, "web", &[])
 }
 
 #[test]
@@ -78,8 +78,8 @@ fn logs_of_containers_on_all_nodes_come_with_their_names() -> anyhow::Result<()>
     ];
     cluster.ctl_ok(0, &line)?;
     cluster.wait("two lines of each task", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "talker"])?;
-        let lines: Vec<_> = said.out.lines().chain(said.err.lines()).collect();
+        let output = cluster.ctl(0, &["service", "logs", "talker"])?;
+        let lines: Vec<_> = output.out.lines().chain(output.err.lines()).collect();
         let from = |slot: usize| {
             let prefix = format!("talker.{slot}.");
             lines.iter().filter(move |l| l.starts_with(&prefix)).count()
@@ -90,7 +90,7 @@ fn logs_of_containers_on_all_nodes_come_with_their_names() -> anyhow::Result<()>
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn images_and_commands_that_do_not_exist_are_told_in_the_tasks_error() -> anyhow::Result<()> {
+fn the_task_error_names_a_missing_image_or_command() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 0)? else {
         return Ok(());
     };

@@ -5,11 +5,11 @@ use integration::Cluster;
 
 use crate::support::{SOON, cluster, service};
 
-fn reports(cluster: &Cluster, texts: &[&str]) -> Result<()> {
+fn wait_findings(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     cluster.wait("the findings", 2 * SOON, |cluster| {
-        let said = cluster.ctl(0, &["doctor"])?.out;
-        ensure!(texts.iter().all(|text| said.contains(text)), "{said}");
-        eprintln!("{said}");
+        let output = cluster.ctl(0, &["doctor"])?.out;
+        ensure!(texts.iter().all(|text| output.contains(text)), "{output}");
+        eprintln!("{output}");
         Ok(Some(()))
     })
 }
@@ -25,17 +25,17 @@ fn drop_input(cluster: &Cluster, rule: &str) -> Result<()> {
 
 fn finds_closed_port_and_small_mtu(cluster: &Cluster, severity: &str) -> Result<()> {
     drop_input(cluster, "udp dport 4789 drop;")?;
-    reports(
+    wait_findings(
         cluster,
         &[&format!("{severity}: n1: no answer from n2 at 4789/udp")],
     )?;
     drop_input(cluster, "udp dport 4789 ip length > 1400 drop;")?;
-    reports(
+    wait_findings(
         cluster,
         &["n1: small packets reach n2, but those of 1500 bytes"],
     )?;
     drop_input(cluster, "")?;
-    reports(
+    wait_findings(
         cluster,
         &["ports         ok", "mtu           ok", "network       ok"],
     )
@@ -55,9 +55,9 @@ fn faults_of_the_data_path_are_found_before_and_after_the_first_deployment() -> 
     cluster.ctl_ok(0, &["ingress", "enable"])?;
     drop_input(&cluster, "tcp dport 2378 drop;")?;
     let blocked = "n1: cannot reach the ingress proxy at 198.18.0.2:2378";
-    reports(&cluster, &[blocked])?;
+    wait_findings(&cluster, &[blocked])?;
     drop_input(&cluster, "")?;
-    reports(&cluster, &["ports         ok"])?;
+    wait_findings(&cluster, &["ports         ok"])?;
 
     let rig = cluster.rig()?;
     rig.on(2, &["sysctl", "-w", "net.ipv4.ip_forward=0"])?;
@@ -65,5 +65,5 @@ fn faults_of_the_data_path_are_found_before_and_after_the_first_deployment() -> 
     // The machine's `iptables` may be the legacy one, whose rules `nft` does not see.
     rig.on(2, &["iptables", "-t", "nat", "-F"])?;
     let flushed = "n2: the firewall rules of the Docker Engine were flushed";
-    reports(&cluster, &["n2: IPv4 forwarding is off", flushed])
+    wait_findings(&cluster, &["n2: IPv4 forwarding is off", flushed])
 }

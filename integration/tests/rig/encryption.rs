@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
 
-use crate::overlay::{create, within};
+use crate::overlay::{create, in_task};
 use crate::support::{SOON, cluster, prepared};
 
 const PAYLOAD: &str = "a-known-payload";
@@ -30,12 +30,12 @@ fn ctl(cluster: &Cluster, line: &str) -> Result<String> {
     cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
 }
 
-fn shows(cluster: &Cluster, line: &str, text: &str) -> Result<()> {
+fn wait_output(cluster: &Cluster, line: &str, text: &str) -> Result<()> {
     cluster.wait(text, 3 * SOON, |cluster| {
-        let said = cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?;
-        let said = said.out + &said.err;
-        ensure!(said.contains(text), "{said}");
-        eprintln!("$ swarmctl {line}\n{said}");
+        let output = cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())?;
+        let output = output.out + &output.err;
+        ensure!(output.contains(text), "{output}");
+        eprintln!("$ swarmctl {line}\n{output}");
         Ok(Some(()))
     })
 }
@@ -71,9 +71,9 @@ fn is_visible(cluster: &Cluster, fetch: impl Fn() -> Result<String>) -> Result<b
 }
 
 /// Whether cleartext VXLAN from the client, which is not a node, reaches a task on host 2.
-fn takes_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bool> {
+fn accepts_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bool> {
     let pings = || {
-        within(
+        in_task(
             cluster,
             1,
             service,
@@ -85,7 +85,7 @@ fn takes_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bo
         .split("vxlanid_list")
         .nth(1)
         .and_then(|rest| rest.split('"').nth(2));
-    let shown = within(cluster, 1, service, "ip -4 -o addr show dev eth0")?;
+    let shown = in_task(cluster, 1, service, "ip -4 -o addr show dev eth0")?;
     let target = shown
         .split_whitespace()
         .nth(3)
@@ -107,7 +107,7 @@ fn takes_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bo
 }
 
 fn get(cluster: &Cluster, from: &str, name: &str) -> Result<String> {
-    within(
+    in_task(
         cluster,
         0,
         from,
@@ -152,12 +152,12 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     serve(&cluster, "secret", "n2", "--network=s_safe")?;
     serve(&cluster, "public", "n2", "--network=open")?;
     serve(&cluster, "client", "n1", "--network=s_safe --network=open")?;
-    shows(&cluster, "node ls", "WireGuard (")?;
+    wait_output(&cluster, "node ls", "WireGuard (")?;
     ensure!(is_visible(&cluster, || get(&cluster, "client", "public"))?);
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "secret"))?);
     ensure!(get(&cluster, "client", "secret/large?")?.ends_with("50000\n"));
-    ensure!(takes_cleartext(&cluster, "open", "public")?);
-    ensure!(!takes_cleartext(&cluster, "s_safe", "secret")?);
+    ensure!(accepts_cleartext(&cluster, "open", "public")?);
+    ensure!(!accepts_cleartext(&cluster, "s_safe", "secret")?);
 
     // The daemon restores a lost interface with the same key.
     let key = keys(&cluster, 2, "public-key")?;
@@ -166,7 +166,7 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     ensure!(keys(&cluster, 2, "public-key")? == key);
 
     drop_input(&cluster, 2, "udp dport 4790 drop;")?;
-    shows(&cluster, "doctor", "open 4790/udp between the nodes")?;
+    wait_output(&cluster, "doctor", "open 4790/udp between the nodes")?;
     drop_input(&cluster, 2, "")?;
 
     // The removed node keeps its interface and its task, because its daemon is not notified.
@@ -175,7 +175,7 @@ fn an_encrypted_network_shows_nothing_on_the_wire_and_takes_no_cleartext() -> Re
     cluster.wait("the peer to go", SOON, |cluster| {
         Ok(keys(cluster, 1, "peers")?.trim().is_empty().then_some(()))
     })?;
-    ensure!(within(&cluster, 1, "secret", "timeout 5 wget -qO- http://client/").is_err());
+    ensure!(in_task(&cluster, 1, "secret", "timeout 5 wget -qO- http://client/").is_err());
     ctl(&cluster, "service rm client")?;
     cluster.stop(0)?;
     cluster.swarmd(0, &["leave", "--force"])?.ok()?;
@@ -230,29 +230,29 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
     let from_outside = chatter(&outside, "busybox nc", &format!("{entry} 8007"));
     cluster.rig()?.client(&["sh", "-c", &from_outside])?;
     sh(&cluster, 1, &chatter(&own, "busybox nc", "127.0.0.1 8007"))?;
-    within(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
+    in_task(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
     cluster.wait("the connections to open", SOON, |cluster| {
-        within(cluster, 0, "client", "grep -q '^1 ' /echoed")?;
+        in_task(cluster, 0, "client", "grep -q '^1 ' /echoed")?;
         let both = format!("grep -q '^1 ' {outside}/echoed && grep -q '^1 ' {own}/echoed");
         sh(cluster, 1, &both).map(Some)
     })?;
 
     // Encryption stays pending while the port is blocked, and then starts automatically.
     drop_input(&cluster, 2, "udp dport 4790 drop;")?;
-    let said = cluster
+    let stderr = cluster
         .ctl(0, &["cluster", "update", "--encrypt-traffic"])?
         .refused(3)?;
-    ensure!(said.contains("open 4790/udp"), "{said}");
-    shows(&cluster, "node ls", "traffic is not encrypted yet")?;
+    ensure!(stderr.contains("open 4790/udp"), "{stderr}");
+    wait_output(&cluster, "node ls", "traffic is not encrypted yet")?;
     drop_input(&cluster, 2, "")?;
-    shows(
+    wait_output(
         &cluster,
         "doctor",
         "encrypts all networks and the routing mesh",
     )?;
     ensure!(!is_visible(&cluster, || through_mesh(&cluster))?);
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
-    ensure!(!takes_cleartext(&cluster, "front", "web")?);
+    ensure!(!accepts_cleartext(&cluster, "front", "web")?);
     ensure!(get(&cluster, "client", "web/large?")?.ends_with("50000\n"));
 
     let old = keys(&cluster, 2, "public-key")?;
@@ -277,7 +277,7 @@ fn connections_outlast_turning_encryption_on_rotating_keys_and_restarts() -> Res
 fn every_line_came_back(cluster: &Cluster, outside: &str, own: &str) -> Result<()> {
     cluster.wait("every line to come back", SOON, |cluster| {
         let results = [
-            within(cluster, 0, "client", &format!("cd /; {CHECK_CHATTER}")),
+            in_task(cluster, 0, "client", &format!("cd /; {CHECK_CHATTER}")),
             sh(cluster, 1, &format!("cd {outside}; {CHECK_CHATTER}")),
             sh(cluster, 1, &format!("cd {own}; {CHECK_CHATTER}")),
         ];
@@ -322,11 +322,11 @@ fn connections_outlast_packets_outside_the_tcp_window() -> Result<()> {
     sh(&cluster, 1, &format!("mkdir {outside} {own}"))?;
     rig.client(&["sh", "-c", &chatter(&outside, "busybox nc", &entry)])?;
     sh(&cluster, 1, &chatter(&own, "busybox nc", "127.0.0.1 8007"))?;
-    within(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
+    in_task(&cluster, 0, "client", &chatter("/", "nc", "web 7"))?;
     cluster.wait("50 lines on each connection", SOON, |cluster| {
         let has_50 = |dir: &str| format!("grep -q '^50 ' {dir}/echoed");
         let has = [
-            within(cluster, 0, "client", &has_50("")).is_ok(),
+            in_task(cluster, 0, "client", &has_50("")).is_ok(),
             sh(cluster, 1, &has_50(&outside)).is_ok(),
             sh(cluster, 1, &has_50(&own)).is_ok(),
         ];
@@ -356,8 +356,11 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     let first = cluster.add(&[]);
     let init = ["init", "--encrypt-traffic", "--data-path-port=5000"];
     let wrong = [&init[..], &["--data-path-addr=198.18.0.77"]].concat();
-    let said = cluster.swarmd(first, &wrong)?.refused(1)?;
-    ensure!(said.contains("not an address of this machine"), "{said}");
+    let stderr = cluster.swarmd(first, &wrong)?.refused(1)?;
+    ensure!(
+        stderr.contains("not an address of this machine"),
+        "{stderr}"
+    );
     cluster.start(
         first,
         &[&init[..], &["--data-path-addr=198.18.0.101"]].concat(),
@@ -374,7 +377,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     serve(&cluster, "client", "n1", "--network=front")?;
     ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
     ensure!(keys(&cluster, 1, "endpoints")?.contains("198.18.0.2:40000"));
-    shows(
+    wait_output(
         &cluster,
         "node ls --format {{.DataPathAddr}}",
         "198.18.0.101",
@@ -385,8 +388,8 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     let waits = "service create -d --no-resolve-image --name=waits --network=front \
                  --constraint=node.hostname==n3 busybox sleep 900";
     ctl(&cluster, waits)?;
-    shows(&cluster, "node ls", "install wireguard-tools")?;
-    shows(
+    wait_output(&cluster, "node ls", "install wireguard-tools")?;
+    wait_output(
         &cluster,
         "task explain waits.1",
         "cannot encrypt traffic, which needs",
@@ -418,7 +421,7 @@ fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgrad
     serve(&cluster, "public", "n2", "--network=open")?;
     serve(&cluster, "client", "n1", "--network=open --network=safe")?;
     ensure!(is_visible(&cluster, || get(&cluster, "client", "public"))?);
-    for (name, network, why) in [
+    for (name, network, reason) in [
         ("secret", "--network=safe", "cannot encrypt traffic"),
         ("six", "--network=dual", "IPv6"),
     ] {
@@ -426,14 +429,14 @@ fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgrad
                       --constraint=node.hostname==n2";
         let rest = [network, "--name", name, "busybox", "sh", "-c", SERVER];
         cluster.ctl_ok(0, &create.split(' ').chain(rest).collect::<Vec<_>>())?;
-        shows(&cluster, &format!("task explain {name}.1"), why)?;
+        wait_output(&cluster, &format!("task explain {name}.1"), reason)?;
         ensure!(cluster.rig()?.containers(2, name)?.is_empty());
     }
 
     // The cluster waits for the old node instead of disconnecting its task.
     let encrypt = ["cluster", "update", "--encrypt-traffic"];
-    let said = cluster.ctl(0, &encrypt)?;
-    ensure!(said.code != 0 && said.err.contains("n2"), "{said:?}");
+    let output = cluster.ctl(0, &encrypt)?;
+    ensure!(output.code != 0 && output.err.contains("n2"), "{output:?}");
     ensure!(get(&cluster, "client", "public")?.contains(PAYLOAD));
 
     cluster.stop(worker)?;

@@ -6,7 +6,8 @@ use integration::{Cluster, TaskRow};
 use crate::support::{IMAGE, SOON, cluster};
 
 /// Exits with 0 on `SIGTERM`. A failing health check passes again during the shutdown.
-const ORDERLY: &str = "trap 'rm /tmp/bad && sleep 2; exit 0' TERM; touch /tmp/up; sleep 900 & wait";
+const GRACEFUL_SERVER: &str =
+    "trap 'rm /tmp/bad && sleep 2; exit 0' TERM; touch /tmp/up; sleep 900 & wait";
 
 fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<()> {
     let line = [
@@ -18,7 +19,7 @@ fn create(cluster: &Cluster, name: &str, flags: &[&str]) -> anyhow::Result<()> {
         "--name",
         name,
     ];
-    let line = [&line, flags, &[IMAGE, "sh", "-c", ORDERLY]].concat();
+    let line = [&line, flags, &[IMAGE, "sh", "-c", GRACEFUL_SERVER]].concat();
     cluster.ctl_ok(0, &line).map(drop)
 }
 
@@ -91,19 +92,19 @@ fn an_unhealthy_container_that_exits_with_0_has_failed() -> anyhow::Result<()> {
     ];
     create(&cluster, "web", &check)?;
 
-    let sick = container(&cluster, "web", "")?;
+    let unhealthy = container(&cluster, "web", "")?;
     docker(
         &cluster,
         &[
             "exec",
-            &sick,
+            &unhealthy,
             "sh",
             "-c",
             "echo no disk >/tmp/x; mv /tmp/x /tmp/bad",
         ],
     )?;
-    container(&cluster, "web", &sick)?;
-    let error = task(&cluster, "web", &sick)?.error;
+    container(&cluster, "web", &unhealthy)?;
+    let error = task(&cluster, "web", &unhealthy)?.error;
     ensure!(
         error.contains("its health check failed: no disk"),
         "{error}"
@@ -113,7 +114,7 @@ fn an_unhealthy_container_that_exits_with_0_has_failed() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn work_that_a_restart_of_the_engine_cut_off_is_not_complete() -> anyhow::Result<()> {
+fn a_job_interrupted_by_an_engine_restart_is_not_complete() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(1, 0)? else {
         return Ok(());
     };
@@ -128,7 +129,7 @@ fn work_that_a_restart_of_the_engine_cut_off_is_not_complete() -> anyhow::Result
     // Interrupt the job more often than it may fail: first with the daemon running, then with the
     // daemon stopped, as in a reboot.
     for is_reboot in [false, true] {
-        let cut_off = container(&cluster, "job", "")?;
+        let interrupted = container(&cluster, "job", "")?;
         if is_reboot {
             cluster.stop(0)?;
         }
@@ -138,8 +139,8 @@ fn work_that_a_restart_of_the_engine_cut_off_is_not_complete() -> anyhow::Result
         if is_reboot {
             cluster.resume(0)?;
         }
-        container(&cluster, "job", &cut_off)?;
-        let ended = task(&cluster, "job", &cut_off)?;
+        container(&cluster, "job", &interrupted)?;
+        let ended = task(&cluster, "job", &interrupted)?;
         ensure!(
             ended.state == "shutdown" && ended.error.contains("restart"),
             "{ended:?}"

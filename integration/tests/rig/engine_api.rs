@@ -43,9 +43,9 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
         "0",
     )?;
     reader.refuses("docker network inspect bridge", "not found")?;
-    the_engine_is_reached(&ours)?;
+    check_engine_passthrough(&ours)?;
     raw_and_long_urls_reach_the_engine(&ours)?;
-    clients_leave_nothing_behind(&cluster, &ours)?;
+    check_no_connection_leak(&cluster, &ours)?;
 
     cluster.rig()?.kill_engine(1)?;
     ours.refuses("docker ps", "does not answer")?;
@@ -126,7 +126,7 @@ fn raw_and_long_urls_reach_the_engine(docker: &Docker) -> Result<()> {
     Ok(())
 }
 
-fn the_engine_is_reached(docker: &Docker) -> Result<()> {
+fn check_engine_passthrough(docker: &Docker) -> Result<()> {
     let events = docker.spawn("docker events --since 1")?;
     docker.prints(
         "head -c 5000000 /dev/zero | docker run -i --rm busybox wc -c",
@@ -148,7 +148,7 @@ fn the_engine_is_reached(docker: &Docker) -> Result<()> {
     events.wait_for("name=late").map(drop)
 }
 
-fn clients_leave_nothing_behind(cluster: &Cluster, docker: &Docker) -> Result<()> {
+fn check_no_connection_leak(cluster: &Cluster, docker: &Docker) -> Result<()> {
     const CLIENTS: usize = 4;
     let pid = std::fs::read_to_string(cluster.node(0).state_dir.join("lock"))?;
     let pid = pid.trim();

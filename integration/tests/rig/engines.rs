@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use integration::{Cluster, TaskRow};
 
-use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
+use crate::support::{SOON, cluster, count_on, sleepers, wait_containers_match};
 
 /// The node whose engine fails, and its host.
 const NODE: usize = 1;
 const HOST: usize = 2;
 
 /// A node gives up on its engine after 30 s. The rest allows for detection.
-const GIVEN_UP_TIME_MAX: Duration = Duration::from_secs(75);
+const NODE_DOWN_TIME_MAX: Duration = Duration::from_secs(75);
 
 fn on_node(cluster: &Cluster, tasks: &[TaskRow]) -> BTreeSet<String> {
     let name = &cluster.node(NODE).name;
@@ -28,12 +28,12 @@ fn containers(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
 }
 
 /// Waits until the node is down and `node inspect` names its engine as the cause.
-fn wait_for_trouble(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
+fn wait_for_engine_error(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
     cluster.wait("the node to be down for its engine", limit, |cluster| {
         let row = cluster.row(0, NODE)?;
-        let told = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &row.id])?;
-        let told = told.contains("docker.sock does not answer");
-        Ok((row.status == "Down" && told).then_some(()))
+        let details = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &row.id])?;
+        let details = details.contains("docker.sock does not answer");
+        Ok((row.status == "Down" && details).then_some(()))
     })
 }
 
@@ -56,7 +56,7 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     cluster.stop(NODE)?;
     cluster.rig()?.kill_engine(HOST)?;
     cluster.start(NODE, &["run"])?;
-    wait_for_trouble(&cluster, SOON)?;
+    wait_for_engine_error(&cluster, SOON)?;
     let log = cluster.node(NODE).log_tail(20);
     ensure!(log.contains("waits for its executor"), "{log}");
     ensure!(cluster.node(NODE).said().is_empty(), "it is not ready");
@@ -76,11 +76,14 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     )?;
     let tasks = cluster.wait_running(0, "web", 6, SOON)?;
     ensure!(count_on(&tasks, "n2") == 2, "{tasks:?}");
-    wait_true(&cluster, "web", &tasks)?;
+    wait_containers_match(&cluster, "web", &tasks)?;
     // Leaving also needs the engine, to remove the containers.
     cluster.stop(NODE)?;
-    let said = cluster.swarmd(NODE, &["leave"])?.ok()?;
-    ensure!(said.contains("tasks were stopped and removed"), "{said}");
+    let output = cluster.swarmd(NODE, &["leave"])?.ok()?;
+    ensure!(
+        output.contains("tasks were stopped and removed"),
+        "{output}"
+    );
     ensure!(containers(&cluster)?.is_empty());
     Ok(())
 }
@@ -102,7 +105,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
         let is_gone = tasks.iter().all(|task| !died.contains(&task.id));
         Ok(is_gone.then_some(tasks))
     })?;
-    wait_true(&cluster, "web", &after)?;
+    wait_containers_match(&cluster, "web", &after)?;
     let kept = before.iter().filter(|task| !died.contains(&task.id));
     for task in kept {
         ensure!(
@@ -123,18 +126,18 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
     let tasks = cluster.wait_running(0, "web", 5, SOON)?;
     ensure!(on_node(&cluster, &tasks).is_superset(&alive), "{tasks:?}");
     ensure!(containers(&cluster)?.is_superset(&running));
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyhow::Result<()> {
+fn a_long_engine_outage_reschedules_the_tasks_of_its_node() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
     sleepers(&cluster, 0, "web", 4)?;
     cluster.rig()?.kill_engine(HOST)?;
-    wait_for_trouble(&cluster, GIVEN_UP_TIME_MAX)?;
+    wait_for_engine_error(&cluster, NODE_DOWN_TIME_MAX)?;
     let tasks = cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;
         Ok((count_on(&tasks, "n1") == 4).then_some(tasks))
@@ -142,7 +145,7 @@ fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyh
     cluster.rig()?.start_engine_with(HOST, "--live-restore")?;
     wait_until_ready(&cluster)?;
     // The surviving containers must stop, because their tasks were replaced.
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 /// Delays the daemon's next start beyond the heartbeat timeout, by blocking its first host check

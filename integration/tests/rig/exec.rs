@@ -9,7 +9,7 @@ use crate::support::{SOON, cluster, sleepers};
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<()> {
+fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
@@ -27,8 +27,8 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
             script,
         ];
         let done = cluster.ctl(0, &line)?;
-        let said = (done.code, done.out.as_str(), done.err.as_str());
-        ensure!(said == (5, "me 7 /tmp\n", "no\n"), "{task}: {done:?}");
+        let output = (done.code, done.out.as_str(), done.err.as_str());
+        ensure!(output == (5, "me 7 /tmp\n", "no\n"), "{task}: {done:?}");
         let shown = cluster.ctl_ok(0, &["exec", "--tty", task, "tty"])?;
         let is_terminal = shown.starts_with("/dev/pts/") && shown.ends_with("\r\n");
         ensure!(is_terminal, "{task}: {shown:?}");

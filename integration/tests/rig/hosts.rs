@@ -7,34 +7,36 @@ use crate::overlay::{SERVER, create};
 use crate::support::{SOON, prepared};
 
 /// Lists all state that cluster networks may leave on a host.
-const LOOK: &str = "nft list tables | grep swarmd; iptables -S | sort; ip rule; \
+const LIST_NETWORK_STATE: &str = "nft list tables | grep swarmd; iptables -S | sort; ip rule; \
     ip -o link | cut -d: -f2; ls /run/netns /run/docker/plugins /run/swarmd | grep swarmd[-.]; \
     docker network ls -q; docker ps -aq; cat /proc/sys/net/ipv4/conf/docker0/route_localnet";
 
-const CLOSE: &str = "add table ip wall { chain way_in { type filter hook input priority 0; \
+const BLOCK_VXLAN: &str = "add table ip wall { chain way_in { type filter hook input priority 0; \
     udp dport 4789 drop; }; }";
 
 const METRICS: &str = "127.0.0.1:9100";
 
-fn look(cluster: &Cluster, node: usize) -> anyhow::Result<String> {
-    cluster.rig()?.on(node + 1, &["sh", "-c", LOOK])
+fn network_state(cluster: &Cluster, node: usize) -> anyhow::Result<String> {
+    cluster
+        .rig()?
+        .on(node + 1, &["sh", "-c", LIST_NETWORK_STATE])
 }
 
 /// Waits until a node's problem appears in `node ls`, `cluster status` and `task explain`.
-fn wait_told(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow::Result<()> {
+fn wait_reported(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow::Result<()> {
     let node = cluster.node(node);
-    let whose = format!("node {}: ", node.name);
+    let prefix = format!("node {}: ", node.name);
     for line in [
         &["node", "ls"][..],
         &["cluster", "status"],
         &["task", "explain", task],
     ] {
         cluster.wait(&format!("{line:?} to tell"), 3 * SOON, |cluster| {
-            let said = cluster.ctl(0, line)?;
-            let mut lines = said.out.lines().chain(said.err.lines());
+            let output = cluster.ctl(0, line)?;
+            let mut lines = output.out.lines().chain(output.err.lines());
             ensure!(
-                lines.any(|l| l.contains(&whose) && l.contains(words)),
-                "{said:?}"
+                lines.any(|l| l.contains(&prefix) && l.contains(words)),
+                "{output:?}"
             );
             Ok(Some(()))
         })?;
@@ -45,12 +47,12 @@ fn wait_told(cluster: &Cluster, node: usize, task: &str, words: &str) -> anyhow:
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Result<()> {
+fn network_problems_are_reported_and_leaving_cleans_up_the_host() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(4)? else {
         return Ok(());
     };
-    let before = [look(&cluster, 0)?, look(&cluster, 1)?];
-    cluster.rig()?.on(2, &["nft", CLOSE])?;
+    let before = [network_state(&cluster, 0)?, network_state(&cluster, 1)?];
+    cluster.rig()?.on(2, &["nft", BLOCK_VXLAN])?;
     // Only this host sees the mount.
     cluster
         .rig()?
@@ -68,7 +70,7 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
         let flags = ["--detach", "--network=front", &on, &port];
         create(&cluster, &format!("web{n}"), &flags, SERVER)?;
     }
-    wait_told(
+    wait_reported(
         &cluster,
         3,
         "web4.1",
@@ -79,7 +81,7 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
         "no answer from {} at UDP port 4789",
         cluster.node(1).address
     );
-    wait_told(&cluster, 0, "web1.1", &closed)?;
+    wait_reported(&cluster, 0, "web1.1", &closed)?;
     let metrics = cluster
         .rig()?
         .on(1, &["wget", "-qO-", &format!("http://{METRICS}/metrics")])?;
@@ -97,15 +99,15 @@ fn troubles_of_hosts_are_told_and_leaving_takes_everything_down() -> anyhow::Res
             .then_some(()))
     })?;
 
-    assert_ne!(look(&cluster, 1)?, before[1]);
+    assert_ne!(network_state(&cluster, 1)?, before[1]);
     cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
     assert_eq!(cluster.ended(1, SOON)?.code(), Some(4));
-    assert_eq!(look(&cluster, 1)?, before[1], "after its removal");
+    assert_eq!(network_state(&cluster, 1)?, before[1], "after its removal");
 
     // Simulate an earlier cleanup that was interrupted after its first step.
     cluster.kill(0)?;
     cluster.rig()?.on(1, &["ip", "link", "del", "vxmesh"])?;
-    let said = cluster.swarmd(0, &["leave", "--force"])?.ok()?;
-    assert_eq!(look(&cluster, 0)?, before[0], "{said}");
+    let output = cluster.swarmd(0, &["leave", "--force"])?.ok()?;
+    assert_eq!(network_state(&cluster, 0)?, before[0], "{output}");
     Ok(())
 }

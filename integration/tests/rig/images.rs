@@ -53,13 +53,13 @@ fn up(cluster: &Cluster, buildkit: &str, version: &str, flags: &[&str]) -> Resul
     command.env("DOCKER_BUILDKIT", buildkit);
     command.env("DOCKER_CONFIG", cluster.dir().join("docker"));
     let done = command.env("VERSION", version).output()?;
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
     ensure!(
         done.status.success(),
-        "{said}\n{}",
+        "{stderr}\n{}",
         cluster.node(1).log_tail(20)
     );
-    Ok(said)
+    Ok(stderr)
 }
 
 #[test]
@@ -110,18 +110,18 @@ fn builds_and_fetches_only_new_layers(
     fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
     let runs = |cluster: &Cluster| cluster.ctl_ok(0, &["exec", "shop_web", "cat", "/version"]);
 
-    let said = up(&cluster, buildkit, "one", &[])?;
-    assert!(said.contains("sent 3 of 3 layers"), "{said}");
+    let output = up(&cluster, buildkit, "one", &[])?;
+    assert!(output.contains("sent 3 of 3 layers"), "{output}");
     assert_eq!(runs(&cluster)?, "one\n");
-    let said = up(&cluster, buildkit, "two", &[])?;
-    assert!(!said.contains("building"), "{said}");
+    let output = up(&cluster, buildkit, "two", &[])?;
+    assert!(!output.contains("building"), "{output}");
 
     // A restarted node learns the managers' addresses before it connects to its engine.
     cluster.kill(1)?;
     cluster.resume(1)?;
     cluster.ready(1)?;
-    let said = up(&cluster, buildkit, "two", &["--build"])?;
-    assert!(said.contains("sent 1 of 3 layers"), "{said}");
+    let output = up(&cluster, buildkit, "two", &["--build"])?;
+    assert!(output.contains("sent 1 of 3 layers"), "{output}");
     assert_eq!(runs(&cluster)?, "two\n");
     let logged = cluster.node(1).logged();
     assert!(logged.contains("layers=3 present=2"), "{logged}");

@@ -29,7 +29,7 @@ $create --name once --mode replicated-job --replicas 0 busybox true
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
+fn a_swarm_migrates_machine_by_machine_and_one_rolls_back() -> Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };
@@ -41,9 +41,9 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     let [first, last] = [&worker, &manager].map(|d| d.ok("docker info -f '{{.Name}}'"));
     let (first, last) = (first?, last?);
     manager.ok(SWARM)?;
-    answers(&cluster, 1, 8080)?;
+    wait_served(&cluster, 1, 8080)?;
     // The import reads the secret from the task on this host.
-    answers(&cluster, 2, 8080)?;
+    wait_served(&cluster, 2, 8080)?;
 
     manager.ok(&format!("docker node update --availability drain {first}"))?;
     worker.eventually("docker ps -q", "")?;
@@ -52,32 +52,32 @@ fn a_swarm_moves_in_machine_by_machine_and_one_moves_back() -> Result<()> {
     cluster.start(node, &["init"])?;
     cluster.ready(node)?;
     let ours = cluster.docker(node);
-    imports(&cluster, &manager, &ours)?;
+    check_import(&cluster, &manager, &ours)?;
     for (host, port) in [(1, 8080), (1, 30000), (2, 8080)] {
-        answers(&cluster, host, port)?;
+        wait_served(&cluster, host, port)?;
     }
 
     // Roll back while the swarm still has its manager.
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave", "--force"])?.ok()?;
     worker.ok(&join)?;
-    answers(&cluster, 1, 8080)?;
+    wait_served(&cluster, 1, 8080)?;
     worker.ok("docker swarm leave")?;
     cluster.start(node, &["init"])?;
     cluster.ready(node)?;
     import(&cluster, &manager, &["--secrets", "web", "db"])?.ok()?;
-    answers(&cluster, 1, 8080)?;
+    wait_served(&cluster, 1, 8080)?;
 
     manager.ok("docker swarm leave --force")?;
     cluster.join(node, Role::Worker, &["--hostname", &last])?;
     let log = "docker exec $(docker ps -qf name=db) cat /data/log";
     manager.eventually(log, "start start")?;
-    answers(&cluster, 2, 8080)?;
+    wait_served(&cluster, 2, 8080)?;
     ours.prints("docker info -f '{{len .Swarm.Cluster.Spec.Labels}}'", "0")
 }
 
-fn imports(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> {
-    let says = |flags: &[&str], code: i32, lines: &[&str]| {
+fn check_import(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> {
+    let expect = |flags: &[&str], code: i32, lines: &[&str]| {
         let done = import(cluster, swarm, flags)?;
         let is_all = lines.iter().all(|line| done.out.contains(line));
         ensure!(done.code == code && is_all, "{flags:?}: {done:?}");
@@ -85,7 +85,7 @@ fn imports(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> {
         Ok(done.out)
     };
     let lacking = "cannot import service web: it needs secret word";
-    says(&["--dry-run"], 1, &[lacking, "would create service db"])?;
+    expect(&["--dry-run"], 1, &[lacking, "would create service db"])?;
     let all = "for of in service secret config; do docker $of ls -q; done";
     ours.prints(all, "")?;
     let first = [
@@ -95,12 +95,12 @@ fn imports(cluster: &Cluster, swarm: &Docker, ours: &Docker) -> Result<()> {
         "cannot import service vault: it needs network safe",
         "skipped service once",
     ];
-    says(&["--secrets"], 1, &first)?;
+    expect(&["--secrets"], 1, &first)?;
     ours.ok("docker network create -d overlay safe")?;
     let rest = ["created secret unused", "is node.hostname=="];
-    says(&["--secrets-image", "busybox"], 0, &rest)?;
+    expect(&["--secrets-image", "busybox"], 0, &rest)?;
     swarm.prints("docker service ls -qf name=swarmctl", "")?;
-    let again = says(&[], 0, &["kept service web\n", "kept network front\n"])?;
+    let again = expect(&[], 0, &["kept service web\n", "kept network front\n"])?;
     let is_idle = |line: &str| line.starts_with("kept ") || line.starts_with("skipped ");
     ensure!(again.lines().all(is_idle), "{again}");
     ensure!(again.matches("differs").count() == 1, "{again}");
@@ -122,7 +122,7 @@ fn import(cluster: &Cluster, from: &Docker, flags: &[&str]) -> Result<Output> {
 }
 
 /// Waits until `web` responds to an external client on a host's port.
-fn answers(cluster: &Cluster, host: usize, port: u16) -> Result<()> {
+fn wait_served(cluster: &Cluster, host: usize, port: u16) -> Result<()> {
     let url = format!("http://{}:{port}/", cluster.rig()?.address(host));
     cluster.wait(&url, SOON, |cluster| {
         let line = ["timeout", "2", "busybox", "wget", "-qO-", &url];

@@ -21,10 +21,10 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rig/ingress");
 fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<String> {
     let words: Vec<_> = line.split_whitespace().collect();
     let done = cluster.ctl_command(via, &words).output()?;
-    let said = String::from_utf8(done.stdout)? + &String::from_utf8(done.stderr)?;
-    println!("$ swarmctl {line}\n{said}");
-    ensure!(done.status.success(), "{line}: {said}");
-    Ok(said)
+    let stderr = String::from_utf8(done.stdout)? + &String::from_utf8(done.stderr)?;
+    println!("$ swarmctl {line}\n{stderr}");
+    ensure!(done.status.success(), "{line}: {stderr}");
+    Ok(stderr)
 }
 
 fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
@@ -52,9 +52,9 @@ fn deploy(cluster: &Cluster, routes: &str) -> Result<()> {
 
 fn wait_listed(cluster: &Cluster, via: usize, part: &str) -> Result<()> {
     cluster.wait(&format!("route ls to say {part}"), SLOW, |cluster| {
-        let said = cluster.ctl_ok(via, &["route", "ls"])?;
-        ensure!(said.contains(part), "{said}");
-        println!("{said}");
+        let output = cluster.ctl_ok(via, &["route", "ls"])?;
+        ensure!(output.contains(part), "{output}");
+        println!("{output}");
         Ok(Some(()))
     })
 }
@@ -131,8 +131,8 @@ fn under_load(
     let acted = act(cluster);
     file(cluster, "stop", "")?;
     let outcomes = cluster.wait("the load to end", SLOW, |_| {
-        let said = std::fs::read_to_string(format!("{dir}/load"))?;
-        serde_json::from_str(&said).context(said).map(Some)
+        let output = std::fs::read_to_string(format!("{dir}/load"))?;
+        serde_json::from_str(&output).context(output).map(Some)
     })?;
     println!("{outcomes:?}");
     acted.map(|()| outcomes)
@@ -178,8 +178,9 @@ fn fetch(cluster: &Cluster, name: &str, host: usize, ca: &str) -> Result<String>
         "-w",
         "%{http_version} %{certs}",
     ];
-    let said = rig.client(&[&curl[..], &["--cacert", ca, "--resolve", &resolve, &url]].concat())?;
-    let certificates = said.strip_prefix("0\n2 ").context(said.clone())?;
+    let output =
+        rig.client(&[&curl[..], &["--cacert", ca, "--resolve", &resolve, &url]].concat())?;
+    let certificates = output.strip_prefix("0\n2 ").context(output.clone())?;
     let serial = certificates
         .lines()
         .find(|line| line.starts_with("Serial Number"));

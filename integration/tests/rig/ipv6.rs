@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use integration::{Cluster, Engine, Role, rig_with_or_skip};
 
-use crate::backups::{ctl, has};
-use crate::overlay::{WITNESS, create, within};
+use crate::backups::{assert_has, ctl};
+use crate::overlay::{WHOAMI_SERVER, create, in_task};
 use crate::support::{IMAGE, SOON, prepared};
 
 /// The benchmarking prefix (RFC 5180). The rig's switch has no uplink, so traffic stays inside.
@@ -53,15 +53,15 @@ pub(crate) fn form_without_ipv4(cluster: &mut Cluster, hosts: usize) -> Result<(
     Ok(())
 }
 
-fn many(url: &str) -> String {
+fn repeat_request(url: &str) -> String {
     format!("for i in $(seq 30); do busybox timeout 5 busybox wget -qO- '{url}' || exit 1; done")
 }
 
 /// Waits until two tasks answer, all of which see a client address that contains `client`.
 fn both_answer(cluster: &Cluster, client: &str, ask: impl Fn() -> Result<String>) -> Result<()> {
     cluster.wait(&format!("two tasks to see {client}"), SOON, |_| {
-        let said = ask()?;
-        let lines: BTreeSet<_> = said.lines().collect();
+        let output = ask()?;
+        let lines: BTreeSet<_> = output.lines().collect();
         ensure!(lines.iter().all(|line| line.contains(client)), "{lines:?}");
         let tasks: BTreeSet<_> = lines.iter().map(|line| line.rsplit(' ').next()).collect();
         ensure!(tasks.len() == 2, "{lines:?}");
@@ -71,7 +71,7 @@ fn both_answer(cluster: &Cluster, client: &str, ask: impl Fn() -> Result<String>
 
 fn names_and_virtual_ips_have_ipv6(cluster: &Cluster) -> Result<()> {
     for node in 0..2 {
-        let inside = |script: &str| within(cluster, node, "web", script);
+        let inside = |script: &str| in_task(cluster, node, "web", script);
         let addresses = |name: &str| inside(&format!("nslookup -type=aaaa {name} | grep fd00:5:"));
         cluster.wait("AAAA records", SOON, |_| {
             Ok((addresses("tasks.web")?.lines().count() == 2).then_some(()))
@@ -79,12 +79,12 @@ fn names_and_virtual_ips_have_ipv6(cluster: &Cluster) -> Result<()> {
         let service = addresses("web")?;
         let service = service.split_whitespace().last().unwrap_or_default();
         let url = format!("http://[{service}]/cgi-bin/who");
-        both_answer(cluster, "[fd00:5::", || inside(&many(&url)))?;
+        both_answer(cluster, "[fd00:5::", || inside(&repeat_request(&url)))?;
         for task in addresses("tasks.web")?
             .lines()
             .filter_map(|l| l.rsplit(' ').next())
         {
-            has(inside(&format!("nslookup {task}"))?, "name = web.");
+            assert_has(inside(&format!("nslookup {task}"))?, "name = web.");
             let large = format!("timeout 20 wget -qO- 'http://[{task}]/large' | wc -l");
             assert_eq!(inside(&large)?.trim(), "50000");
         }
@@ -96,7 +96,7 @@ fn ports_are_open_to_ipv6_clients(cluster: &Cluster, hosts: usize) -> Result<()>
     let rig = cluster.rig()?;
     for host in 1..=hosts {
         let url = format!("http://[{PREFIX}{host}]:8080");
-        let ask = many(&format!("{url}/cgi-bin/who"));
+        let ask = repeat_request(&format!("{url}/cgi-bin/who"));
         both_answer(cluster, &format!("[{PREFIX}{CLIENT}]"), || {
             rig.client(&["sh", "-c", &ask])
         })?;
@@ -104,9 +104,9 @@ fn ports_are_open_to_ipv6_clients(cluster: &Cluster, hosts: usize) -> Result<()>
         assert_eq!(rig.client(&["sh", "-c", &large])?.trim(), "200000");
         // Nodes and tasks are clients too.
         both_answer(cluster, "[", || rig.on(1, &["sh", "-c", &ask]))?;
-        both_answer(cluster, "[", || within(cluster, 0, "web", &ask))?;
+        both_answer(cluster, "[", || in_task(cluster, 0, "web", &ask))?;
     }
-    let local = many("http://localhost:8080/cgi-bin/who");
+    let local = repeat_request("http://localhost:8080/cgi-bin/who");
     both_answer(cluster, "[::ffff:", || rig.on(hosts, &["sh", "-c", &local]))
 }
 
@@ -119,7 +119,7 @@ fn serves_over_ipv6(cluster: &Cluster, hosts: usize) -> Result<()> {
     )?
     .ok()?;
     let flags = "--mode=global --constraint=node.hostname!=n3 --network=dual --publish=8080:80";
-    let server = format!("mkdir -p /www; seq 50000 >/www/large; {WITNESS}");
+    let server = format!("mkdir -p /www; seq 50000 >/www/large; {WHOAMI_SERVER}");
     create(
         cluster,
         "web",
@@ -146,17 +146,17 @@ fn a_dual_stack_network_serves_ipv6_on_nodes_that_meet_over_ipv4() -> Result<()>
         0,
         "network create --ipv6 --subnet fd00:5::/48 other",
     )?;
-    has(
+    assert_has(
         taken.refused(1)?,
         "overlaps with fd00:5::/64 of network dual",
     );
     let own = format!("docker run --rm --network dual {IMAGE} ip -6 addr show dev eth0");
-    has(cluster.docker(1).ok(&own)?, "inet6 fd00:5::");
+    assert_has(cluster.docker(1).ok(&own)?, "inet6 fd00:5::");
 
     // A task can connect to external hosts, which can reach only its published port.
     let (rig, client) = (cluster.rig()?, format!("{PREFIX}{CLIENT}"));
-    within(&cluster, 0, "web", &format!("ping -c1 -W5 {client}"))?;
-    let uplink = within(
+    in_task(&cluster, 0, "web", &format!("ping -c1 -W5 {client}"))?;
+    let uplink = in_task(
         &cluster,
         0,
         "web",
@@ -195,9 +195,9 @@ fn nodes_without_ipv4_carry_networks_and_the_mesh_with_and_without_encryption() 
     form_without_ipv4(&mut cluster, 3)?;
     serves_over_ipv6(&cluster, 3)?;
     let over_ipv4 = "wget -qO- http://$(nslookup -type=a web | grep -o '10[.].*')/cgi-bin/who";
-    has(within(&cluster, 0, "web", over_ipv4)?, "[::ffff:10.");
+    assert_has(in_task(&cluster, 0, "web", over_ipv4)?, "[::ffff:10.");
     // The only warning is about having a single manager.
-    has(ctl(&cluster, 0, "doctor")?.ok()?, "0 errors, 1 warning");
+    assert_has(ctl(&cluster, 0, "doctor")?.ok()?, "0 errors, 1 warning");
 
     // The probes between the nodes notice a closed port.
     let closed =
@@ -232,16 +232,21 @@ fn nodes_of_different_ip_versions_say_so_and_send_each_other_nothing() -> Result
         &cluster,
         "web",
         &["--mode=global", "--network=front"],
-        WITNESS,
+        WHOAMI_SERVER,
     )?;
     cluster.wait("the difference to be reported", SOON * 2, |cluster| {
-        let said = ctl(cluster, 0, "node ls")?.err;
-        Ok(said
+        let stderr = ctl(cluster, 0, "node ls")?.err;
+        Ok(stderr
             .contains("--data-path-addr of one IP version")
             .then_some(()))
     })?;
     for node in 0..2 {
-        within(&cluster, node, "web", &many("http://web/cgi-bin/who"))?;
+        in_task(
+            &cluster,
+            node,
+            "web",
+            &repeat_request("http://web/cgi-bin/who"),
+        )?;
     }
     Ok(())
 }

@@ -37,10 +37,10 @@ fn a_node_follows_its_machines_address_and_does_not_replace_a_missing_engine() -
         "mount -t tmpfs none /run && unset DOCKER_HOST && \
          ! timeout 20 {swarmd} init --state-dir /run/state 2>&1"
     );
-    let said = rig.on(1, &["unshare", "--mount", "sh", "-c", &script])?;
+    let output = rig.on(1, &["unshare", "--mount", "sh", "-c", &script])?;
     assert!(
-        said.contains("Docker Engine is installed") && said.contains("--executor process"),
-        "{said}"
+        output.contains("Docker Engine is installed") && output.contains("--executor process"),
+        "{output}"
     );
     Ok(())
 }

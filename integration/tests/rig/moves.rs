@@ -3,7 +3,9 @@
 use anyhow::{Context, Result};
 use integration::{Cluster, program_or_skip};
 
-use crate::backups::{SLOW, ctl, exec, file, has, import_postgres, transactions, wait_listed};
+use crate::backups::{
+    SLOW, assert_has, ctl, exec, file, import_postgres, transactions, wait_listed,
+};
 use crate::support::{IMAGE, prepared};
 
 const DATABASE: &str = r#"
@@ -115,7 +117,7 @@ fn check_data(cluster: &Cluster, host: usize, listing: &str) -> Result<()> {
 }
 
 /// Waits until the newest operation is in one of `states`, and returns that state.
-fn reach(cluster: &Cluster, states: &[&str]) -> Result<String> {
+fn wait_state(cluster: &Cluster, states: &[&str]) -> Result<String> {
     cluster.wait(&format!("the move to be {states:?}"), SLOW, |cluster| {
         let all = cluster.ctl_ok(0, &STATE.split(' ').collect::<Vec<_>>())?;
         let newest = all.lines().next().filter(|state| states.contains(state));
@@ -132,11 +134,11 @@ fn hold_in(cluster: &Cluster, from: usize, phase: &str) -> Result<String> {
     };
     let id = ctl(cluster, 0, "volume move -d shop_files")?.ok()?;
     if phase == "swapping" {
-        reach(cluster, &["stopping"])?;
+        wait_state(cluster, &["stopping"])?;
         hold()?;
         release_task(cluster, from)?;
     }
-    reach(cluster, &[phase])?;
+    wait_state(cluster, &[phase])?;
     Ok(id.trim().to_owned())
 }
 
@@ -210,7 +212,7 @@ fn a_database_under_load_moves_without_losing_an_acknowledged_commit() -> Result
         // The task also follows its volume when the claim is only a preference.
         ctl(cluster, 0, "cluster update --volumes warn")?.ok()?;
     }
-    has(ctl(cluster, 0, "volume ls")?.ok()?, "shop_data.before-");
+    assert_has(ctl(cluster, 0, "volume ls")?.ok()?, "shop_data.before-");
     Ok(())
 }
 
@@ -225,7 +227,11 @@ fn a_move_continues_under_a_new_leader_in_each_phase() -> Result<()> {
         cluster.kill(0)?;
         release(&cluster, from)?;
         cluster.resume(0)?;
-        assert_eq!(reach(&cluster, &["done", "failed"])?, "done", "{phase}");
+        assert_eq!(
+            wait_state(&cluster, &["done", "failed"])?,
+            "done",
+            "{phase}"
+        );
         check_data(&cluster, 5 - from, &listing)?;
         settle(&cluster)?;
     }
@@ -252,7 +258,11 @@ fn a_move_that_fails_in_any_phase_leaves_the_task_where_it_was() -> Result<()> {
         }
         release(&cluster, 2)?;
         victim.map(|node| cluster.resume(node)).transpose()?;
-        assert_eq!(reach(&cluster, &["done", "failed"])?, "failed", "{phase}");
+        assert_eq!(
+            wait_state(&cluster, &["done", "failed"])?,
+            "failed",
+            "{phase}"
+        );
         settle(&cluster)?;
         check_data(&cluster, 2, &listing)?;
         cluster.wait("the partial copy to be removed", SLOW, |cluster| {
@@ -265,14 +275,14 @@ fn a_move_that_fails_in_any_phase_leaves_the_task_where_it_was() -> Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn what_stands_in_the_way_of_a_move_is_named_and_stops_no_task() -> Result<()> {
+fn a_rejected_move_names_the_cause_and_stops_no_task() -> Result<()> {
     let Some((cluster, listing)) = with_files()? else {
         return Ok(());
     };
     let (cluster, rig) = (&cluster, cluster.rig()?);
     let running = rig.containers(2, "shop_app")?;
     let refused = |line: &str, cause: &str| {
-        has(ctl(cluster, 0, line)?.refused(1)?, cause);
+        assert_has(ctl(cluster, 0, line)?.refused(1)?, cause);
         anyhow::Ok(())
     };
     let line = "volume move shop_files n3";

@@ -1,10 +1,10 @@
 //! Network partitions between managers.
 
-use crate::support::{SOON, cluster, sleepers, wait_true};
+use crate::support::{SOON, cluster, sleepers, wait_containers_match};
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::Result<()> {
+fn a_partitioned_leader_is_replaced_and_catches_up() -> anyhow::Result<()> {
     let Some(cluster) = cluster(3, 0)? else {
         return Ok(());
     };
@@ -26,8 +26,8 @@ fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::R
         "sleep",
         "900",
     ];
-    let said = cluster.ctl(cut, &alone)?.refused(1)?;
-    eprintln!("{said}");
+    let stderr = cluster.ctl(cut, &alone)?.refused(1)?;
+    eprintln!("{stderr}");
     let after = sleepers(&cluster, witness, "after", 2)?;
     let away = &cluster.node(cut).name;
     assert!(after.iter().all(|task| task.node != *away), "{after:?}");
@@ -49,7 +49,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_learns_what_it_missed() -> anyhow::R
     for service in ["before", "after"] {
         let count = if service == "before" { 3 } else { 2 };
         let tasks = cluster.wait_running(cut, service, count, SOON)?;
-        wait_true(&cluster, service, &tasks)?;
+        wait_containers_match(&cluster, service, &tasks)?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ pub(crate) const SERVER: &str =
     "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www";
 
 /// Enough requests to reach each of three tasks, except in about one run of 30,000.
-const QUESTIONS: usize = 30;
+const REQUESTS: usize = 30;
 
 pub(crate) fn create(
     cluster: &Cluster,
@@ -24,7 +24,7 @@ pub(crate) fn create(
 }
 
 /// Runs a shell command in a service's task on a node, and returns its output.
-pub(crate) fn within(
+pub(crate) fn in_task(
     cluster: &Cluster,
     node: usize,
     service: &str,
@@ -38,18 +38,18 @@ pub(crate) fn within(
 }
 
 /// Returns the host names of all tasks that respond at `name` to the client on `node`.
-fn answering(cluster: &Cluster, node: usize, name: &str) -> anyhow::Result<BTreeSet<String>> {
+fn backends(cluster: &Cluster, node: usize, name: &str) -> anyhow::Result<BTreeSet<String>> {
     let ask = format!(
-        "for i in $(seq {QUESTIONS}); do \
+        "for i in $(seq {REQUESTS}); do \
          who=$(printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {name} 80 | tail -n 1); \
          [ -n \"$who\" ] || exit 1; echo $who; done"
     );
-    let said = within(cluster, node, "client", &ask)?;
-    Ok(said.lines().map(str::to_owned).collect())
+    let output = in_task(cluster, node, "client", &ask)?;
+    Ok(output.lines().map(str::to_owned).collect())
 }
 
 fn address(cluster: &Cluster, node: usize, service: &str) -> anyhow::Result<String> {
-    let shown = within(cluster, node, service, "ip -4 -o addr show dev eth0")?;
+    let shown = in_task(cluster, node, service, "ip -4 -o addr show dev eth0")?;
     let address = shown.split_whitespace().nth(3);
     Ok(address
         .with_context(|| format!("no address in {shown}"))?
@@ -58,8 +58,7 @@ fn address(cluster: &Cluster, node: usize, service: &str) -> anyhow::Result<Stri
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tasks()
--> anyhow::Result<()> {
+fn service_discovery_works_on_every_host_through_failures() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(1, 2)? else {
         return Ok(());
     };
@@ -77,16 +76,16 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
         &["--mode=global", "--network=back"],
         "exec sleep 900",
     )?;
-    let everybody = answering(&cluster, 0, "web")?;
-    assert_eq!(everybody.len(), 3, "{everybody:?}");
+    let all_tasks = backends(&cluster, 0, "web")?;
+    assert_eq!(all_tasks.len(), 3, "{all_tasks:?}");
     for node in [1, 2] {
-        assert_eq!(answering(&cluster, node, "www")?, everybody);
+        assert_eq!(backends(&cluster, node, "www")?, all_tasks);
     }
 
     // A replacement task inherits the addresses, possibly on different interfaces.
     let addresses = |cluster: &Cluster| {
         let list = "ip -4 -o addr | awk '$4 ~ /^10[.]/ {print $4}' | sort";
-        within(cluster, 1, "web", list)
+        in_task(cluster, 1, "web", list)
     };
     let (had, had_all) = (address(&cluster, 1, "web")?, addresses(&cluster)?);
     assert_eq!(had_all.lines().count(), 2, "{had_all}");
@@ -101,25 +100,25 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
     // A stopped daemon leaves its last known state in place, so it must learn of the new task
     // first.
     cluster.wait("the new task to be asked", SOON, |cluster| {
-        let all = answering(cluster, 2, "www")?;
-        Ok((all.len() == 3 && all != everybody).then_some(()))
+        let all = backends(cluster, 2, "www")?;
+        Ok((all.len() == 3 && all != all_tasks).then_some(()))
     })?;
 
     // Task traffic and DNS keep working while the node's daemon is stopped.
     let running = cluster.rig()?.containers(3, "web")?;
     cluster.stop(2)?;
-    assert_eq!(answering(&cluster, 2, "www")?.len(), 3);
+    assert_eq!(backends(&cluster, 2, "www")?.len(), 3);
     let ping = format!("ping -c 1 -W 2 {}", had.trim_end_matches("/24"));
-    within(&cluster, 2, "web", &ping)?;
+    in_task(&cluster, 2, "web", &ping)?;
     cluster.resume(2)?;
     cluster.wait("names on the node that is back", SOON, |cluster| {
-        answering(cluster, 2, "www").map(|all| (all.len() == 3).then_some(()))
+        backends(cluster, 2, "www").map(|all| (all.len() == 3).then_some(()))
     })?;
     assert_eq!(cluster.rig()?.containers(3, "web")?, running);
 
     cluster.cut_power(2)?;
     cluster.wait("only living tasks to be asked", SOON, |cluster| {
-        answering(cluster, 0, "web").map(Some)
+        backends(cluster, 0, "web").map(Some)
     })?;
 
     let refused = cluster.ctl(0, &["network", "rm", "back"])?.refused(1)?;
@@ -135,12 +134,12 @@ fn tasks_reach_a_service_by_its_name_from_every_host_whatever_becomes_of_its_tas
 }
 
 /// Serves the client IP address and the task's host name.
-pub(crate) const WITNESS: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
+pub(crate) const WHOAMI_SERVER: &str = "mkdir -p /www/cgi-bin; cd /www/cgi-bin; \
     printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' >who; chmod +x who; \
     exec httpd -f -p 80 -h /www";
 
 /// Returns the host names of all tasks that respond to an external client on a published port.
-fn answering_outside(
+fn published_backends(
     cluster: &Cluster,
     node: usize,
     port: u16,
@@ -149,12 +148,12 @@ fn answering_outside(
     let url = format!("http://{}:{port}/cgi-bin/who", cluster.node(node).address);
     let client = format!("[::ffff:{}]", rig.client_address());
     let ask = |_| {
-        let said = rig.client(&["wget", "-T", "2", "-qO-", &url])?;
-        let (asker, who) = said.trim().split_once(' ').context("no answer")?;
-        ensure!(asker == client, "the task takes {asker} for {client}");
+        let output = rig.client(&["wget", "-T", "2", "-qO-", &url])?;
+        let (source, who) = output.trim().split_once(' ').context("no answer")?;
+        ensure!(source == client, "the task takes {source} for {client}");
         Ok(who.to_owned())
     };
-    (0..QUESTIONS).map(ask).collect()
+    (0..REQUESTS).map(ask).collect()
 }
 
 /// Opens connections to a port of several addresses, all from one port, and then uses them.
@@ -175,25 +174,28 @@ for s in held:
 
 /// Reuses one source port for all hosts, as the kernel of an external load balancer does. All
 /// connections reach the same task.
-fn one_port_of_a_client_asks_all_hosts(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_source_port_reuse(cluster: &Cluster) -> anyhow::Result<()> {
     let rig = cluster.rig()?;
     let mut line = vec!["python3", "-c", FROM_ONE_PORT, "9090"];
     line.extend(cluster.nodes().iter().map(|node| node.address.as_str()));
-    let said = rig.client(&line)?;
-    ensure!(said.matches(&rig.client_address()).count() == 3, "{said}");
+    let output = rig.client(&line)?;
+    ensure!(
+        output.matches(&rig.client_address()).count() == 3,
+        "{output}"
+    );
     Ok(())
 }
 
 /// Connects both from the host of the only `api` task and from the other hosts.
-fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_only_vip_traffic_is_tracked(cluster: &Cluster) -> anyhow::Result<()> {
     let rig = cluster.rig()?;
     let global = ["--mode=global", "--network=back"];
     create(cluster, "client", &global, "exec sleep 900")?;
-    let meaning = |name: &str| {
+    let resolve = |name: &str| {
         let ask = format!("nslookup -type=a {name} | awk '/^Address: / {{print $2}}'");
-        anyhow::Ok(within(cluster, 0, "client", &ask)?.trim().to_owned())
+        anyhow::Ok(in_task(cluster, 0, "client", &ask)?.trim().to_owned())
     };
-    let (virtual_ip, task) = (meaning("api")?, meaning("tasks.api")?);
+    let (virtual_ip, task) = (resolve("api")?, resolve("tasks.api")?);
     for node in 0..3 {
         let own = address(cluster, node, "client")?.replace("/24", "");
         let container = rig.containers(node + 1, "client")?.remove(0);
@@ -202,9 +204,9 @@ fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::R
         let ask = |addresses: &[&str]| {
             let python = ["nsenter", "-n", "-t", pid.trim(), "python3", "-c"];
             let line = [&python[..], &[FROM_ONE_PORT, "80"], addresses].concat();
-            let said = rig.on(node + 1, &line)?;
-            let seen = said.matches(&format!(":{own}]")).count();
-            ensure!(seen == addresses.len(), "{said}");
+            let output = rig.on(node + 1, &line)?;
+            let seen = output.matches(&format!(":{own}]")).count();
+            ensure!(seen == addresses.len(), "{output}");
             let list = format!("ip -all netns exec conntrack -L -p tcp -s {own} --dport 80");
             let tracked = |host| rig.on(host, &["sh", "-c", &list]);
             let tracked = (1..=3).map(tracked).collect::<anyhow::Result<String>>()?;
@@ -221,13 +223,13 @@ fn only_what_meets_by_virtual_address_is_tracked(cluster: &Cluster) -> anyhow::R
     };
     let node = (0..3).find(has_it).context("no task of api")?;
     let itself = "printf 'GET /cgi-bin/who HTTP/1.0\\r\\n\\r\\n' | nc -w 10 api 80";
-    let said = within(cluster, node, "api", itself)?;
-    ensure!(said.contains("[::ffff:"), "{said}");
+    let output = in_task(cluster, node, "api", itself)?;
+    ensure!(output.contains("[::ffff:"), "{output}");
     Ok(())
 }
 
 #[test]
-fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> anyhow::Result<()> {
+fn the_routing_mesh_serves_on_every_host_and_keeps_the_client_ip() -> anyhow::Result<()> {
     let Some(mut cluster) = cluster(1, 2)? else {
         return Ok(());
     };
@@ -239,36 +241,36 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
             "--publish=8080:80",
             "--publish=127.0.0.1:8081:80",
         ],
-        WITNESS,
+        WHOAMI_SERVER,
     )?;
     cluster.ctl_ok(0, &["network", "create", "back"])?;
     let on_network = ["--network=back", "--publish=published=9090,target=80"];
-    create(&cluster, "api", &on_network, WITNESS)?;
-    let everybody = answering_outside(&cluster, 0, 8080)?;
-    assert_eq!(everybody.len(), 2, "{everybody:?}");
+    create(&cluster, "api", &on_network, WHOAMI_SERVER)?;
+    let all_tasks = published_backends(&cluster, 0, 8080)?;
+    assert_eq!(all_tasks.len(), 2, "{all_tasks:?}");
     for node in [1, 2] {
-        assert_eq!(answering_outside(&cluster, node, 8080)?, everybody);
-        assert_eq!(answering_outside(&cluster, node, 9090)?.len(), 1);
+        assert_eq!(published_backends(&cluster, node, 8080)?, all_tasks);
+        assert_eq!(published_backends(&cluster, node, 9090)?.len(), 1);
     }
-    one_port_of_a_client_asks_all_hosts(&cluster)?;
-    only_what_meets_by_virtual_address_is_tracked(&cluster)?;
+    check_source_port_reuse(&cluster)?;
+    check_only_vip_traffic_is_tracked(&cluster)?;
 
     // Hosts can reach the port on themselves and on each other, wherever the tasks run.
     let at = |node: usize| cluster.node(node).address.clone();
-    for (asks, asked) in [
+    for (from, to) in [
         (0, "localhost".to_owned()),
         (0, at(0)),
         (1, at(0)),
         (0, at(1)),
     ] {
-        let url = format!("http://{asked}:8080/cgi-bin/who");
-        for _ in 0..QUESTIONS {
-            let said = cluster
+        let url = format!("http://{to}:8080/cgi-bin/who");
+        for _ in 0..REQUESTS {
+            let output = cluster
                 .rig()?
-                .on(asks + 1, &["wget", "-T2", "-qO-", &url])?;
+                .on(from + 1, &["wget", "-T2", "-qO-", &url])?;
             ensure!(
-                everybody.iter().any(|who| said.trim().ends_with(who)),
-                "{said}"
+                all_tasks.iter().any(|who| output.trim().ends_with(who)),
+                "{output}"
             );
         }
     }
@@ -281,24 +283,24 @@ fn a_published_port_of_every_host_leads_to_the_tasks_which_see_who_asks() -> any
         };
         ask("127.0.0.1")?;
         ensure!(ask(&at(node)).is_err() && ask(&at((node + 1) % 3)).is_err());
-        ensure!(answering_outside(&cluster, node, 8081).is_err());
+        ensure!(published_backends(&cluster, node, 8081).is_err());
     }
 
     cluster.cut_power(2)?;
     cluster.wait("only living tasks to be asked", SOON, |cluster| {
-        Ok((answering_outside(cluster, 0, 8080)?.len() == 2).then_some(()))
+        Ok((published_backends(cluster, 0, 8080)?.len() == 2).then_some(()))
     })?;
     cluster.ctl_ok(
         0,
         &["service", "update", "--quiet", "--publish-rm=80", "web"],
     )?;
     cluster.wait("the port to be closed", SOON, |cluster| {
-        Ok(answering_outside(cluster, 1, 8080).is_err().then_some(()))
+        Ok(published_backends(cluster, 1, 8080).is_err().then_some(()))
     })
 }
 
 /// Replies `machine` to each datagram. It runs until its host is removed.
-const ANSWERS: &str = "
+const UDP_SERVER: &str = "
 import os, socket, sys
 server = socket.socket(type=socket.SOCK_DGRAM)
 server.bind((sys.argv[1], int(sys.argv[2])))
@@ -310,7 +312,7 @@ if os.fork() == 0:
 ";
 
 /// Sends a datagram to port 53 of an address, and prints the reply.
-const ASKS: &str = "
+const UDP_CLIENT: &str = "
 import socket, sys
 client = socket.socket(type=socket.SOCK_DGRAM)
 client.settimeout(2)
@@ -325,13 +327,13 @@ fn a_published_dns_server_leaves_the_resolver_of_the_machine_alone() -> anyhow::
         return Ok(());
     };
     let rig = cluster.rig()?;
-    rig.on(1, &["python3", "-c", ANSWERS, "127.0.0.53", "53"])?;
-    rig.on(1, &["python3", "-c", ANSWERS, "0.0.0.0", "5353"])?;
+    rig.on(1, &["python3", "-c", UDP_SERVER, "127.0.0.53", "53"])?;
+    rig.on(1, &["python3", "-c", UDP_SERVER, "0.0.0.0", "5353"])?;
     let ports = ["--publish=53:80/udp", "--publish=53:80"];
-    create(&cluster, "dns", &ports, WITNESS)?;
-    answering_outside(&cluster, 0, 53)?;
+    create(&cluster, "dns", &ports, WHOAMI_SERVER)?;
+    published_backends(&cluster, 0, 53)?;
     assert_eq!(
-        rig.on(1, &["python3", "-c", ASKS, "127.0.0.53"])?,
+        rig.on(1, &["python3", "-c", UDP_CLIENT, "127.0.0.53"])?,
         "machine\n"
     );
 

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use integration::{Cluster, TaskRow};
 
-use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
+use crate::support::{SOON, cluster, count_on, sleepers, wait_containers_match};
 
 /// Waits until all tasks run on nodes other than `away`, and prints the elapsed time. `swarm-bench
 /// failover --power-cut` measures the documented failover times.
-fn moved(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
+fn wait_rescheduled(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
     let start = Instant::now();
     let tasks = cluster.wait("the dead node's tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(via, "web", 10, Duration::ZERO)?;
@@ -31,7 +31,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     sleepers(&cluster, 0, "web", 10)?;
 
     cluster.cut_power(4)?;
-    moved(&cluster, 0, "n5")?;
+    wait_rescheduled(&cluster, 0, "n5")?;
 
     let leader = cluster.leader(0)?;
     let witness = (leader + 1) % 3;
@@ -50,7 +50,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     );
     assert_ne!(cluster.leader(witness)?, leader);
     let name = cluster.node(leader).name.clone();
-    moved(&cluster, witness, &name)?;
+    wait_rescheduled(&cluster, witness, &name)?;
 
     for node in [4, leader] {
         cluster.power_on(node)?;
@@ -83,7 +83,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
         let is_new = |task: &TaskRow| dead.iter().all(|old| old.id != task.id);
         Ok(tasks.iter().all(is_new).then_some(tasks))
     })?;
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 #[test]

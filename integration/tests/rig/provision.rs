@@ -51,27 +51,27 @@ impl Lab {
         let dir = self.path("");
         let words = [SSHD, "client", &dir, "sh", "-c", &script, &self.swarmctl];
         let began = Instant::now();
-        let said = self.rig.client(&words)?;
-        let (said, code) = said.rsplit_once('\n').context("no exit code")?;
-        eprintln!("$ swarmctl {line}  # {:.0?}\n{said}", began.elapsed());
-        Ok((code.parse()?, said.to_owned()))
+        let output = self.rig.client(&words)?;
+        let (output, code) = output.rsplit_once('\n').context("no exit code")?;
+        eprintln!("$ swarmctl {line}  # {:.0?}\n{output}", began.elapsed());
+        Ok((code.parse()?, output.to_owned()))
     }
 
     fn ok(&self, line: &str) -> Result<String> {
-        let (code, said) = self.run("", line)?;
-        ensure!(code == 0, "{line}: exit code {code}: {said}");
-        Ok(said)
+        let (code, output) = self.run("", line)?;
+        ensure!(code == 0, "{line}: exit code {code}: {output}");
+        Ok(output)
     }
 
     /// Runs a command that must fail with this cause and a hint.
     fn refused(&self, line: &str, cause: &str) -> Result<String> {
-        let (code, said) = self.run("", line)?;
-        let is_explained = said.contains(cause) && said.contains("\nhint: ");
+        let (code, output) = self.run("", line)?;
+        let is_explained = output.contains(cause) && output.contains("\nhint: ");
         ensure!(
             code == 1 && is_explained,
-            "{line}: exit code {code}: {said}"
+            "{line}: exit code {code}: {output}"
         );
-        Ok(said)
+        Ok(output)
     }
 
     fn sh(&self, host: usize, script: &str) -> Result<String> {
@@ -104,8 +104,8 @@ impl Lab {
 }
 
 /// Checks that the output contains a message fragment, and returns the commands in it.
-fn advice(quote: &'static str, said: &str) -> Vec<&'static str> {
-    assert!(said.contains(quote), "{said}");
+fn advice(quote: &'static str, output: &str) -> Vec<&'static str> {
+    assert!(output.contains(quote), "{output}");
     quote.split('`').skip(1).step_by(2).collect()
 }
 
@@ -161,8 +161,8 @@ fn two_commands_make_a_cluster_that_is_upgraded_without_restarting_a_task() -> R
     assert!(!lab.ok(&upgrade)?.contains("restart"));
 
     // The context switches to another manager when its own is removed.
-    let said = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
-    assert!(said.contains("Context lab now connects to") && said.contains("two managers"));
+    let output = lab.ok(&format!("machine rm {}", lab.name(1)?))?;
+    assert!(output.contains("Context lab now connects to") && output.contains("two managers"));
     assert_eq!(lab.ok("machine ls -q")?.lines().count(), 2);
     lab.sh(
         1,
@@ -185,12 +185,12 @@ fn a_context_outlasts_the_loss_of_its_manager() -> Result<()> {
         1,
         "kill -9 $(cat /run/sshd.pid) $(cat /var/lib/swarmd/lock)",
     )?;
-    let said = lab.ok("node ls")?;
-    assert!(said.contains("ssh://root@198.18.0.1 is unreachable; using"));
+    let output = lab.ok("node ls")?;
+    assert!(output.contains("ssh://root@198.18.0.1 is unreachable; using"));
     // An explicit `--host` never fails over.
     lab.refused("--host ssh://root@198.18.0.1 node ls", "cannot reach")?;
-    let said = lab.ok(&format!("machine rm --force {first}"))?;
-    assert!(said.contains("Context lab now connects to"));
+    let output = lab.ok(&format!("machine rm --force {first}"))?;
+    assert!(output.contains("Context lab now connects to"));
     assert_eq!(lab.ok("node ls -q")?.lines().count(), 2);
     Ok(())
 }
@@ -287,14 +287,14 @@ fn a_blocked_port_or_another_cluster_is_named_and_the_fix_lets_the_machine_join(
         "machine init --name other root@198.18.0.1",
         "already exists",
     )?;
-    let said = lab.refused("context use lba", "no such context")?;
-    let list = advice("`swarmctl context ls` lists the contexts", &said)[0];
+    let stderr = lab.refused("context use lba", "no such context")?;
+    let list = advice("`swarmctl context ls` lists the contexts", &stderr)[0];
     assert!(lab.ok(&list.replace("swarmctl ", ""))?.contains("other *"));
     lab.ok("context use lab")?;
-    let said = lab.refused(ADD, "in another cluster")?;
+    let stderr = lab.refused(ADD, "in another cluster")?;
     let leave = advice(
         "run `swarmd stop` and `swarmd leave --force` on the machine",
-        &said,
+        &stderr,
     );
     lab.sh(2, &leave.join(" && "))?;
     lab.ok(ADD)?;
@@ -312,7 +312,7 @@ fn a_command_whose_connection_is_lost_after_each_step_finishes_when_it_is_repeat
         for interruptions in 0..30 {
             match lab.run("SSH_FAULT=lost", line)? {
                 (0, _) => return Ok(interruptions),
-                (_, said) => ensure!(said.contains("the connection was lost"), "{said}"),
+                (_, output) => ensure!(output.contains("the connection was lost"), "{output}"),
             }
         }
         anyhow::bail!("{line} makes no progress")
@@ -358,8 +358,11 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
     lab.ok("context create lab ssh://root@198.18.0.1")?;
     lab.ok("context use lab")?;
     let remove = format!("{remove} --abandon-volumes");
-    let said = lab.refused(&remove, "login of node")?;
-    let add = advice("`swarmctl machine add USER@HOST` records the login", &said)[0];
+    let stderr = lab.refused(&remove, "login of node")?;
+    let add = advice(
+        "`swarmctl machine add USER@HOST` records the login",
+        &stderr,
+    )[0];
     let add = add.replace("USER@HOST", "root@198.18.0.2");
     lab.ok(&add.replace("swarmctl ", ""))?;
     lab.ok(&remove)?;
@@ -439,15 +442,15 @@ fn missing_programs_come_from_the_distribution_unless_its_restic_is_too_old() ->
     }
     let from = lab.other_programs()?;
     std::fs::copy("/bin/true", Path::new(&from).join("restic"))?;
-    let said = lab.ok(&format!("{INIT} --from '{from}'"))?;
-    assert!(said.contains("install nftables"));
+    let output = lab.ok(&format!("{INIT} --from '{from}'"))?;
+    assert!(output.contains("install nftables"));
     lab.sh(1, "test -x /usr/bin/restic -a ! -e /usr/local/bin/restic")?;
 
     // On a manager, the command uses the local socket and checks the ports from there.
     let environment = format!("PATH={dir}/bin:$PATH SWARMCTL_CONFIG=/run/contexts");
     let add = format!("{environment} swarmctl {ADD} --from '{from}' 2>&1");
-    let said = lab.sh(1, &add)?;
-    assert!(!said.contains("warning"), "{said}");
+    let output = lab.sh(1, &add)?;
+    assert!(!output.contains("warning"), "{output}");
     lab.sh(2, "nft -v && cmp /bin/true /usr/local/bin/restic")?;
 
     lab.sh(

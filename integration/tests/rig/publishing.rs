@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::Cluster;
 
-use crate::backups::{ctl, file, has};
+use crate::backups::{assert_has, ctl, file};
 use crate::ipv6::add_ipv6;
 use crate::overlay::{SERVER, create};
 use crate::support::{SOON, cluster, prepared};
@@ -37,7 +37,7 @@ const ADDRESSES: [&str; 5] = [
 
 /// Waits until a port answers the client at exactly these of [`ADDRESSES`], and is refused at the
 /// others.
-fn is_open_at(cluster: &Cluster, port: u16, open: &[usize]) -> Result<()> {
+fn wait_open_at(cluster: &Cluster, port: u16, open: &[usize]) -> Result<()> {
     let ask = |at: &str| format!("curl -so /dev/null -m 3 'http://{at}:{port}/'; echo $?; ");
     let script: String = ADDRESSES.map(ask).concat();
     let code = |n| if open.contains(&n) { "0\n" } else { "7\n" };
@@ -70,15 +70,15 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
         "port 8005 is closed: no node matches node.labels.edge==true",
         "port 8006 is closed: no node has 198.18.0.77",
     ] {
-        has(&done.err, warning);
+        assert_has(&done.err, warning);
     }
     assert_eq!(done.err.matches("is closed").count(), 3);
     done.ok()?;
-    is_open_at(&cluster, 8001, &[1])?;
-    is_open_at(&cluster, 8002, &[2])?;
-    is_open_at(&cluster, 8003, &[0, 1, 2, 3, 4])?;
+    wait_open_at(&cluster, 8001, &[1])?;
+    wait_open_at(&cluster, 8002, &[2])?;
+    wait_open_at(&cluster, 8003, &[0, 1, 2, 3, 4])?;
     for closed in [8004, 8005, 8006] {
-        is_open_at(&cluster, closed, &[])?;
+        wait_open_at(&cluster, closed, &[])?;
     }
     for (change, open) in [
         ("--label-add edge=true n1", &[0, 1, 2][..]),
@@ -86,14 +86,14 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
         ("--label-rm edge n1", &[3, 4]),
     ] {
         ctl(&cluster, 0, &format!("node update {change}"))?.ok()?;
-        is_open_at(&cluster, 8005, open)?;
+        wait_open_at(&cluster, 8005, open)?;
     }
     // A floating address needs no change in the cluster.
     add(&cluster, "198.18.0.77/24")?;
     cluster
         .rig()?
         .client(&["curl", "-sSm", "10", "http://198.18.0.77:8006/"])?;
-    has(
+    assert_has(
         ctl(&cluster, 0, "service ls")?.ok()?,
         "198.18.0.101:8001->80/tcp",
     );
@@ -117,8 +117,8 @@ fn all_are_answered_by(cluster: &Cluster, tasks: usize) -> Result<()> {
     let ask = "for i in $(seq 30); do for host in 1 2; do \
                curl -sSm 2 http://198.18.0.$host:8080/ || exit 1; done; done";
     cluster.wait(&format!("answers of {tasks} tasks"), SOON * 3, |cluster| {
-        let said = cluster.rig()?.client(&["sh", "-c", ask])?;
-        let names: std::collections::BTreeSet<_> = said.lines().collect();
+        let output = cluster.rig()?.client(&["sh", "-c", ask])?;
+        let names: std::collections::BTreeSet<_> = output.lines().collect();
         ensure!(names.len() == tasks, "{names:?}");
         Ok(Some(()))
     })
@@ -141,7 +141,7 @@ fn a_node_whose_engine_drops_the_mesh_gets_no_connections_until_it_accepts_them(
     imitate_nftables_backend(&cluster, "")?;
     all_are_answered_by(&cluster, 1)?;
     let fix = "\"bridge-accept-fwmark\": \"0x53770000/0xffff0000\"";
-    has(ctl(&cluster, 0, "node ls")?.err, fix);
+    assert_has(ctl(&cluster, 0, "node ls")?.err, fix);
     ctl(&cluster, 0, "service scale -q web=4")?.ok()?;
     assert_eq!(cluster.rig()?.containers(1, "web")?.len(), 3);
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use integration::Cluster;
 
-use crate::overlay::{create, within};
+use crate::overlay::{create, in_task};
 use crate::support::{IMAGE, SOON, cluster};
 
 const WORKER: usize = 1;
@@ -29,7 +29,7 @@ fn serving() -> Result<Option<Cluster>> {
 /// Returns the number of `web` tasks that DNS lists on a node.
 fn addresses(cluster: &Cluster, node: usize) -> Result<usize> {
     let ask = "nslookup -type=a tasks.web | grep -o '10[.].*'";
-    Ok(within(cluster, node, "web", ask)?.lines().count())
+    Ok(in_task(cluster, node, "web", ask)?.lines().count())
 }
 
 fn wait_for_addresses(cluster: &Cluster, node: usize, count: usize) -> Result<()> {
@@ -46,7 +46,7 @@ fn wait_for_status(cluster: &Cluster, status: &str) -> Result<()> {
 
 #[test]
 #[ignore = "soak: three restarts of a daemon on two hosts"]
-fn every_life_of_a_daemon_keeps_its_containers_and_their_dns() -> Result<()> {
+fn daemon_restarts_keep_containers_and_their_dns() -> Result<()> {
     let Some(mut cluster) = serving()? else {
         return Ok(());
     };

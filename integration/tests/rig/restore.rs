@@ -80,8 +80,8 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     // Restore in place, as the error suggests.
     cluster.stop(0)?;
     fs::remove_file(dir.join("keys"))?;
-    let said = cluster.swarmd(0, &["run"])?.refused(5)?;
-    ensure!(said.contains("`swarmd restore FILE`"), "{said}");
+    let output = cluster.swarmd(0, &["run"])?.refused(5)?;
+    ensure!(output.contains("`swarmd restore FILE`"), "{output}");
     restore(&mut cluster, &file)?;
     is_unharmed(&cluster)?;
 
@@ -96,8 +96,11 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     docker(&cluster, 0, &stray)?;
     cluster.start(0, &["restore", &file])?;
     ensure!(cluster.ended(0, SOON)?.code() == Some(1));
-    let said = cluster.node(0).log_tail(2);
-    ensure!(said.contains("twice: stray\nhint: stop these"), "{said}");
+    let output = cluster.node(0).log_tail(2);
+    ensure!(
+        output.contains("twice: stray\nhint: stop these"),
+        "{output}"
+    );
     docker(&cluster, 0, "stop -t0 stray")?;
     restore(&mut cluster, &file)?;
     is_unharmed(&cluster)?;

@@ -58,7 +58,10 @@ fn the_old_task_runs_until_the_new_image_is_on_the_node() -> Result<()> {
     let failure = run(&cluster, &format!("{typo} --no-resolve-image"))?.refused(1)?;
     // The classic and containerd image stores word the error differently.
     let causes = ["manifest unknown", "app:typo: not found"];
-    ensure!(causes.iter().any(|why| failure.contains(why)), "{failure}");
+    ensure!(
+        causes.iter().any(|reason| failure.contains(reason)),
+        "{failure}"
+    );
     ensure!(cluster.rig()?.containers(1, "web")? == before.0);
 
     on_host(&cluster, "touch /run/hold")?;
@@ -147,8 +150,8 @@ fn a_full_disk_is_reported_and_costs_only_unused_images_that_were_pulled_for_tas
     )?;
     let warns = |expected: bool| {
         cluster.wait("the report of the disk", SOON, |cluster| {
-            let said = run(cluster, "node ls")?.err;
-            Ok((said.contains("is almost full") == expected).then_some(()))
+            let stderr = run(cluster, "node ls")?.err;
+            Ok((stderr.contains("is almost full") == expected).then_some(()))
         })
     };
     warns(true)?;

@@ -14,13 +14,13 @@ const CREATE: &str = "docker create --network none";
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn containers_are_placed_by_ports_resources_and_constraints() -> Result<()> {
-    on_three_hosts(|_, view| placing(view))
+    on_three_hosts(|_, view| check_placement(view))
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn placed_containers_are_as_those_of_one_engine() -> Result<()> {
-    on_three_hosts(|cluster, view| life(cluster, view))
+fn placed_containers_behave_like_local_ones() -> Result<()> {
+    on_three_hosts(|cluster, view| check_lifecycle(cluster, view))
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_compose_project_spans_the_nodes() -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_placed_container_stays_while_its_node_is_down() -> Result<()> {
-    on_three_hosts(node_comes_and_goes)
+    on_three_hosts(check_node_outage)
 }
 
 /// Runs a scenario on the cluster socket of the follower n2. The worker n3 has the label `size`.
@@ -74,15 +74,15 @@ fn on_hosts(
 }
 
 /// Checks that a container created with these flags is placed on `node`.
-fn lands(view: &Docker, flags: &str, node: &str) -> Result<()> {
-    let made = format!("$({CREATE} {flags} busybox true)");
+fn check_node(view: &Docker, flags: &str, node: &str) -> Result<()> {
+    let created = format!("$({CREATE} {flags} busybox true)");
     view.prints(
-        &format!("docker inspect -f '{{{{.Node.Name}}}}' {made}"),
+        &format!("docker inspect -f '{{{{.Node.Name}}}}' {created}"),
         node,
     )
 }
 
-fn placing(view: &Docker) -> Result<()> {
+fn check_placement(view: &Docker) -> Result<()> {
     view.ok(&format!(
         "for i in 1 2 3; do {CREATE} -p 8080:80 busybox true; done"
     ))?;
@@ -99,25 +99,25 @@ fn placing(view: &Docker) -> Result<()> {
         &format!("{CREATE} -e constraint:size=s busybox true"),
         "needs constraint:size=s",
     )?;
-    lands(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
-    lands(
+    check_node(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
+    check_node(
         view,
         "-l swarm.strategy=binpack -e constraint:size==~none",
         "n3",
     )?;
-    lands(
+    check_node(
         view,
         "-e 'constraint:node==/^n[23]$/' -e 'affinity:tier!=d*'",
         "n2",
     )?;
-    lands(view, "--volumes-from big", "n3")?;
+    check_node(view, "--volumes-from big", "n3")?;
     view.refuses(&format!("{CREATE} --name big busybox true"), "on node n3")?;
     view.prints("docker ps -aq | wc -l; docker node ps -q n3", "7")?;
     view.ok("docker rm $(docker ps -aq)")?;
     view.prints("docker ps -aq", "")
 }
 
-fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
+fn check_lifecycle(cluster: &Cluster, view: &Docker) -> Result<()> {
     let events = view.spawn("docker events --since 1 -f container=job")?;
     let run = "docker run --rm -i --name job -e constraint:node==n3 busybox";
     let done = view.sh(&format!(
@@ -137,7 +137,7 @@ fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
     view.prints("docker start site; docker exec site echo up", "site up")?;
     // Removing the container directly on its engine also frees its name and port.
     cluster.rig()?.engine(3)?.ok("docker rm -f site")?;
-    lands(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
+    check_node(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
     view.prints("docker rm site", "site")
 }
 
@@ -176,8 +176,8 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
             "printf '{file}' | DOCKER_BUILDKIT=0 docker build -qt own -"
         ))?;
         if version == "one" {
-            lands(view, "-e affinity:image=own", "n2")?;
-            lands(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
+            check_node(view, "-e affinity:image=own", "n2")?;
+            check_node(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
         }
         view.prints("docker run --rm -e constraint:node==n1 own", version)?;
     }
@@ -249,7 +249,7 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
     )
 }
 
-fn node_comes_and_goes(cluster: &mut Cluster, view: &Docker) -> Result<()> {
+fn check_node_outage(cluster: &mut Cluster, view: &Docker) -> Result<()> {
     view.ok("docker run -d --name stays -e constraint:size=xxl busybox sleep 900")?;
     view.eventually("docker node update --label-rm size n3", "n3")?;
     cluster.ctl_ok(0, &["node", "drain", "n3"])?;

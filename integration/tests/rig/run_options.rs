@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::support::service;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const ALLOW: &str = "--allow=privileged,devices,host-namespaces,unconfined";
 
 const PROJECT: &str = r#"
@@ -38,7 +38,7 @@ const PROFILE: &str = r#"{
 }"#;
 
 /// Each entry is a service, a script and the expected output.
-const SEEN: [(&str, &str, &str); 9] = [
+const CHECKS: [(&str, &str, &str); 9] = [
     (
         "root",
         "mount -t tmpfs none /tmp && echo mounted",
@@ -86,10 +86,10 @@ fn sh(cluster: &Cluster, task: &str, script: &str) -> anyhow::Result<String> {
 fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> anyhow::Result<()> {
     cluster.wait(
         &format!("{task} to wait with {text:?}"),
-        PATIENCE,
+        TIMEOUT,
         |cluster| {
-            let said = cluster.ctl(0, &["task", "explain", task])?.out;
-            Ok(said.contains(text).then_some(()))
+            let output = cluster.ctl(0, &["task", "explain", task])?.out;
+            Ok(output.contains(text).then_some(()))
         },
     )
 }
@@ -112,7 +112,7 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     );
     let up: Vec<_> = up.split(' ').collect();
     cluster.ctl_ok(0, &up)?;
-    for (name, script, expected) in SEEN {
+    for (name, script, expected) in CHECKS {
         assert_eq!(sh(&cluster, &format!("app_{name}"), script)?, expected);
     }
     let engine = cluster.rig()?.engine(2)?;
@@ -132,7 +132,7 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     );
 
     // Without `--allow`, running tasks continue and new ones stay pending.
-    let before = cluster.wait_running(0, "app_root", 1, PATIENCE)?;
+    let before = cluster.wait_running(0, "app_root", 1, TIMEOUT)?;
     cluster.stop(worker)?;
     cluster.node_mut(worker).flags.clear();
     cluster.resume(worker)?;
@@ -144,7 +144,7 @@ fn a_compose_file_gets_its_options_on_the_node_that_allows_them() -> anyhow::Res
     )?;
     cluster.ctl_ok(0, &up)?;
     assert_eq!(
-        cluster.wait_running(0, "app_root", 1, PATIENCE)?[0].id,
+        cluster.wait_running(0, "app_root", 1, TIMEOUT)?[0].id,
         before[0].id
     );
     Ok(())
@@ -204,7 +204,7 @@ fn each_task_sees_only_its_own_gpu_of_a_cdi_file() -> anyhow::Result<()> {
     )?;
     wait_explained(&cluster, "whole.1", "gpu: 2 wanted, 0 free")?;
     cluster.ctl_ok(0, &["service", "rm", "train"])?;
-    cluster.wait_running(0, "whole", 1, PATIENCE)?;
+    cluster.wait_running(0, "whole", 1, TIMEOUT)?;
     assert_eq!(gpus(&cluster, "whole.1")?, "/dev/gpu0 /dev/gpu1");
 
     cluster.ctl_ok(
@@ -218,7 +218,7 @@ fn each_task_sees_only_its_own_gpu_of_a_cdi_file() -> anyhow::Result<()> {
             "absent:1",
         ],
     )?;
-    cluster.wait("the image to be missed", PATIENCE, |cluster| {
+    cluster.wait("the image to be missed", TIMEOUT, |cluster| {
         let tasks = cluster.list_tasks(0, "absent")?;
         Ok(tasks
             .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use integration::{Cluster, Role, TaskRow};
 
-use crate::support::{IMAGE, SOON, cluster, count_on, prepared, sleepers, wait_true};
+use crate::support::{IMAGE, SOON, cluster, count_on, prepared, sleepers, wait_containers_match};
 
 /// A job that runs every minute is due within one minute.
 const NEXT_MINUTE: Duration = Duration::from_secs(90);
@@ -68,7 +68,7 @@ fn containers_of_a_start_first_service_are_never_fewer_while_a_node_drains() -> 
         let tasks = live(cluster, "web")?;
         Ok((tasks.len() == 3 && count_on(&tasks, "n3") == 0).then_some(tasks))
     })?;
-    wait_true(&cluster, "web", &moved)
+    wait_containers_match(&cluster, "web", &moved)
 }
 
 #[test]
@@ -91,10 +91,10 @@ fn a_rollback_brings_the_old_containers_back() -> anyhow::Result<()> {
         "sh -c 'exit 3'",
         "web",
     ];
-    let said = cluster.ctl(0, &fails)?.refused(1)?;
-    ensure!(said.contains("rolled back"), "{said}");
+    let stderr = cluster.ctl(0, &fails)?.refused(1)?;
+    ensure!(stderr.contains("rolled back"), "{stderr}");
     let tasks = cluster.wait_running(0, "web", 2, SOON)?;
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 #[test]
@@ -153,18 +153,17 @@ fn affinities_read_services_and_images_of_real_engines() -> anyhow::Result<()> {
     create(&cluster, "none", &["--affinity", "image==no/such"], &sleep)?;
     let near = cluster.wait_running(0, "near", 2, SOON)?;
     assert_eq!(count_on(&near, &db), 2, "{near:?}");
-    wait_true(&cluster, "near", &near)?;
+    wait_containers_match(&cluster, "near", &near)?;
     cluster.wait_running(0, "image", 2, SOON)?;
     cluster.wait("the reason", SOON, |cluster| {
-        let said = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
-        Ok((said.contains("0 of 3 fit") && said.contains("image==no/such")).then_some(()))
+        let output = cluster.ctl(0, &["task", "explain", "none.1"])?.out;
+        Ok((output.contains("0 of 3 fit") && output.contains("image==no/such")).then_some(()))
     })
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn a_container_of_higher_priority_takes_the_place_of_another_which_says_so_and_comes_back()
--> anyhow::Result<()> {
+fn a_preempted_task_shows_the_reason_and_is_rescheduled_later() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
@@ -184,22 +183,22 @@ fn a_container_of_higher_priority_takes_the_place_of_another_which_says_so_and_c
 
     cluster.ctl_ok(0, &["cluster", "update", "--preemption=on"])?;
     let urgent = cluster.wait_running(0, "urgent", 1, SOON)?;
-    wait_true(&cluster, "urgent", &urgent)?;
+    wait_containers_match(&cluster, "urgent", &urgent)?;
     assert_eq!(containers(&cluster, "batch")?, 1, "no more than needed");
-    let told = ["service", "ps", "--no-trunc", "batch"];
-    let told = cluster.ctl_ok(0, &told)?;
+    let details = ["service", "ps", "--no-trunc", "batch"];
+    let details = cluster.ctl_ok(0, &details)?;
     ensure!(
-        told.contains("displaced by task") && told.contains("urgent (priority 90 over 10)"),
-        "{told}"
+        details.contains("displaced by task") && details.contains("urgent (priority 90 over 10)"),
+        "{details}"
     );
     cluster.ctl_ok(0, &["service", "rm", "urgent"])?;
     let batch = cluster.wait_running(0, "batch", 2, SOON)?;
-    wait_true(&cluster, "batch", &batch)
+    wait_containers_match(&cluster, "batch", &batch)
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn containers_move_to_a_host_that_joined_and_a_rehearsal_moves_none() -> anyhow::Result<()> {
+fn rebalance_moves_containers_to_a_new_host_and_a_dry_run_does_not() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(3)? else {
         return Ok(());
     };
@@ -214,8 +213,8 @@ fn containers_move_to_a_host_that_joined_and_a_rehearsal_moves_none() -> anyhow:
         "web",
     ];
     cluster.ctl_ok(0, &quick)?;
-    let rehearsed = cluster.ctl_ok(0, &["service", "plan", "--env-add", "A=b", "web"])?;
-    ensure!(rehearsed.contains("Tasks: 6 replaced"), "{rehearsed}");
+    let dry_run = cluster.ctl_ok(0, &["service", "plan", "--env-add", "A=b", "web"])?;
+    ensure!(dry_run.contains("Tasks: 6 replaced"), "{dry_run}");
     let late = cluster.join(0, Role::Worker, &[])?;
     let late = cluster.row(0, late)?.hostname;
     let plan = cluster.ctl_ok(0, &["cluster", "rebalance", "--plan"])?;
@@ -227,5 +226,5 @@ fn containers_move_to_a_host_that_joined_and_a_rehearsal_moves_none() -> anyhow:
     cluster.ctl_ok(0, &["cluster", "rebalance", "--timeout=90s"])?;
     let after = cluster.wait_running(0, "web", 6, SOON)?;
     assert_eq!(count_on(&after, &late), 2, "{after:?}");
-    wait_true(&cluster, "web", &after)
+    wait_containers_match(&cluster, "web", &after)
 }

@@ -63,10 +63,10 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
     let db = hosts.flat_map(|host| Some((host, rig.containers(host, "shop_db").ok()?.pop()?)));
     for (host, container) in db {
         let ask = "nslookup web | grep -q 'Name:.*web' && cat /run/secrets/password";
-        let said = rig
+        let output = rig
             .docker(host, &["exec", &container, "sh", "-c", ask])?
             .ok()?;
-        assert_eq!(said, "hunter2");
+        assert_eq!(output, "hunter2");
         let tag = [
             "inspect",
             "-f",
@@ -91,8 +91,11 @@ fn a_compose_file_is_deployed_changed_and_removed_under_one_name() -> anyhow::Re
     assert_eq!(left, ["shop_web"]);
 
     std::fs::write(&file, SHOP.replace("welcome", "go away"))?;
-    let said = deploy(&file, &["--detach"])?;
-    assert!(said.contains("created config shop_greeting.v2"), "{said}");
+    let output = deploy(&file, &["--detach"])?;
+    assert!(
+        output.contains("created config shop_greeting.v2"),
+        "{output}"
+    );
 
     cluster.ctl_ok(0, &["stack", "rm", "--quiet", "shop"])?;
     let shown = cluster.ctl_ok(0, &["network", "ls", "--format", "{{.Name}}"])?;

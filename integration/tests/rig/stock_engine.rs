@@ -92,8 +92,8 @@ fn network_and_log(cluster: &Cluster, host: usize, service: &str) -> anyhow::Res
         "--format={{.HostConfig.NetworkMode}} {{.HostConfig.LogConfig.Type}} ",
         r#"{{index .HostConfig.LogConfig.Config "max-size"}}"#,
     );
-    let said = cluster.rig()?.docker(host, &["inspect", shown, name])?;
-    Ok(said.ok()?.trim().to_owned())
+    let output = cluster.rig()?.docker(host, &["inspect", shown, name])?;
+    Ok(output.ok()?.trim().to_owned())
 }
 
 fn now() -> anyhow::Result<Timestamp> {
@@ -102,7 +102,7 @@ fn now() -> anyhow::Result<Timestamp> {
 }
 
 /// Creates a cluster and rotates to a root CA whose key the test knows.
-fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
+fn init_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
     cluster.form(1, 0)?;
     let root = RootCa::generate(now()?, Serial::new(*b"a root of a test"))?;
     let (certificate, key) = (
@@ -161,8 +161,8 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
         "echo hello; exec sleep 900",
     )?;
     cluster.wait("the engine's logs", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "talker"])?.ok()?;
-        Ok(said.contains("hello").then_some(()))
+        let output = cluster.ctl(0, &["service", "logs", "talker"])?.ok()?;
+        Ok(output.contains("hello").then_some(()))
     })?;
 
     let drain = ["node", "update", "--availability", "drain", &engine.id];
@@ -189,7 +189,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Result<()> {
+fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };
@@ -226,8 +226,8 @@ fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Re
     )?;
 
     cluster.wait("the task to have read its files", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "needy"])?.ok()?;
-        Ok((said.contains("a secret") && said.contains("a config")).then_some(()))
+        let output = cluster.ctl(0, &["service", "logs", "needy"])?.ok()?;
+        Ok((output.contains("a secret") && output.contains("a config")).then_some(()))
     })?;
     cluster.wait_running(0, "needy", 1, SOON)?;
     // The engine publishes it for two address families.
@@ -236,8 +236,8 @@ fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Re
     assert_eq!(ports.matches("->80/tcp").count(), 1, "{ports}");
     for network in ["host", "none"] {
         cluster.wait_running(0, network, 1, SOON)?;
-        let made = network_and_log(&cluster, engine.host, network)?;
-        assert_eq!(made, format!("{network} json-file 1m"));
+        let created = network_and_log(&cluster, engine.host, network)?;
+        assert_eq!(created, format!("{network} json-file 1m"));
     }
     wait_replaced(&cluster, "fails", "non-zero exit (3)")?;
     wait_replaced(&cluster, "ill", "unhealthy")
@@ -250,18 +250,18 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
         return Ok(());
     };
     cluster.form(1, 0)?;
-    let said = join(&cluster, 0, 2, Role::Manager)
+    let output = join(&cluster, 0, 2, Role::Manager)
         .expect_err("an engine became a manager")
         .to_string();
-    eprintln!("{said}");
-    assert!(said.contains("join-token worker"), "{said}");
+    eprintln!("{output}");
+    assert!(output.contains("join-token worker"), "{output}");
     assert_eq!(cluster.list_nodes(0)?.len(), 1, "it left something behind");
 
     let engine = worker(&cluster, 0, 2)?;
     let promote = ["node", "promote", &engine.id];
-    let said = cluster.ctl(0, &promote)?.refused(1)?;
-    eprintln!("{said}");
-    assert!(said.contains("stock Docker Engine"), "{said}");
+    let output = cluster.ctl(0, &promote)?.refused(1)?;
+    eprintln!("{output}");
+    assert!(output.contains("stock Docker Engine"), "{output}");
     let row = cluster
         .list_nodes(0)?
         .into_iter()
@@ -276,11 +276,11 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Result<()> {
+fn an_engine_survives_a_leader_change_a_restart_and_an_aging_certificate() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(4)? else {
         return Ok(());
     };
-    let (first, root_key) = found_with_root_key(&mut cluster)?;
+    let (first, root_key) = init_with_root_key(&mut cluster)?;
     cluster.join(first, Role::Manager, &[])?;
     cluster.join(first, Role::Manager, &[])?;
     cluster.wait_voters(first, 3)?;
@@ -325,8 +325,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_notice()
--> anyhow::Result<()> {
+fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };

@@ -23,6 +23,7 @@ pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<
 }
 
 /// Boots hosts without starting any nodes. Returns `None` if the test is skipped.
+// RENAME: empty_cluster
 pub(crate) fn prepared(hosts: usize) -> anyhow::Result<Option<Cluster>> {
     rig_or_skip(hosts)?.map(Cluster::on_rig).transpose()
 }
@@ -74,7 +75,11 @@ fn containers(cluster: &Cluster, service: &str) -> anyhow::Result<BTreeMap<Strin
 }
 
 /// Waits until each engine runs as many containers as `tasks` lists for its node.
-pub(crate) fn wait_true(cluster: &Cluster, service: &str, tasks: &[TaskRow]) -> anyhow::Result<()> {
+pub(crate) fn wait_containers_match(
+    cluster: &Cluster,
+    service: &str,
+    tasks: &[TaskRow],
+) -> anyhow::Result<()> {
     let mut listed: BTreeMap<String, usize> = BTreeMap::new();
     for task in tasks {
         *listed.entry(task.node.clone()).or_default() += 1;

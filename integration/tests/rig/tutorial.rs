@@ -166,25 +166,25 @@ fn the_tutorial_leads_from_bare_machines_to_a_restored_site() -> Result<()> {
 
     let (page, began) = (adapted(&lab, &s3)?, Instant::now());
     let parts: Vec<_> = page.split("```").collect();
-    let (mut commands, mut deeds, mut visits) = (0, 0, Vec::new());
+    let (mut commands, mut manual_steps, mut visits) = (0, 0, Vec::new());
     for pair in parts.chunks_exact(2) {
-        deeds += lab.follow(pair[0], &restic)?;
+        manual_steps += lab.follow(pair[0], &restic)?;
         let (language, body) = pair[1].split_once('\n').context("an empty block")?;
         if language != "sh" {
             let name = pair[0].rsplit('`').nth(1).context("a file has no name")?;
             std::fs::write(lab.dir.path().join("work").join(name), body)?;
             continue;
         }
-        let said = lab.run("work", body).with_context(|| body.to_owned())?;
-        println!("{body}{said}# {:.0?}\n", began.elapsed());
+        let output = lab.run("work", body).with_context(|| body.to_owned())?;
+        println!("{body}{output}# {:.0?}\n", began.elapsed());
         commands += body.lines().count();
-        let counts = said
+        let counts = output
             .lines()
             .filter_map(|line| line.split_once(", visitor "));
         visits.extend(counts.filter_map(|(_, count)| count.parse::<u64>().ok()));
     }
     println!("{commands} commands in {:.0?}", began.elapsed());
-    assert_eq!((deeds, visits.len()), (4, 5), "{visits:?}");
+    assert_eq!((manual_steps, visits.len()), (4, 5), "{visits:?}");
     assert!(
         visits.is_sorted_by(|a, b| a < b) && visits[1] > 100,
         "{visits:?}"

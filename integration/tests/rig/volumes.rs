@@ -17,12 +17,12 @@ fn ctl(cluster: &Cluster, line: &str) -> Result<integration::Output> {
     cluster.ctl(0, &line.split(' ').collect::<Vec<_>>())
 }
 
-fn wait_says(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
+fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SOON, |cluster| {
-        let said = ctl(cluster, line)?;
+        let output = ctl(cluster, line)?;
         ensure!(
-            said.out.contains(part) || said.err.contains(part),
-            "{said:?}"
+            output.out.contains(part) || output.err.contains(part),
+            "{output:?}"
         );
         Ok(Some(()))
     })
@@ -56,7 +56,7 @@ fn with_existing_volume() -> Result<Option<Cluster>> {
     let seed = ["run", "--rm", "--network=none", "-v", "data:/data", IMAGE];
     let seed = [&seed[..], &["sh", "-c", "echo row > /data/rows"]].concat();
     cluster.rig()?.docker(WORKER, &seed)?.ok()?;
-    wait_says(&cluster, "volume ls", "unclaimed")?;
+    wait_output(&cluster, "volume ls", "unclaimed")?;
     let flags = [MOUNT, "--update-monitor=100ms", "--restart-delay=100ms"];
     service(&cluster, 0, "db", &flags, &COUNTS_STARTS)?;
     wait_rows(&cluster, WORKER, 2)?;
@@ -73,13 +73,13 @@ fn a_task_keeps_its_data_through_an_update_a_partition_and_a_power_cut() -> Resu
 
     let waiting = "waiting for node n2, which is down and holds volume";
     cluster.rig()?.isolate(WORKER)?;
-    wait_says(&cluster, "service ps --no-trunc db", waiting)?;
+    wait_output(&cluster, "service ps --no-trunc db", waiting)?;
     cluster.rig()?.heal()?;
-    wait_says(&cluster, "service ls", "1/1")?;
+    wait_output(&cluster, "service ls", "1/1")?;
     assert_eq!(wait_rows(&cluster, WORKER, 3)?, before, "it was restarted");
 
     cluster.cut_power(1)?;
-    wait_says(&cluster, "cluster status", waiting)?;
+    wait_output(&cluster, "cluster status", waiting)?;
     cluster.stop(0)?;
     cluster.resume(0)?;
     cluster.power_on(1)?;
@@ -102,12 +102,12 @@ fn a_pruned_volume_is_not_replaced_by_an_empty_one_until_it_is_removed() -> Resu
         removed.ok().map(Some)
     })?;
     ctl(&cluster, "service scale --detach db=1")?.ok()?;
-    wait_says(
+    wait_output(
         &cluster,
         "service ps --no-trunc db",
         "does not exist on this node",
     )?;
-    wait_says(&cluster, "volume ls", "no longer exists on node n2")?;
+    wait_output(&cluster, "volume ls", "no longer exists on node n2")?;
     assert_eq!(volumes(&cluster, WORKER)?.trim(), "");
 
     ctl(&cluster, "volume rm data")?.ok()?;
@@ -118,7 +118,7 @@ fn a_pruned_volume_is_not_replaced_by_an_empty_one_until_it_is_removed() -> Resu
     wait_rows(&cluster, host, 1)?;
 
     ctl(&cluster, "service rm db")?.ok()?;
-    wait_says(&cluster, "volume ls", "pinned")?;
+    wait_output(&cluster, "volume ls", "pinned")?;
     cluster.wait("the volume to be removed", SOON, |cluster| {
         ctl(cluster, "volume rm data")?.ok().map(Some)
     })?;
@@ -135,7 +135,7 @@ fn an_external_volume_is_never_created_and_a_copied_one_can_be_pinned() -> Resul
     let mount = "source=outside,target=/o,volume-label=swarm.volume.external=true";
     let create = format!("service create -d --no-resolve-image --name=app --mount={mount}");
     ctl(&cluster, &format!("{create} {IMAGE} sleep 900"))?.ok()?;
-    wait_says(&cluster, "service ps --no-trunc app", "is not on any node")?;
+    wait_output(&cluster, "service ps --no-trunc app", "is not on any node")?;
     let rig = cluster.rig()?;
     rig.docker(WORKER, &["volume", "create", "outside"])?.ok()?;
     assert_eq!(cluster.wait_running(0, "app", 1, SOON)?[0].node, "n2");

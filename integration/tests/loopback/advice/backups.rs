@@ -71,8 +71,8 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
         "does not exist on this node",
     );
 
-    let said = refused("cluster backup --target a")?;
-    let list = advice("`swarmctl backup target ls` lists the targets").heard(&said)?;
+    let stderr = refused("cluster backup --target a")?;
+    let list = advice("`swarmctl backup target ls` lists the targets").heard(&stderr)?;
     let mount = "src=data,dst=/d,volume-label=swarm.volume.backup.to=a";
     let create = format!("service create -d --no-resolve-image --mount={mount} image");
     has(refused(&create)?, "backup target \"a\" of volume \"data\"");
@@ -91,15 +91,15 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
             .contains("running")
             .then_some(()))
     })?;
-    let said = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
-    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").heard(&said)?;
+    let output = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
+    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").heard(&output)?;
     cancel.run(cluster, 0)?;
     has(
         ctl(cluster, "cluster status")?.err,
         "the cluster state failed: it was canceled",
     );
-    let said = ctl(cluster, "alert ls --format json")?.ok()?;
-    let status = advice("`swarmctl cluster status` shows the cause").heard(&said)?;
+    let output = ctl(cluster, "alert ls --format json")?.ok()?;
+    let status = advice("`swarmctl cluster status` shows the cause").heard(&output)?;
     status.run(cluster, 0)?;
     let scrape = format!(
         "curl -s --noproxy '*' {}:9323/metrics",
@@ -119,9 +119,9 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     let real = format!("exec '{}' \"$@\"", restic.display());
     install(cluster, &real)?;
     let store = cluster.dir().join("store").display().to_string();
-    let said = ctl(cluster, "backup ls")?.refused(1)?;
+    let stderr = ctl(cluster, "backup ls")?.refused(1)?;
     let password = advice("add one with `swarmctl backup target add NAME LOCATION`")
-        .heard(&said)?
+        .heard(&stderr)?
         .with(&["disk", &store])
         .run(cluster, 0)?;
     assert_eq!(ctl(cluster, "backup target password disk")?.ok()?, password);

@@ -63,8 +63,8 @@ fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
     let line = "service create -d --name=web --constraint=node.labels.missing==1 busybox";
     ctl(&cluster, line)?.ok()?;
     let explain = cluster.wait("the problem", SOON, |cluster| {
-        let said = ctl(cluster, "alert ls --format json")?.ok()?;
-        let explain = advice("`swarmctl task explain {name}` shows the cause").heard(&said)?;
+        let output = ctl(cluster, "alert ls --format json")?.ok()?;
+        let explain = advice("`swarmctl task explain {name}` shows the cause").heard(&output)?;
         Ok((!cluster.list_tasks(0, "web")?.is_empty()).then_some(explain))
     })?;
     has(explain.run(&mut cluster, 0)?, "node.labels.missing");
@@ -75,8 +75,8 @@ fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
 fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     let cluster = &mut Cluster::loopback("sim")?;
     cluster.form(3, 1)?;
-    let look = advice("`swarmd status` on {name} says why it is away");
-    has(look.run(cluster, 3)?, "worker");
+    let hint = advice("`swarmd status` on {name} says why it is away");
+    has(hint.run(cluster, 3)?, "worker");
     let doctor = advice("`swarmctl doctor` examines the nodes and suggests a fix");
     // The exit code is ignored, because `doctor` may find real problems on the test machine.
     let examined = command(cluster, &doctor)?.output()?;
@@ -87,30 +87,30 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     let manager = advice("`swarmctl node demote {name}` and then `swarmctl node rm {name}`");
     for (node, remove) in [(3, advice("`swarmctl node rm {name}`")), (2, manager)] {
         cluster.kill(node)?;
-        let said = cluster.wait("the node to be down", SOON * 3, |cluster| {
-            let said = ctl(
+        let output = cluster.wait("the node to be down", SOON * 3, |cluster| {
+            let output = ctl(
                 cluster,
                 "alert ls --filter kind=node-down --format {{.Hint}}",
             )?
             .ok()?;
-            Ok(said.contains("gone for good").then_some(said))
+            Ok(output.contains("gone for good").then_some(output))
         })?;
         if node == 2 {
             let refused = ctl(cluster, "node rm n3")?.refused(1)?;
             let demote = advice("make it a worker first with `swarmctl node demote {name}`");
             demote.heard(&refused)?.run(cluster, 0)?;
         }
-        remove.heard(&said)?.run(cluster, 0)?;
+        remove.heard(&output)?.run(cluster, 0)?;
     }
     assert_eq!(ctl(cluster, "node ls -q")?.ok()?.lines().count(), 2);
 
     cluster.kill(1)?;
-    let look = cluster.wait("the quorum to be lost", SOON * 3, |cluster| {
-        let said = ctl(cluster, "alert ls --format json")?.ok()?;
+    let hint = cluster.wait("the quorum to be lost", SOON * 3, |cluster| {
+        let output = ctl(cluster, "alert ls --format json")?.ok()?;
         advice("that are down; `swarmctl cluster status` lists them")
-            .heard(&said)
+            .heard(&output)
             .map(Some)
     })?;
-    has(look.run(cluster, 0)?, "n2");
+    has(hint.run(cluster, 0)?, "n2");
     Ok(())
 }

@@ -33,8 +33,8 @@ pub(super) fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> 
         cluster.node(0).address
     );
     cluster.wait(url, SLOW, |cluster| {
-        let said = sh(cluster, &curl)?;
-        ensure!(said.contains(expected), "{said}");
+        let output = sh(cluster, &curl)?;
+        ensure!(output.contains(expected), "{output}");
         Ok(Some(()))
     })
 }
@@ -187,8 +187,8 @@ fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
 #[ignore = "soak: opens 16,385 connections"]
 fn a_connection_beyond_the_limit_waits_and_the_others_are_served() -> Result<()> {
     const CONNECTIONS_MAX: usize = 16_384;
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     ctl(&cluster, &format!("ingress enable {PORTS}"))?.ok()?;
@@ -198,8 +198,8 @@ fn a_connection_beyond_the_limit_waits_and_the_others_are_served() -> Result<()>
         ask(&stream)?;
         Ok(stream)
     };
-    let is_answered = |mut stream: &TcpStream, patience| {
-        stream.set_read_timeout(Some(patience)).is_ok()
+    let is_answered = |mut stream: &TcpStream, timeout| {
+        stream.set_read_timeout(Some(timeout)).is_ok()
             && stream.read(&mut [0; 1_024]).is_ok_and(|bytes| bytes > 0)
     };
     let mut all = Vec::new();

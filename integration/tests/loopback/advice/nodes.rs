@@ -11,7 +11,7 @@ use crate::commands::{ctl, has};
 use crate::managers::write;
 use crate::support::SOON;
 
-fn formed(managers: usize, workers: usize) -> Result<Cluster> {
+fn sim_cluster(managers: usize, workers: usize) -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(managers, workers)?;
     Ok(cluster)
@@ -22,21 +22,21 @@ fn state_dir(cluster: &Cluster, node: usize) -> String {
 }
 
 #[test]
-fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
-    let cluster = &mut formed(2, 0)?;
+fn hints_for_a_leaving_manager_work() -> Result<()> {
+    let cluster = &mut sim_cluster(2, 0)?;
     has(ctl(cluster, "cluster status")?.ok()?, "can lose no manager");
     has(
         ctl(cluster, "node ls --format={{.Agent}}")?.ok()?,
         "swarmd ",
     );
     let dirs = [0, 1].map(|node| state_dir(cluster, node));
-    let said = cluster
+    let stderr = cluster
         .ctl(1, &["leave", "--force", &dirs[0]])?
         .refused(1)?;
-    has(said, "is not the state directory");
-    let said = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
+    has(stderr, "is not the state directory");
+    let stderr = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
     let demote = advice("demote it first with `swarmctl node demote {}`");
-    demote.heard(&said)?.run(cluster, 0)?;
+    demote.heard(&stderr)?.run(cluster, 0)?;
     // The command waits for the change of the role.
     let left = cluster.ctl(1, &["leave", &dirs[1]])?.ok()?;
     let page = advice("when `swarmd status` says worker").run(cluster, 0)?;
@@ -45,30 +45,30 @@ fn a_manager_leaves_by_the_advice_that_it_is_given() -> Result<()> {
     let list = advice("if `swarmctl node ls` still lists");
     has(list.heard(&left)?.run(cluster, 0)?, "n2");
 
-    let said = cluster.wait("the other one to be alone", SOON, |cluster| {
-        let said = cluster.ctl(0, &["leave", &dirs[0]])?.refused(1)?;
-        Ok(said.contains("only manager").then_some(said))
+    let stderr = cluster.wait("the other one to be alone", SOON, |cluster| {
+        let stderr = cluster.ctl(0, &["leave", &dirs[0]])?.refused(1)?;
+        Ok(stderr.contains("only manager").then_some(stderr))
     })?;
-    let end = advice("`swarmctl leave --force` ends the cluster").heard(&said)?;
+    let end = advice("`swarmctl leave --force` ends the cluster").heard(&stderr)?;
     has(end.with(&[&dirs[0]]).run(cluster, 0)?, "log was deleted");
     Ok(())
 }
 
 #[test]
-fn a_machine_founds_joins_and_leaves_as_it_is_told() -> Result<()> {
+fn hints_for_init_join_and_leave_work() -> Result<()> {
     let cluster = &mut Cluster::loopback("sim")?;
     let (manager, worker) = (cluster.add(&[]), cluster.add(&[]));
-    let habit = |cluster: &Cluster, line| ctl(cluster, line)?.refused(2);
-    let init = advice("swarmd init").heard(&habit(cluster, "swarm init")?)?;
+    let usage_error = |cluster: &Cluster, line| ctl(cluster, line)?.refused(2);
+    let init = advice("swarmd init").heard(&usage_error(cluster, "swarm init")?)?;
     init.run(cluster, manager)?;
     // No heartbeat times out during this test, so a leaving node must notify the manager.
     ctl(cluster, "cluster update --dispatcher-heartbeat=1m")?.ok()?;
     let ([token, seed], dir) = (as_worker(cluster)?, state_dir(cluster, worker));
-    let join = advice("swarmd join").heard(&habit(cluster, "swarm join")?)?;
+    let join = advice("swarmd join").heard(&usage_error(cluster, "swarm join")?)?;
     join.with(&[&token, &seed]).run(cluster, worker)?;
     has(cluster.ctl(worker, &["node", "ls"])?.refused(1)?, &seed);
 
-    let leave = advice("swarmctl leave").heard(&habit(cluster, "swarm leave")?)?;
+    let leave = advice("swarmctl leave").heard(&usage_error(cluster, "swarm leave")?)?;
     let left = leave.with(&[&dir]).run(cluster, worker)?;
     cluster.ended(worker, SOON)?;
     cluster.wait("it to be down", SOON, |cluster| {
@@ -77,12 +77,12 @@ fn a_machine_founds_joins_and_leaves_as_it_is_told() -> Result<()> {
     let remove = advice("this node, remove it with `swarmctl node rm`").heard(&left)?;
     remove.with(&["n2"]).run(cluster, manager)?;
 
-    let said = cluster.swarmd(worker, &["run"])?.refused(1)?;
-    let join = advice(" or `swarmd join`").heard(&said)?;
+    let stderr = cluster.swarmd(worker, &["run"])?.refused(1)?;
+    let join = advice(" or `swarmd join`").heard(&stderr)?;
     join.with(&[&token, &seed]).run(cluster, worker)?;
     let mut remote = Command::new(Binaries::built()?.swarmctl());
-    let said = remote.args(["--host=ssh://n2", "leave"]).output()?.stderr;
-    let leave = advice("run `swarmctl leave` there").heard(&String::from_utf8(said)?)?;
+    let stderr = remote.args(["--host=ssh://n2", "leave"]).output()?.stderr;
+    let leave = advice("run `swarmctl leave` there").heard(&String::from_utf8(stderr)?)?;
     leave.with(&[&dir]).run(cluster, worker)?;
 
     let stopped = cluster.swarmd(manager, &["stop"])?.ok()?;
@@ -92,19 +92,19 @@ fn a_machine_founds_joins_and_leaves_as_it_is_told() -> Result<()> {
     cluster.stop(manager)?;
     let left = cluster.swarmd(manager, &["leave", "--force"])?.ok()?;
     ensure!(!left.contains("node ls"), "nobody is left to ask: {left}");
-    let said = cluster.swarmd(manager, &["run"])?.refused(1)?;
+    let stderr = cluster.swarmd(manager, &["run"])?.refused(1)?;
     let init = advice("no cluster; use `swarmd init`");
-    init.heard(&said)?.run(cluster, manager).map(drop)
+    init.heard(&stderr)?.run(cluster, manager).map(drop)
 }
 
 #[test]
 fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
-    let cluster = &mut formed(1, 0)?;
+    let cluster = &mut sim_cluster(1, 0)?;
     let (node, seed) = (cluster.add(&[]), cluster.node(0).endpoint());
     let old = cluster.token(0, Role::Worker)?;
     let foreign = format!("SWMTKN-1-{}{}", "0".repeat(50), &old[59..]);
     ctl(cluster, "join-token --rotate worker")?.ok()?;
-    for (token, print, own) in [
+    for (token, print, args) in [
         (
             "secret",
             advice("print one with `swarmctl join-token worker`"),
@@ -121,8 +121,11 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
             &["-q", "worker"],
         ),
     ] {
-        let said = cluster.swarmd(node, &["join", "--token", token, &seed])?;
-        let printed = print.heard(&said.refused(1)?)?.with(own).run(cluster, 0)?;
+        let output = cluster.swarmd(node, &["join", "--token", token, &seed])?;
+        let printed = print
+            .heard(&output.refused(1)?)?
+            .with(args)
+            .run(cluster, 0)?;
         assert_eq!(printed.trim(), cluster.token(0, Role::Worker)?);
     }
 
@@ -144,11 +147,11 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
         if line == "run" {
             fs::write(&key, "junk")?;
         }
-        let said = match line {
+        let output = match line {
             "leave" => cluster.ctl(node, &[line, &dir])?,
             _ => cluster.swarmd(node, &[line])?,
         };
-        let left = leave.heard(&said.refused(1)?)?.run(cluster, node)?;
+        let left = leave.heard(&output.refused(1)?)?.run(cluster, node)?;
         has(left, "left cluster");
     }
 
@@ -169,8 +172,8 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
 }
 
 #[test]
-fn who_waits_for_a_node_that_is_away_is_told_where_to_look() -> Result<()> {
-    let cluster = &mut formed(1, 1)?;
+fn hints_for_an_unavailable_node_work() -> Result<()> {
+    let cluster = &mut sim_cluster(1, 1)?;
     let help = ctl(cluster, "node drain --help")?.ok()?;
     ctl(cluster, "node drain n2")?.ok()?;
     let back = advice("`swarmctl node update --availability active NODE`").heard(&help)?;
@@ -178,46 +181,46 @@ fn who_waits_for_a_node_that_is_away_is_told_where_to_look() -> Result<()> {
     assert_eq!(cluster.row(0, 1)?.availability, "Active");
 
     cluster.ctl(1, &["leave", &state_dir(cluster, 1)])?.ok()?;
-    let said = ctl(cluster, "node rotate-certificate --timeout=1s n2")?.refused(3)?;
-    let look = advice("(`swarmctl node ls` shows whether it is)");
-    has(look.heard(&said)?.run(cluster, 0)?, "n2");
-    let said = ctl(cluster, "node promote --timeout=1s n2")?.refused(3)?;
-    let look = advice("(`swarmctl node inspect {name}` shows it)");
-    has(look.heard(&said)?.run(cluster, 0)?, "manager");
-    let look = advice("see with `swarmctl node ls` which nodes are not ready");
-    has(look.run(cluster, 0)?, "n2");
+    let stderr = ctl(cluster, "node rotate-certificate --timeout=1s n2")?.refused(3)?;
+    let hint = advice("(`swarmctl node ls` shows whether it is)");
+    has(hint.heard(&stderr)?.run(cluster, 0)?, "n2");
+    let stderr = ctl(cluster, "node promote --timeout=1s n2")?.refused(3)?;
+    let hint = advice("(`swarmctl node inspect {name}` shows it)");
+    has(hint.heard(&stderr)?.run(cluster, 0)?, "manager");
+    let hint = advice("see with `swarmctl node ls` which nodes are not ready");
+    has(hint.run(cluster, 0)?, "n2");
 
     let rotate = advice("replace it with `swarmctl ca --rotate`");
     rotate.with(&["--detach"]).run(cluster, 0)?;
-    let said = cluster.wait("the rotation to name it", SOON, |cluster| {
-        let said = ctl(cluster, "ca --rotate --timeout=1s")?.refused(3)?;
-        Ok(said.contains("is down").then_some(said))
+    let stderr = cluster.wait("the rotation to name it", SOON, |cluster| {
+        let stderr = ctl(cluster, "ca --rotate --timeout=1s")?.refused(3)?;
+        Ok(stderr.contains("is down").then_some(stderr))
     })?;
-    let remove = advice("start it, or remove it with `swarmctl node rm`").heard(&said)?;
+    let remove = advice("start it, or remove it with `swarmctl node rm`").heard(&stderr)?;
     remove.with(&["n2"]).run(cluster, 0).map(drop)
 }
 
 #[test]
-fn a_majority_that_is_lost_is_given_up_as_advised() -> Result<()> {
-    let cluster = &mut formed(2, 0)?;
+fn hints_for_quorum_loss_work() -> Result<()> {
+    let cluster = &mut sim_cluster(2, 0)?;
     cluster.stop(1)?;
-    let said = cluster.wait("a refusal", SOON * 3, |cluster| {
-        let said = ctl(cluster, "node ls")?.refused(1)?;
-        Ok(said.contains("--force-new-cluster").then_some(said))
+    let output = cluster.wait("a refusal", SOON * 3, |cluster| {
+        let output = ctl(cluster, "node ls")?.refused(1)?;
+        Ok(output.contains("--force-new-cluster").then_some(output))
     })?;
-    assert_eq!(said.matches("--force-new-cluster").count(), 1, "{said}");
-    let look = advice("(`swarmctl cluster status` shows the managers)");
-    has(look.heard(&said)?.run(cluster, 0)?, "n2");
-    let look = advice("(`swarmctl cluster status` shows the managers;");
-    has(look.run(cluster, 0)?, "n2");
+    assert_eq!(output.matches("--force-new-cluster").count(), 1, "{output}");
+    let hint = advice("(`swarmctl cluster status` shows the managers)");
+    has(hint.heard(&output)?.run(cluster, 0)?, "n2");
+    let hint = advice("(`swarmctl cluster status` shows the managers;");
+    has(hint.run(cluster, 0)?, "n2");
     cluster.stop(0)?;
     let force = advice("start a survivor with `swarmd run --force-new-cluster`");
-    force.heard(&said)?.run(cluster, 0)?;
+    force.heard(&output)?.run(cluster, 0)?;
     write(cluster, 0, "alone")?;
 
     // The other manager's hint is to demote it first, which works while it is offline.
-    let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
-    let demote = advice("demote it first with `swarmctl node demote`").heard(&said)?;
+    let output = cluster.swarmd(1, &["leave"])?.refused(1)?;
+    let demote = advice("demote it first with `swarmctl node demote`").heard(&output)?;
     demote.with(&["--detach", "n2"]).run(cluster, 0)?;
     let demote = advice("start it, or `swarmctl node demote` it");
     demote.with(&["--detach", "n2"]).run(cluster, 0)?;
@@ -226,10 +229,10 @@ fn a_majority_that_is_lost_is_given_up_as_advised() -> Result<()> {
     advice("stop a survivor and start it with `swarmd run --force-new-cluster`").run(cluster, 0)?;
     cluster.stop(0)?;
     let mut recover = Command::new(Binaries::built()?.swarmd());
-    let said = recover.args(["recover", &state_dir(cluster, 0)]).output()?;
+    let output = recover.args(["recover", &state_dir(cluster, 0)]).output()?;
     let force = advice("There, `swarmd run --force-new-cluster`");
     force
-        .heard(&String::from_utf8(said.stdout)?)?
+        .heard(&String::from_utf8(output.stdout)?)?
         .run(cluster, 0)?;
     write(cluster, 0, "again")
 }
@@ -239,7 +242,7 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     if !Docker::is_installed()? {
         return Ok(());
     }
-    let cluster = &mut formed(1, 0)?;
+    let cluster = &mut sim_cluster(1, 0)?;
     let docker = cluster.docker(0);
     let host = format!("unix://{}", docker.0.display());
     let create = "service create -d --no-resolve-image --name=web a";
@@ -262,22 +265,22 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     let token = advice("the token that `swarmctl join-token worker` prints");
     has(token.run(cluster, 0)?, "SWMTKN");
 
-    let said = docker.sh("docker swarm leave --force")?.refused(1)?;
+    let stderr = docker.sh("docker swarm leave --force")?.refused(1)?;
     cluster.stop(0)?;
     let force = advice(" or `swarmd run --force-new-cluster`");
-    force.heard(&said)?.run(cluster, 0)?;
+    force.heard(&stderr)?.run(cluster, 0)?;
     cluster.stop(0)?;
-    let leave = advice("stop it and use `swarmd leave`").heard(&said)?;
+    let leave = advice("stop it and use `swarmd leave`").heard(&stderr)?;
     leave.with(&["--force"]).run(cluster, 0)?;
     cluster.start(0, &["init"])?;
     cluster.ready(0)?;
     cluster.stop(0)?;
     advice("start it with `swarmd run --standby`")
-        .heard(&said)?
+        .heard(&stderr)?
         .run(cluster, 0)?;
 
-    let said = docker.sh("docker swarm init")?.refused(1)?;
-    let leave = advice("Leave it first with `docker swarm leave`").heard(&said)?;
+    let stderr = docker.sh("docker swarm init")?.refused(1)?;
+    let leave = advice("Leave it first with `docker swarm leave`").heard(&stderr)?;
     leave.with(&["--force"]).run(cluster, 0)?;
     advice("It is in no cluster; use `docker swarm init`").run(cluster, 0)?;
     docker.ok("docker swarm leave --force")?;

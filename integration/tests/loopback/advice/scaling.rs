@@ -11,12 +11,12 @@ use crate::commands::{ctl, has};
 
 const SLOW: Duration = Duration::from_secs(120);
 
-fn wait_said(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
+fn wait_output(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
     let words: Vec<_> = line.split(' ').collect();
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
-        let said = cluster.ctl_ok(via, &words)?;
-        ensure!(said.contains(part), "{said}");
-        println!("{said}");
+        let output = cluster.ctl_ok(via, &words)?;
+        ensure!(output.contains(part), "{output}");
+        println!("{output}");
         Ok(Some(()))
     })
 }
@@ -39,7 +39,7 @@ fn a_canary_waits_through_a_restart_to_be_promoted_or_rolled_back() -> Result<()
     cluster.stop(0)?;
     cluster.resume(0)?;
     let inspect = "service inspect web";
-    wait_said(&cluster, 0, inspect, "waits to be promoted")?;
+    wait_output(&cluster, 0, inspect, "waits to be promoted")?;
     advice("`swarmctl service promote {name}` continues")
         .with(&["web"])
         .run(&mut cluster, 0)?;
@@ -55,7 +55,7 @@ fn a_canary_waits_through_a_restart_to_be_promoted_or_rolled_back() -> Result<()
         .heard(&refused)?
         .run(&mut cluster, 0)?;
     ctl(&cluster, "service scale -d web=3")?.ok()?;
-    what_cannot_work_is_refused(&cluster)
+    check_invalid_specs_are_rejected(&cluster)
 }
 
 #[test]
@@ -72,10 +72,10 @@ fn replicas_follow_the_cpu_use_of_tasks() -> Result<()> {
         &format!("service create -d --name worker {policy} none sh {dir}/work"),
     )?
     .ok()?;
-    wait_said(&cluster, 0, "service autoscale", "at the maximum")?;
+    wait_output(&cluster, 0, "service autoscale", "at the maximum")?;
     cluster.wait_running(0, "worker", 2, SLOW)?;
     std::fs::write(cluster.dir().join("calm"), "")?;
-    wait_said(
+    wait_output(
         &cluster,
         0,
         "service autoscale worker",
@@ -83,7 +83,7 @@ fn replicas_follow_the_cpu_use_of_tasks() -> Result<()> {
     )
 }
 
-fn what_cannot_work_is_refused(cluster: &Cluster) -> Result<()> {
+fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
     let volume = "--mount type=volume,src=data,dst=/d";
     let exclusive = format!(
         "{volume},volume-label={}=true",
@@ -151,7 +151,7 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
         cluster.node(0).address
     );
     for _ in 0..2 {
-        wait_said(&cluster, 0, "service autoscale", "asleep")?;
+        wait_output(&cluster, 0, "service autoscale", "asleep")?;
         has(ctl(&cluster, &deploy)?.ok()?, "unchanged service shop_web");
         let leader = cluster.leader(0)?;
         cluster.stop(leader)?;
@@ -159,14 +159,14 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
         let answer = sh(&cluster, &once)?;
         println!("{answer}");
         has(answer, "hello ");
-        wait_said(
+        wait_output(
             &cluster,
             0,
             "service autoscale shop_web",
             "a request is waiting",
         )?;
     }
-    wait_said(&cluster, 0, "route ls --format {{.Errors}}", "0")?;
+    wait_output(&cluster, 0, "route ls --format {{.Errors}}", "0")?;
     let log = sh(&cluster, "cat $(find . -name access.log)")?;
     println!("{log}");
     has(log, r#""service":"shop_web""#);

@@ -12,30 +12,30 @@ use crate::support::{SOON, mark, processes};
 
 const CREATE: &str = "service create -d --update-monitor=100ms --no-resolve-image";
 
-fn alone(executor: &str) -> Result<Cluster> {
+fn single_node(executor: &str) -> Result<Cluster> {
     let mut cluster = Cluster::loopback(executor)?;
     cluster.form(1, 0)?;
     Ok(cluster)
 }
 
 /// Waits until the output of `task explain` contains `part`, and returns it.
-fn explained(cluster: &Cluster, target: &str, part: &str) -> Result<String> {
+fn wait_explained(cluster: &Cluster, target: &str, part: &str) -> Result<String> {
     cluster.wait(&format!("advice with {part}"), SOON, |_| {
-        let said = ctl(cluster, &format!("task explain {target}"))?.ok()?;
-        ensure!(said.contains(part), "{said}");
-        Ok(Some(said))
+        let output = ctl(cluster, &format!("task explain {target}"))?.ok()?;
+        ensure!(output.contains(part), "{output}");
+        Ok(Some(output))
     })
 }
 
 /// Creates a service that stays pending, and returns its explanation once that contains `part`.
-fn waiting(cluster: &Cluster, name: &str, flags: &str, part: &str) -> Result<String> {
+fn create_pending(cluster: &Cluster, name: &str, flags: &str, part: &str) -> Result<String> {
     ctl(cluster, &format!("{CREATE} --name={name} {flags} a"))?.ok()?;
-    explained(cluster, name, part)
+    wait_explained(cluster, name, part)
 }
 
 #[test]
-fn what_is_proposed_for_a_task_that_waits_makes_it_run() -> Result<()> {
-    let cluster = &mut alone("sim")?;
+fn hints_for_a_pending_task_make_it_run() -> Result<()> {
+    let cluster = &mut single_node("sim")?;
     let cases: [(&str, &str, &[&str]); 6] = [
         ("--constraint=node.labels.a==b", "--constraint-rm", &[]),
         ("--affinity=service==none", "--affinity-rm", &[]),
@@ -44,61 +44,61 @@ fn what_is_proposed_for_a_task_that_waits_makes_it_run() -> Result<()> {
         ("--generic-resource=gpu=1", "--generic-resource", &[]),
         ("--replicas=2 --replicas-max-per-node=1", "max-per", &["2"]),
     ];
-    for (n, (flags, part, own)) in cases.into_iter().enumerate() {
-        let said = waiting(cluster, &format!("s{n}"), flags, part)?;
+    for (n, (flags, part, args)) in cases.into_iter().enumerate() {
+        let output = create_pending(cluster, &format!("s{n}"), flags, part)?;
         let update = advice("`swarmctl service update {flags} {service}`");
-        update.heard(&said)?.with(own).run(cluster, 0)?;
+        update.heard(&output)?.with(args).run(cluster, 0)?;
         cluster.wait_running(0, &format!("s{n}"), 1 + n / 5, SOON)?;
     }
 
-    let said = waiting(
+    let output = create_pending(
         cluster,
         "db",
         "--constraint=node.labels.a==b",
         "--label-add",
     )?;
-    let after = waiting(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
-    let look = advice("waits for (`swarmctl service ps {other}`)");
-    has(look.heard(&after)?.run(cluster, 0)?, "db.1");
-    let without = advice("`swarmctl service update --depends-on-rm {other} {own}`");
+    let after = create_pending(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
+    let hint = advice("waits for (`swarmctl service ps {other}`)");
+    has(hint.heard(&after)?.run(cluster, 0)?, "db.1");
+    let without = advice("`swarmctl service update --depends-on-rm {other} {args}`");
     without.heard(&after)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON)?;
     let label = advice("`swarmctl node update --label-add {label} {host}` makes");
-    label.heard(&said)?.run(cluster, 0)?;
+    label.heard(&output)?.run(cluster, 0)?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
     ctl(cluster, &format!("{CREATE} --name=low --reserve-cpu=7 a"))?.ok()?;
     cluster.wait_running(0, "low", 1, SOON)?;
-    let said = waiting(
+    let output = create_pending(
         cluster,
         "high",
         "--reserve-cpu=7 --priority=9",
         "--preemption",
     )?;
     let join = advice("another machine (`swarmctl join-token worker`");
-    has(join.heard(&said)?.run(cluster, 0)?, "swarmd join --token");
+    has(join.heard(&output)?.run(cluster, 0)?, "swarmd join --token");
     let displace = advice("`swarmctl cluster update --preemption on`");
-    displace.heard(&said)?.run(cluster, 0)?;
+    displace.heard(&output)?.run(cluster, 0)?;
     cluster.wait_running(0, "high", 1, SOON).map(drop)
 }
 
 #[test]
-fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
-    let cluster = &mut alone("process")?;
+fn hints_of_failed_service_commands_work() -> Result<()> {
+    let cluster = &mut single_node("process")?;
     let create = "service create --name=idle --timeout=1s --constraint=node.role==worker a true";
-    let said = ctl(cluster, create)?.refused(3)?;
-    explained(cluster, "idle", "--constraint-rm")?;
-    let look = advice("; the operation continues in the background (`swarmctl service ps {}`");
-    has(look.heard(&said)?.run(cluster, 0)?, "idle.1");
-    let said = ctl(cluster, "exec idle true")?.refused(1)?;
-    let look = advice("(`swarmctl service ps {name}` shows why)");
-    has(look.heard(&said)?.run(cluster, 0)?, "idle.1");
-    let said = ctl(
+    let stderr = ctl(cluster, create)?.refused(3)?;
+    wait_explained(cluster, "idle", "--constraint-rm")?;
+    let hint = advice("; the operation continues in the background (`swarmctl service ps {}`");
+    has(hint.heard(&stderr)?.run(cluster, 0)?, "idle.1");
+    let stderr = ctl(cluster, "exec idle true")?.refused(1)?;
+    let hint = advice("(`swarmctl service ps {name}` shows why)");
+    has(hint.heard(&stderr)?.run(cluster, 0)?, "idle.1");
+    let stderr = ctl(
         cluster,
         "service update --check-version=1 --replicas=2 idle",
     )?
     .refused(1)?;
-    let plan = advice("look at `swarmctl service plan` again").heard(&said)?;
+    let plan = advice("look at `swarmctl service plan` again").heard(&stderr)?;
     let plan = plan.with(&["--replicas=2", "idle"]).run(cluster, 0)?;
     has(plan, "--check-version");
 
@@ -108,11 +108,11 @@ fn commands_that_do_not_get_their_way_say_how_to_go_on() -> Result<()> {
     cluster.wait_running(0, "web", 1, SOON)?;
     let late = cluster.dir().join("late");
     let update = format!("service update --args={} web", late.display());
-    let said = ctl(cluster, &update)?.refused(1)?;
+    let stderr = ctl(cluster, &update)?.refused(1)?;
     std::fs::write(&late, "#!/bin/sh\nexec sleep 900\n")?;
     std::fs::set_permissions(&late, PermissionsExt::from_mode(0o755))?;
     let again = advice("`swarmctl service update {name}` resumes it");
-    again.heard(&said)?.run(cluster, 0)?;
+    again.heard(&stderr)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
 
@@ -124,7 +124,7 @@ fn parent_of(pid: i32) -> Result<i32> {
 
 /// No error message is parsed as "lost", so only the agent's typed reason can produce this hint.
 #[test]
-fn why_a_task_ended_reaches_the_leader_and_outlives_it() -> Result<()> {
+fn a_task_failure_reason_survives_a_leader_restart() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let create = "service create --update-monitor=100ms --restart-condition=none --name=web";
@@ -142,19 +142,19 @@ fn why_a_task_ended_reaches_the_leader_and_outlives_it() -> Result<()> {
     cluster.resume(0)?;
     let force = advice("`swarmctl service update --force {service}` replaces");
     force
-        .heard(&explained(&cluster, &task, "--force")?)?
+        .heard(&wait_explained(&cluster, &task, "--force")?)?
         .run(&mut cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
 
 #[test]
-fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
-    let cluster = &mut alone("sim")?;
+fn suggested_equivalents_of_docker_commands_work() -> Result<()> {
+    let cluster = &mut single_node("sim")?;
     let file = cluster.dir().join("stack.yml").display().to_string();
     std::fs::write(&file, "services: {db: {image: a}}")?;
     let web = "-d --no-resolve-image --name=web a";
     let stack = format!("-d --no-resolve-image -c {file} shop");
-    for (habit, meant, own, shows) in [
+    for (docker_command, suggestion, args, shows) in [
         (
             "swarm join-token",
             advice("swarmctl join-token"),
@@ -198,9 +198,12 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
         ),
         ("up", advice("swarmctl stack deploy"), &stack, "shop_db"),
     ] {
-        let said = ctl(cluster, habit)?.refused(2)?;
-        let own: Vec<_> = own.split_whitespace().collect();
-        has(meant.heard(&said)?.with(&own).run(cluster, 0)?, shows);
+        let stderr = ctl(cluster, docker_command)?.refused(2)?;
+        let args: Vec<_> = args.split_whitespace().collect();
+        has(
+            suggestion.heard(&stderr)?.with(&args).run(cluster, 0)?,
+            shows,
+        );
     }
     Ok(())
 }
@@ -209,10 +212,10 @@ fn the_commands_that_stand_for_dockers_habits_work() -> Result<()> {
 /// clients, in metrics or in `swarmd dev`.
 #[test]
 fn commands_for_services_work_as_they_are_written() -> Result<()> {
-    let cluster = &mut alone("sim")?;
+    let cluster = &mut single_node("sim")?;
     ctl(cluster, &format!("{CREATE} --name=web a"))?.ok()?;
     cluster.wait_running(0, "web", 1, SOON)?;
-    for (written, own, shows) in [
+    for (written, args, shows) in [
         (
             advice(
                 "interrupted: the operation continues in the background (`swarmctl service ps {}`",
@@ -271,8 +274,8 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
         (advice("  swarmctl service ps {}"), "web", "web.1"),
         (advice("  swarmctl service logs {}"), "web", ""),
     ] {
-        let own: Vec<_> = own.split_whitespace().collect();
-        has(written.with(&own).run(cluster, 0)?, shows);
+        let args: Vec<_> = args.split_whitespace().collect();
+        has(written.with(&args).run(cluster, 0)?, shows);
     }
     let scale = advice("  swarmctl service scale {}=20").with(&["web=20"]);
     scale.run(cluster, 0)?;

@@ -76,11 +76,11 @@ fn collect(path: &Path) -> Result<Vec<Literal>> {
 }
 
 /// Reports quotes that do not match exactly one message, and commands that no quote covers.
-fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
+fn findings(messages: &[Literal], quotes: &[&str]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut quoted: Vec<(&str, Range<usize>)> = Vec::new();
     for quote in quotes {
-        let texts = sentences.iter().map(|sentence| sentence.text.as_str());
+        let texts = messages.iter().map(|message| message.text.as_str());
         let mut sources: Vec<_> = texts.filter(|text| text.contains(quote)).collect();
         if sources.contains(quote) {
             sources = vec![quote];
@@ -90,7 +90,7 @@ fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
             _ => wrong.push(format!("{quote:?} must be of one sentence: {sources:?}")),
         }
     }
-    for Literal { file, text, .. } in sentences {
+    for Literal { file, text, .. } in messages {
         for command in commands_in(text) {
             let covers = |(of, part): &(&str, Range<usize>)| {
                 of == text && part.start <= command.start && command.end <= part.end
@@ -105,25 +105,25 @@ fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn every_command_that_a_sentence_proposes_is_run_by_a_test() -> Result<()> {
+fn every_suggested_command_is_run_by_a_test() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut sentences = Vec::new();
+    let mut messages = Vec::new();
     for folder in ["crates", "cmd/swarmd", "cmd/swarmctl"] {
-        sentences.extend(collect(&root.join(folder))?);
+        messages.extend(collect(&root.join(folder))?);
     }
-    sentences.retain(|sentence| !commands_in(&sentence.text).is_empty());
+    messages.retain(|message| !commands_in(&message.text).is_empty());
     let mut tests = collect(&root.join("integration/tests/loopback"))?;
     tests.extend(collect(&root.join("integration/tests/rig"))?);
     let quotes = tests.iter().filter(|literal| literal.is_quote);
     let quotes: Vec<_> = quotes.map(|quote| quote.text.as_str()).collect();
-    let wrong = findings(&sentences, &quotes).join("\n");
+    let wrong = findings(&messages, &quotes).join("\n");
     assert!(wrong.is_empty(), "see `advice` in advice.rs:\n{wrong}");
 
     // A new message is detected even if a covered message has the same command.
-    sentences.extend(literals(
+    messages.extend(literals(
         "new.rs",
         "f('\"', \"go; `swarmd \\\n   run` helps\")",
     ));
-    assert_eq!(findings(&sentences, &quotes).len(), 1);
+    assert_eq!(findings(&messages, &quotes).len(), 1);
     Ok(())
 }

@@ -31,12 +31,12 @@ fn wait_on(cluster: &Cluster, service: &str, node: &str) -> Result<()> {
 }
 
 /// Repeats a command until its combined output contains `part`, and returns that output.
-fn says(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
+fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
     cluster.wait(&format!("{line} to say {part}"), SOON, |cluster| {
-        let said = ctl(cluster, line)?;
-        let said = said.out + &said.err;
-        ensure!(said.contains(part), "{said}");
-        Ok(Some(said))
+        let output = ctl(cluster, line)?;
+        let output = output.out + &output.err;
+        ensure!(output.contains(part), "{output}");
+        Ok(Some(output))
     })
 }
 
@@ -46,16 +46,16 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
     let drained = ctl(cluster, "node drain n2")?;
     has(&drained.err, "task db.1 will stop and wait for node n2");
     drained.ok()?;
-    let why = "volume \"data\" is on node n2, whose availability is drain";
-    says(
+    let reason = "volume \"data\" is on node n2, whose availability is drain";
+    wait_output(
         cluster,
         "service ps --no-trunc db",
         "is on node n2, whose availability is drain",
     )?;
-    says(cluster, "cluster status", why)?;
-    let said = says(cluster, "task explain db", why)?;
+    wait_output(cluster, "cluster status", reason)?;
+    let output = wait_output(cluster, "task explain db", reason)?;
     advice("copy the data to another node and run `swarmctl volume pin {volume} NODE`")
-        .heard(&said)?
+        .heard(&output)?
         .with(&["n1"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")?;
@@ -64,11 +64,11 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
     ctl(cluster, "volume pin data n2")?.ok()?;
     wait_on(cluster, "db", "n2")?;
     cluster.kill(1)?;
-    let why = "waiting for node n2, which is down and holds volume";
+    let reason = "waiting for node n2, which is down and holds volume";
     for line in ["service ps --no-trunc db", "task explain db", "volume ls"] {
-        says(cluster, line, why)?;
+        wait_output(cluster, line, reason)?;
     }
-    says(cluster, "service ls", "0/1")?;
+    wait_output(cluster, "service ls", "0/1")?;
     has(
         &ctl(cluster, "node rm n2")?.refused(1)?,
         "pinned volumes: data\nhint: ",
@@ -77,9 +77,9 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
         &ctl(cluster, "volume rm data")?.refused(1)?,
         "n2, which is unavailable",
     );
-    let said = says(cluster, "cluster status", why)?;
+    let output = wait_output(cluster, "cluster status", reason)?;
     advice("start empty, run `swarmctl volume rm --force {volume}`")
-        .heard(&said)?
+        .heard(&output)?
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")
 }
@@ -88,9 +88,9 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
 fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Result<()> {
     let cluster = &mut with_database()?;
     let elsewhere = "service update -d --constraint-add=node.hostname==n1 db";
-    let said = ctl(cluster, elsewhere)?.refused(1)?;
+    let stderr = ctl(cluster, elsewhere)?.refused(1)?;
     advice("satisfies them and run `swarmctl volume pin {volume} NODE`;")
-        .heard(&said)?
+        .heard(&stderr)?
         .with(&["n1"])
         .run(cluster, 0)?;
     ctl(cluster, elsewhere)?.ok()?;
@@ -98,9 +98,9 @@ fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Re
 
     ctl(cluster, "volume pin logs n2")?.ok()?;
     let both = format!("{CREATE} --name=both --mount=src=data,dst=/d --mount=src=logs,dst=/l a");
-    let said = ctl(cluster, &both)?.refused(1)?;
+    let stderr = ctl(cluster, &both)?.refused(1)?;
     advice("`swarmctl volume pin {volume} NODE`")
-        .heard(&said)?
+        .heard(&stderr)?
         .with(&["n1"])
         .run(cluster, 0)?;
     ctl(cluster, &both)?.ok()?;
@@ -126,9 +126,9 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     );
     wait_on(cluster, "db", "n1")?;
     ctl(cluster, "node update --availability=active n2")?.ok()?;
-    let said = says(cluster, "cluster status", "its earlier data is on node n2")?;
+    let output = wait_output(cluster, "cluster status", "its earlier data is on node n2")?;
     advice("run `swarmctl volume pin {volume} NODE` with the node whose")
-        .heard(&said[said.find("its earlier data").unwrap_or(0)..])?
+        .heard(&output[output.find("its earlier data").unwrap_or(0)..])?
         .with(&["n2"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n2")?;
@@ -139,19 +139,19 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     let twin = format!("{create} --name=twin --constraint=node.hostname==n1 {mount} a");
     let warned = ctl(cluster, &twin)?.err;
     wait_on(cluster, "twin", "n1")?;
-    let said = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;
+    let output = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;
     advice("select the copy to use with `swarmctl volume pin {volume} NODE`;")
-        .heard(&said)?
+        .heard(&output)?
         .with(&["n1"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")?;
     advice("until you run `swarmctl cluster update --volumes pin`")
         .heard(&warned)?
         .run(cluster, 0)?;
-    says(cluster, "volume ls", "pinned")?;
+    wait_output(cluster, "volume ls", "pinned")?;
     ctl(cluster, "cluster update --volumes=warn")?.ok()?;
     advice("turn pinning on with `swarmctl cluster update --volumes pin`")
         .heard(&drained)?
         .run(cluster, 0)?;
-    says(cluster, "volume ls", "pinned").map(drop)
+    wait_output(cluster, "volume ls", "pinned").map(drop)
 }

@@ -34,7 +34,7 @@ fn deploy(cluster: &Cluster, services: &[(&str, &str, &str)]) -> Result<String> 
 }
 
 /// Sends requests through a host, and counts the containers that answer.
-fn ask(cluster: &Cluster, host: usize, flags: &str) -> Result<usize> {
+fn count_backends(cluster: &Cluster, host: usize, flags: &str) -> Result<usize> {
     let (rig, dir) = (cluster.rig()?, cluster.dir().display());
     let curl = format!(
         "cd {dir}; curl -sS -m60 --noproxy '*' --cacert ca.pem {flags} --resolve \
@@ -44,20 +44,21 @@ fn ask(cluster: &Cluster, host: usize, flags: &str) -> Result<usize> {
     Ok(rig.client(&["sh", "-ec", &curl])?.lines().count())
 }
 
-fn wait_said(
+fn wait_output(
     cluster: &Cluster,
     line: &str,
     part: &str,
     meanwhile: impl Fn() -> Result<()>,
 ) -> Result<()> {
     let words: Vec<_> = line.split(' ').collect();
-    let said = cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
+    let output = cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
         meanwhile()?;
-        let said = cluster.ctl_ok(0, &words)?;
-        ensure!(said.contains(part), "{said}");
-        Ok(Some(said))
+        let output = cluster.ctl_ok(0, &words)?;
+        ensure!(output.contains(part), "{output}");
+        Ok(Some(output))
     })?;
-    said.lines()
+    output
+        .lines()
         .filter(|line| line.contains(part))
         .for_each(|line| println!("{line}"));
     Ok(())
@@ -81,12 +82,14 @@ fn a_canary_that_fails_requests_is_rolled_back_and_a_good_one_is_promoted() -> R
     };
     version(200)?;
     served(cluster)?;
-    assert_eq!(ask(cluster, 1, "")?, 3);
-    assert_eq!(ask(cluster, 1, "-b jar -c jar")?, 1);
-    assert_eq!(ask(cluster, 2, "-b jar")?, 1);
+    assert_eq!(count_backends(cluster, 1, "")?, 3);
+    assert_eq!(count_backends(cluster, 1, "-b jar -c jar")?, 1);
+    assert_eq!(count_backends(cluster, 2, "-b jar")?, 1);
     ensure!(version(500)?.contains("the canary runs on 1 of 3 tasks"));
-    let (inspect, load) = ("service inspect shop_web", || ask(cluster, 1, "").map(drop));
-    wait_said(
+    let (inspect, load) = ("service inspect shop_web", || {
+        count_backends(cluster, 1, "").map(drop)
+    });
+    wait_output(
         cluster,
         inspect,
         "rollback completed; update rolled back because the new",
@@ -96,7 +99,7 @@ fn a_canary_that_fails_requests_is_rolled_back_and_a_good_one_is_promoted() -> R
     (0..5).try_for_each(|_| load())?;
     ctl(cluster, 0, "route ls")?;
     ctl(cluster, 0, "service promote shop_web")?;
-    wait_said(cluster, inspect, "update completed", || Ok(()))?;
+    wait_output(cluster, inspect, "update completed", || Ok(()))?;
     let scrape = [
         "curl",
         "-fsS",
@@ -156,5 +159,5 @@ fn scale(cluster: &Cluster) -> Result<()> {
         cluster.wait_running(0, "shop_web", replicas, SLOW)?;
     }
     let decided = "2 would have been enough";
-    wait_said(cluster, "service autoscale shop_web", decided, || Ok(()))
+    wait_output(cluster, "service autoscale shop_web", decided, || Ok(()))
 }
