@@ -183,10 +183,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
     ctl(&cluster, 0, "backup ls shop_data")?.ok()?;
     let stderr = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
-    assert!(
-        stderr.contains("no backup of volume \"shop_date\""),
-        "{stderr}"
-    );
+    assert_has(stderr, "no backup of volume \"shop_date\"");
     ctl(&cluster, 0, "volume ls")?.ok()?;
     cluster.cut_power(0)?;
     let state = cluster.dir().join("state").display().to_string();
