@@ -1,7 +1,7 @@
-//! Clocks that are wrong, or become wrong.
+//! Simulates clock skew and clock steps.
 //!
-//! A process sees another time through `libfaketime`; time that passes is not touched, as when
-//! somebody sets a machine's clock.
+//! `libfaketime` shifts the wall clock of a process. The monotonic clock is unaffected, as it is
+//! when an administrator sets the time.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,35 +11,36 @@ use crate::Cluster;
 /// Where Debian's package `faketime` puts the library, below the directory of the architecture.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-/// What turns the clocks of nodes.
+/// The path of `libfaketime`.
 #[derive(Debug, Clone)]
 pub struct Faketime(PathBuf);
 
 impl Faketime {
-    /// The library, if this machine has it.
+    /// Returns the library if it is installed.
     pub fn find() -> Option<Self> {
         let dirs = fs::read_dir("/usr/lib").ok()?;
         let mut found = dirs.flatten().map(|dir| dir.path().join(LIBRARY));
         found.find(|path| path.is_file()).map(Self)
     }
 
-    /// Gives a node's next process a clock that is off by so much, now and until it is
-    /// [turned](Cluster::turn_clock).
+    /// Offsets the clock of the node's next process, for example by `+5h`.
+    /// [`Cluster::set_clock_offset`] changes the offset later.
     ///
     /// # Errors
-    /// If it cannot be written down.
-    pub fn set(&self, cluster: &mut Cluster, node: usize, by: &str) -> anyhow::Result<()> {
-        let own = |key: &str, value: String| (key.to_owned(), value);
+    /// If the offset file cannot be written.
+    pub fn set(&self, cluster: &mut Cluster, node: usize, offset: &str) -> anyhow::Result<()> {
+        let variable = |key: &str, value: String| (key.to_owned(), value);
         let file = cluster.clock_file(node).display().to_string();
         cluster.node_mut(node).environment = vec![
-            own("LD_PRELOAD", self.0.display().to_string()),
-            own("FAKETIME_TIMESTAMP_FILE", file),
-            own("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            own("FAKETIME_CACHE_DURATION", "1".into()),
-            // Under this library the timed waits of the allocator's thread end at once: it spins.
-            own("_RJEM_MALLOC_CONF", "background_thread:false".into()),
+            variable("LD_PRELOAD", self.0.display().to_string()),
+            variable("FAKETIME_TIMESTAMP_FILE", file),
+            variable("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            variable("FAKETIME_CACHE_DURATION", "1".into()),
+            // Under libfaketime, timed waits of jemalloc's background thread return immediately, so
+            // the thread would spin.
+            variable("_RJEM_MALLOC_CONF", "background_thread:false".into()),
         ];
-        cluster.turn_clock(node, by)
+        cluster.turn_clock(node, offset)
     }
 }
 
@@ -48,14 +49,15 @@ impl Cluster {
         self.dir().join(format!("clock-{node}"))
     }
 
-    /// Changes by how much a node's clock is off, if it was given one that can be turned.
+    /// Changes the clock offset of a node that was configured with [`Faketime::set`].
     ///
     /// # Errors
-    /// If it cannot be written down.
-    pub fn turn_clock(&self, node: usize, by: &str) -> anyhow::Result<()> {
+    /// If the offset file cannot be written.
+    // RENAME: set_clock_offset
+    pub fn turn_clock(&self, node: usize, offset: &str) -> anyhow::Result<()> {
         let file = self.clock_file(node);
         let new = file.with_extension("new");
-        fs::write(&new, by)?;
+        fs::write(&new, offset)?;
         Ok(fs::rename(new, file)?)
     }
 }

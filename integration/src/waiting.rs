@@ -1,17 +1,16 @@
-//! Waiting for a condition, never for a time.
+//! Polls for conditions, so that tests need no fixed sleeps.
 
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// Pause between two looks: short against what is waited for, long against what a look costs.
+/// Short compared with the awaited events, and long compared with the cost of a probe.
 const POLL_PERIOD: Duration = Duration::from_millis(25);
 
-/// Looks until the probe finds something or the limit has passed. A probe that fails counts as
-/// one that found nothing; the last failure is told with the timeout.
+/// Calls `probe` until it returns a value or `limit` has passed. A failed probe is retried.
 ///
 /// # Errors
-/// If nothing was found in time, with what was waited for.
+/// On timeout. The error includes `what`, and the error of the last probe.
 pub fn wait_for<T>(
     what: &str,
     limit: Duration,
@@ -26,11 +25,11 @@ pub fn wait_for<T>(
         if start.elapsed() >= limit {
             let secs = limit.as_secs_f64();
             match found {
-                Err(why) => bail!("not within {secs} s: {what}: {why:#}"),
+                Err(reason) => bail!("not within {secs} s: {what}: {reason:#}"),
                 Ok(_) => bail!("not within {secs} s: {what}"),
             }
         }
-        // Nobody unparks this thread; should it wake early, it looks once more.
+        // A spurious wakeup only causes an extra poll.
         std::thread::park_timeout(POLL_PERIOD);
     }
 }
@@ -41,11 +40,11 @@ mod tests {
     use anyhow::anyhow;
 
     #[test]
-    fn what_comes_late_is_found_and_what_never_comes_is_named_with_its_reason() {
-        let mut looks = 0;
+    fn polls_until_success_and_reports_the_last_error_on_timeout() {
+        let mut polls = 0;
         let third = wait_for("the third look", Duration::from_secs(5), || {
-            looks += 1;
-            Ok((looks == 3).then_some(looks))
+            polls += 1;
+            Ok((polls == 3).then_some(polls))
         });
         assert_eq!(third.unwrap(), 3);
 

@@ -9,7 +9,7 @@ use crate::commands::{ctl, has};
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// The lines that deploy the project; no registry is asked.
+/// The commands that deploy the project without contacting a registry.
 const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
 const DEPLOY: &str = "stack deploy -c FILE --resolve-image never --timeout 90s shop";
 
@@ -142,20 +142,20 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
         shop.deploy(line, &migrated(1, 0, 50))?.ok()?;
         let old = shop.0.wait_running(0, "shop_app", 1, SOON)?;
         for line in [line.to_owned(), format!("{line} {detached}")] {
-            let said = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
-            has(said, "left as they were: shop_app");
+            let output = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
+            has(output, "left as they were: shop_app");
         }
         assert_eq!(
             shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id,
             old[0].id
         );
-        let said = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
+        let output = shop.deploy(line, &migrated(2, 0, 50))?.ok()?;
         assert_eq!(
-            said,
+            output,
             "updated service shop_migrate\nupdated service shop_app\n"
         );
 
-        // A run that is under way is left to finish.
+        // A job that is still running is not restarted.
         let line = format!("{line} {detached}");
         has(
             shop.deploy(&line, &migrated(2, 0, 600_000))?.ok()?,
@@ -175,7 +175,7 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
     let (up, deploy) = (format!("{UP} --no-wait"), format!("{DEPLOY} --detach"));
     shop.deploy(&deploy, file)?.ok()?;
     assert_eq!(shop.run(&deploy)?.err, "");
-    for (old, new, said) in [
+    for (old, new, output) in [
         (
             "back: {",
             "back: {internal: true, ",
@@ -193,10 +193,13 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
         ),
     ] {
         let before = shop.spec("shop_a")?;
-        has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, said);
+        has(
+            shop.deploy(&up, &file.replace(old, new))?.refused(1)?,
+            output,
+        );
         assert_eq!(shop.spec("shop_a")?, before);
         let deployed = shop.run(&deploy)?;
-        has(&deployed.err, said);
+        has(&deployed.err, output);
         deployed.ok()?;
     }
     Ok(())
@@ -209,7 +212,7 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
     let file =
         "services: {a: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}";
     shop.deploy(&deploy, file)?.ok()?;
-    // As release 0.2.0 created it.
+    // Recreate the service without the label, as release 0.2.0 did.
     shop.run("service rm -d shop_a")?.ok()?;
     let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
     let create = commands.lines().last().unwrap_or_default();
@@ -247,7 +250,7 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     ended(2)
 }
 
-/// A simulated node has no engine that could delete data; the rig test sees that part.
+/// A simulated node has no data to delete. The rig test covers the deletion.
 #[test]
 fn down_selects_only_the_volumes_that_compose_would_delete() -> Result<()> {
     let shop = Shop::new()?;
@@ -259,8 +262,8 @@ volumes: {data: {}, shared: {}, uploads: {}}";
     shop.run("service create --name other --no-resolve-image --mount src=shop_shared,dst=/s a")?
         .ok()?;
     let doomed = |line: &str| -> Result<Vec<String>> {
-        let said = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
-        let names = said
+        let output = shop.run(&format!("compose --dry-run {line}"))?.ok()?;
+        let names = output
             .lines()
             .filter_map(|line| line.strip_prefix("- volume "));
         // The name of an anonymous volume continues with a hash and the slot.

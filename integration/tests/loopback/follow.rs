@@ -1,4 +1,4 @@
-//! Commands that go on while the cluster changes.
+//! Following logs across leader changes and agent restarts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,21 +8,21 @@ use integration::Cluster;
 
 use crate::support::SOON;
 
-/// A command that ends with the test.
-struct Going(Child);
+/// A child process that is killed on drop.
+struct ChildGuard(Child);
 
-impl Drop for Going {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // It may have ended; then there is nothing to do.
+        // The process may have exited already.
         let _ended = self.0.kill();
         let _reaped = self.0.wait();
     }
 }
 
-/// The numbers that each slot has said, in their order.
+/// Returns the numbers that each slot has printed, in order.
 fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-    // The last line may be read while it is written.
+    // The last line may be incomplete.
     let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
     for line in whole.lines() {
         let (slot, number) = line.split_once(' ').expect("a slot and a number");
@@ -34,7 +34,7 @@ fn numbers(text: &str) -> BTreeMap<String, Vec<u64>> {
 
 #[test]
 #[ignore = "soak: follows logs across a change of leader"]
-fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> anyhow::Result<()> {
+fn following_logs_loses_no_line_when_the_leader_dies() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     let counts = "i=0; while :; do i=$((i+1)); echo \"$SLOT $i\"; sleep 0.05; done";
@@ -66,10 +66,10 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
     command
         .stdout(File::create(&out)?)
         .stderr(File::create(&err)?);
-    let mut going = Going(command.spawn()?);
+    let mut follower = ChildGuard(command.spawn()?);
     let read = || numbers(&std::fs::read_to_string(&out).unwrap_or_default());
     let both_beyond = |numbers: &BTreeMap<String, Vec<u64>>, bound: u64| {
-        let beyond = |said: &&Vec<u64>| said.last().is_some_and(|last| *last > bound);
+        let beyond = |sequence: &&Vec<u64>| sequence.last().is_some_and(|last| *last > bound);
         numbers.values().filter(beyond).count() == 2
     };
     cluster.wait("lines of both tasks", SOON, |_| {
@@ -77,7 +77,7 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
     })?;
     let before = read()
         .values()
-        .filter_map(|said| said.last().copied())
+        .filter_map(|sequence| sequence.last().copied())
         .max();
 
     cluster.kill(leader)?;
@@ -87,8 +87,11 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
         Ok(both_beyond(&now, bound).then_some(now))
     })?;
 
-    // An agent that comes back is asked for the rest, not for everything.
-    let before = all.values().filter_map(|said| said.last().copied()).max();
+    // A restarted agent resumes the stream without repeating lines.
+    let before = all
+        .values()
+        .filter_map(|sequence| sequence.last().copied())
+        .max();
     cluster.kill(4)?;
     cluster.resume(4)?;
     let bound = before.unwrap_or_default() + 60;
@@ -96,10 +99,10 @@ fn whoever_follows_logs_reads_on_when_the_leader_dies_and_misses_nothing() -> an
         let now = read();
         Ok(both_beyond(&now, bound).then_some(now))
     })?;
-    assert!(going.0.try_wait()?.is_none(), "it goes on");
-    for (slot, said) in all {
-        let expected: Vec<u64> = (1..=said.len() as u64).collect();
-        assert_eq!(said, expected, "slot {slot} lost or repeated lines");
+    assert!(follower.0.try_wait()?.is_none(), "it goes on");
+    for (slot, sequence) in all {
+        let expected: Vec<u64> = (1..=sequence.len() as u64).collect();
+        assert_eq!(sequence, expected, "slot {slot} lost or repeated lines");
     }
     assert_eq!(std::fs::read_to_string(&err)?, "");
     Ok(())

@@ -1,4 +1,4 @@
-//! A cluster in which nothing happens writes nothing.
+//! An idle cluster appends nothing to the raft log.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +10,12 @@ use crate::support::sleepers;
 /// Several heartbeats of every node, and more than the period of any housekeeping.
 const QUIET: Duration = Duration::from_secs(12);
 
-/// Enough for what a new cluster still has to write, and for one quiet period after it.
+/// Long enough for a new cluster's initial writes and one quiet period.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "soak: watches an idle cluster"]
-fn a_cluster_in_which_nothing_happens_writes_nothing_to_the_log() -> anyhow::Result<()> {
+fn an_idle_cluster_appends_nothing_to_the_raft_log() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(3, 2)?;
     sleepers(&cluster, 0, "still", 10)?;

@@ -80,7 +80,7 @@ fn a_pushed_image_survives_the_loss_of_the_manager_that_took_it() -> Result<()> 
     cluster.resume(third)?;
     wait_listed(&cluster, third, "web:1 2/3")?;
 
-    // The manager that was away deletes what was removed meanwhile.
+    // The manager that was offline deletes the removed image when it returns.
     cluster.ctl_ok(third, &["image", "rm", "web:1"])?;
     cluster.resume(leader)?;
     (0..3).try_for_each(|node| wait_files(&cluster, node, 0))
@@ -103,8 +103,10 @@ fn a_second_push_sends_only_the_changed_layer_and_only_capable_nodes_get_the_tas
     let image = cluster.ctl_ok(0, &["service", "inspect", "--format", format, "web"])?;
     assert_eq!(image, second.out);
     cluster.wait("the task to wait for a node", SOON, |cluster| {
-        let why = cluster.ctl(0, &["task", "explain", "web"])?.out;
-        Ok(why.contains("has no access to pushed images").then_some(()))
+        let reason = cluster.ctl(0, &["task", "explain", "web"])?.out;
+        Ok(reason
+            .contains("has no access to pushed images")
+            .then_some(()))
     })?;
     let refused = cluster.ctl(0, &["image", "rm", "web:1"])?.refused(1)?;
     assert!(refused.contains("service web uses it"), "{refused}");

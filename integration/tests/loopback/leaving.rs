@@ -1,4 +1,4 @@
-//! Nodes that are removed or leave: how they end, and what becomes of their tasks.
+//! Nodes that leave or are removed: their exit codes, and the cleanup of their tasks.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -14,19 +14,19 @@ use crate::support::{SOON, processes, sleepers};
 /// Exit code of a node that was removed from its cluster.
 const REMOVED: i32 = 4;
 
-/// Tasks of a cluster on a node.
-fn on(cluster: &Cluster, node: usize) -> usize {
+/// Returns the number of task processes of `steady` on a node.
+fn task_count(cluster: &Cluster, node: usize) -> usize {
     let name = &cluster.node(node).name;
     let all = processes(cluster, "steady");
     all.iter().filter(|task| task.node == *name).count()
 }
 
 #[test]
-fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> anyhow::Result<()> {
+fn a_removed_node_stops_its_tasks_and_exits_with_code_4() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, "steady", 4)?;
-    assert_eq!(on(&cluster, 1), 2);
+    assert_eq!(task_count(&cluster, 1), 2);
     let worker = cluster.row(0, 1)?.id;
     cluster.ctl_ok(0, &["node", "rm", "--force", &worker])?;
     let ended = cluster.ended(1, SOON)?;
@@ -42,11 +42,11 @@ fn a_node_that_is_removed_stops_its_tasks_and_ends_with_a_code_of_its_own() -> a
             && log.contains("swarmd leave"),
         "{log}"
     );
-    assert_eq!(on(&cluster, 1), 0, "tasks of a removed node run on");
+    assert_eq!(task_count(&cluster, 1), 0, "tasks of a removed node run on");
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
-        Ok((on(cluster, 0) == 4).then_some(()))
+        Ok((task_count(cluster, 0) == 4).then_some(()))
     })?;
-    // Starting it again changes nothing about it.
+    // A restart fails with the same exit code.
     let again = cluster.swarmd(1, &["run"])?.refused(REMOVED)?;
     let leave = advice("`swarmd leave` makes it forget it");
     leave.heard(&again)?.run(&mut cluster, 1)?;
@@ -62,17 +62,20 @@ fn a_stopped_node_that_leaves_ends_its_tasks() -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     sleepers(&cluster, 0, "steady", 4)?;
     cluster.stop(1)?;
-    assert_eq!(on(&cluster, 1), 2, "tasks outlive the daemon");
-    let said = cluster.swarmd(1, &["leave"])?.ok()?;
-    assert!(said.contains("2 tasks were stopped and removed"), "{said}");
-    assert_eq!(on(&cluster, 1), 0);
-    // Once more is refused, and so is going on.
-    let said = cluster.swarmd(1, &["leave"])?.refused(1)?;
-    assert!(said.contains("belongs to no cluster"), "{said}");
-    let said = cluster.swarmd(1, &["run"])?.refused(1)?;
+    assert_eq!(task_count(&cluster, 1), 2, "tasks outlive the daemon");
+    let output = cluster.swarmd(1, &["leave"])?.ok()?;
     assert!(
-        said.contains("swarmd init") && said.contains("swarmd join"),
-        "{said}"
+        output.contains("2 tasks were stopped and removed"),
+        "{output}"
+    );
+    assert_eq!(task_count(&cluster, 1), 0);
+    // After leaving, both `leave` and `run` fail.
+    let output = cluster.swarmd(1, &["leave"])?.refused(1)?;
+    assert!(output.contains("belongs to no cluster"), "{output}");
+    let output = cluster.swarmd(1, &["run"])?.refused(1)?;
+    assert!(
+        output.contains("swarmd init") && output.contains("swarmd join"),
+        "{output}"
     );
     Ok(())
 }
@@ -87,11 +90,11 @@ fn a_node_whose_port_is_taken_is_refused_before_it_is_in_the_cluster() -> anyhow
     let taken = TcpListener::bind(&endpoint)?;
     for role in [Role::Worker, Role::Manager] {
         let token = cluster.token(0, role)?;
-        let said = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?;
-        let said = said.refused(1)?;
+        let output = cluster.swarmd(joiner, &["join", "--token", &token, &seed])?;
+        let output = output.refused(1)?;
         assert!(
-            said.contains(&endpoint) && said.contains("in use"),
-            "{said}"
+            output.contains(&endpoint) && output.contains("in use"),
+            "{output}"
         );
         assert_eq!(
             cluster.list_nodes(0)?.len(),
@@ -115,7 +118,7 @@ fn a_new_manager_is_ready_only_when_it_votes() -> anyhow::Result<()> {
         let start = Instant::now();
         let joined = cluster.join(0, Role::Manager, &[])?;
         eprintln!("joined and voting after {:?}", start.elapsed());
-        // At once, as the leader and as itself see it.
+        // Both the leader and the new manager count it as a voter immediately.
         assert_eq!(cluster.voters(0)?, voters);
         assert_eq!(cluster.voters(joined)?, voters);
     }
@@ -133,15 +136,14 @@ fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Re
     cluster.start(joiner, &["join", "--token", &token, &seed])?;
     cluster.wait("it to say what it waits for", SOON, |cluster| {
         let log = cluster.node(joiner).log_tail(20);
-        let said = log.contains("not ready yet") && log.contains(&nobody);
-        Ok((said && log.contains("--advertise-addr")).then_some(()))
+        let output = log.contains("not ready yet") && log.contains(&nobody);
+        Ok((output && log.contains("--advertise-addr")).then_some(()))
     })?;
     assert_eq!(cluster.node(joiner).said(), "", "it is not ready");
-    // The one that can be reached goes on.
+    // The reachable manager keeps serving.
     cluster.ctl_ok(0, &["node", "ls"]).map(drop)
 }
 
-/// Mode of a file or directory.
 fn mode(path: &Path) -> anyhow::Result<u32> {
     let meta = path
         .metadata()
@@ -150,17 +152,17 @@ fn mode(path: &Path) -> anyhow::Result<u32> {
 }
 
 #[test]
-fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
+fn the_files_of_a_detached_node_are_private() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     let node = cluster.add(&[]);
-    // What the caller has open, such as a lock, is not kept open by a node that stays.
+    // A detached node must not inherit the caller's file descriptors, such as a lock.
     let lock = cluster.dir().join("callers-lock");
     let flags = nix::fcntl::OFlag::O_CREAT | nix::fcntl::OFlag::O_RDWR;
     let _held = nix::fcntl::open(&lock, flags, nix::sys::stat::Mode::S_IRUSR)?;
-    let said = cluster.swarmd(node, &["init", "--detach"])?.ok()?;
+    let output = cluster.swarmd(node, &["init", "--detach"])?.ok()?;
     assert!(
-        said.lines().any(|line| line.starts_with("node ready")),
-        "{said}"
+        output.lines().any(|line| line.starts_with("node ready")),
+        "{output}"
     );
     let dir = cluster.node(node).state_dir.clone();
     let pid: i32 = std::fs::read_to_string(dir.join("lock"))?.trim().parse()?;
@@ -169,7 +171,7 @@ fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
     }
     assert_eq!(mode(&dir)?, 0o700);
     assert_eq!(mode(&dir.join("swarmd.log"))?, 0o600);
-    // A second one on the same directory says why not, once, and with the first one's number.
+    // A second daemon on the same directory prints one error, with the PID of the first.
     let second = cluster.swarmd(node, &["run", "--detach"])?.refused(1)?;
     assert!(
         second.contains("in use by process") && second.lines().count() == 1,
@@ -178,7 +180,7 @@ fn what_a_detached_node_writes_is_for_its_owner_only() -> anyhow::Result<()> {
     stop_detached(&cluster, node)
 }
 
-/// Ends a node that runs in the background, if it does.
+/// Stops a detached node if it is running.
 fn stop_detached(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
     let lock = cluster.node(node).state_dir.join("lock");
     let pid: i32 = std::fs::read_to_string(lock)?.trim().parse()?;
@@ -194,18 +196,19 @@ fn managers_are_started_in_the_background_one_after_the_other() -> anyhow::Resul
     cluster.form(2, 0)?;
     cluster.stop(0)?;
     cluster.stop(1)?;
-    // Alone it has no majority: the caller is told and can go on to the next one.
+    // The first manager has no quorum. The command reports that and returns, so that the caller can
+    // start the next one.
     cluster.start(0, &["run", "--detach"])?;
     let first = cluster.ended(0, SOON);
-    let said = cluster.node(0).said();
+    let output = cluster.node(0).said();
     let second = cluster.swarmd(1, &["run", "--detach"]);
     let formed = cluster.wait_voters(0, 2);
     stop_detached(&cluster, 1)?;
     stop_detached(&cluster, 0)?;
     assert!(first?.success());
     assert!(
-        said.starts_with("not ready yet: no leader is known") && said.contains("background"),
-        "{said}"
+        output.starts_with("not ready yet: no leader is known") && output.contains("background"),
+        "{output}"
     );
     second?.ok()?;
     formed

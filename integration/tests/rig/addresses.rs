@@ -1,20 +1,20 @@
-//! A slot keeps its address wherever its task goes.
+//! A slot keeps its IP address when its task is replaced or rescheduled.
 
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use integration::Cluster;
 
-use crate::overlay::within;
+use crate::overlay::in_task;
 use crate::support::{SOON, cluster, service};
 
 const REPLICAS: usize = 10;
 
-/// Tells its slot and the address that it really has.
+/// Serves the task's slot and its actual IP address.
 const SERVER: &str = "mkdir /www; set -- $(ip -4 -o addr show eth0); \
     echo $SLOT $4 >/www/index.html; exec httpd -f -p 80 -h /www";
 
-/// The address of each slot, as its task answers one on this node that asks it by name.
+/// Returns the address of each slot, by querying every task by DNS name from a task on `node`.
 fn addresses(cluster: &Cluster, node: usize) -> anyhow::Result<BTreeMap<String, String>> {
     let ask = format!(
         "for i in $(seq {REPLICAS}); do printf 'GET / HTTP/1.0\\r\\n\\r\\n' \
@@ -22,10 +22,10 @@ fn addresses(cluster: &Cluster, node: usize) -> anyhow::Result<BTreeMap<String, 
     );
     cluster.wait("every slot to answer", 3 * SOON, |cluster| {
         cluster.wait_running(node, "helloworld", REPLICAS, SOON)?;
-        let said = within(cluster, node, "helloworld", &ask)?;
-        let pairs = said.lines().filter_map(|line| line.split_once(' '));
+        let output = in_task(cluster, node, "helloworld", &ask)?;
+        let pairs = output.lines().filter_map(|line| line.split_once(' '));
         let all: BTreeMap<_, _> = pairs.map(|(slot, at)| (slot.into(), at.into())).collect();
-        ensure!(all.len() == REPLICAS, "{said}");
+        ensure!(all.len() == REPLICAS, "{output}");
         Ok(Some(all))
     })
 }
@@ -72,10 +72,14 @@ fn every_slot_has_its_first_address_after_drain_update_and_power_cuts() -> anyho
         cluster.rig()?.boot(node + 1)?;
         cluster.start(node, &["run"])?;
     }
-    let asker = cluster.wait("a task to run again", 2 * SOON, |cluster| {
-        let runs = |node: &usize| within(cluster, *node, "helloworld", "true").is_ok();
+    let client_node = cluster.wait("a task to run again", 2 * SOON, |cluster| {
+        let runs = |node: &usize| in_task(cluster, *node, "helloworld", "true").is_ok();
         Ok((0..3).find(runs))
     })?;
-    assert_eq!(addresses(&cluster, asker)?, first, "after all restarted");
+    assert_eq!(
+        addresses(&cluster, client_node)?,
+        first,
+        "after all restarted"
+    );
     Ok(())
 }

@@ -5,14 +5,14 @@ use integration::{Cluster, Docker};
 
 use crate::support::{cluster, service};
 
-/// A container that says its host name to whoever asks at port 80.
+/// A container that serves its host name on port 80.
 const SERVER: &str = "--stop-signal KILL busybox nc -ll -p 80 -e hostname";
 
 /// Prints the networks of a container with their addresses.
 const NETWORKS: &str = "docker inspect -f '{{range $n, $e := .NetworkSettings.Networks}}\
                         {{$n}} {{.IPAddress}} {{end}}'";
 
-/// The addresses of a name, as a container is told them.
+/// Returns a command that resolves `name` inside a container.
 fn lookup(container: &str, name: &str) -> String {
     let ask = format!("docker exec {container} nslookup -type=a {name}. 127.0.0.11");
     format!("{ask} | sed -n 's/^Address: *\\(10\\.9\\.\\)/\\1/p' | sort")
@@ -21,7 +21,7 @@ fn lookup(container: &str, name: &str) -> String {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_docker_run_are_on_attachable_networks() -> Result<()> {
-    on_two_hosts(|cluster| are_shown_and_refused(&cluster.docker(0), &cluster.docker(1)))
+    on_two_hosts(|cluster| check_listing_and_errors(&cluster.docker(0), &cluster.docker(1)))
 }
 
 #[test]
@@ -62,12 +62,12 @@ fn on_two_hosts(scenario: impl FnOnce(&mut Cluster) -> Result<()>) -> Result<()>
     ];
     let command = ["nc", "-ll", "-p", "80", "-e", "hostname"];
     service(&cluster, 0, "web", &flags, &command)?;
-    reach_and_are_reached(&manager, &worker)?;
+    check_connectivity(&manager, &worker)?;
     scenario(&mut cluster)?;
-    leave_nothing(&cluster)
+    check_cleanup(&cluster)
 }
 
-fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
+fn check_connectivity(manager: &Docker, worker: &Docker) -> Result<()> {
     let first = "docker run --rm --network front busybox nc -w 20 web 80";
     worker.prints(first, "task")?;
     let run = "docker run -d --network front --network-alias db";
@@ -83,7 +83,7 @@ fn reach_and_are_reached(manager: &Docker, worker: &Docker) -> Result<()> {
     manager.prints(&lookup(task, "db"), "10.9.0.50 10.9.0.51")
 }
 
-fn are_shown_and_refused(manager: &Docker, worker: &Docker) -> Result<()> {
+fn check_listing_and_errors(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.prints(&format!("{NETWORKS} far"), "front 10.9.0.50")?;
     let rows = "docker ps -f network=front --format '{{.Names}} {{.Networks}}'";
     worker.prints(rows, "far front")?;
@@ -92,12 +92,12 @@ fn are_shown_and_refused(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.prints(listed, "true far")?;
     manager.prints(listed, "true near")?;
     let run = |flags| format!("docker run --rm {flags} busybox true");
-    for (flags, why) in [
+    for (flags, reason) in [
         ("--network closed", "network closed not manually attachable"),
         ("--network front --ip 10.9.0.51", "already in use"),
         ("--network nowhere", "network nowhere not found"),
     ] {
-        worker.refuses(&run(flags), why)?;
+        worker.refuses(&run(flags), reason)?;
     }
     manager.refuses("docker network disconnect back near", "back")
 }
@@ -108,7 +108,7 @@ fn change_names_and_networks(manager: &Docker, worker: &Docker) -> Result<()> {
     worker.ok("docker start far; docker restart far; docker rename far other")?;
     manager.eventually("docker exec near nc -w 5 other 80", "a")?;
 
-    // As compose does it; the second one begins on the engine's own network.
+    // Follow the sequence that Compose uses. The second container starts on the default bridge.
     worker.ok(&format!(
         "docker create --name moved -h c --network front {SERVER}
          docker network disconnect front moved
@@ -137,7 +137,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
         "docker run -d --name gone --network front --network-alias db {SERVER}"
     ))?;
     cluster.kill(1)?;
-    // The engine looks for the driver for a long time.
+    // Run this in the background, because the engine waits a long time for the network driver.
     let _removal = engine.spawn("docker rm -f gone")?;
     cluster.resume(1)?;
     engine.eventually("docker ps -aqf name=gone", "")?;
@@ -146,7 +146,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     let published = ["curl", "-s", "telnet://127.0.0.1:8080"];
     anyhow::ensure!(cluster.rig()?.on(2, &published)?.trim() == "a");
 
-    // Its restart policy starts it again, and swarmd's socket hears nothing of that.
+    // The restart policy restarts the container without any request to swarmd's socket.
     let pid = engine.ok("docker inspect -f '{{.State.Pid}}' far")?;
     cluster.rig()?.on(2, &["kill", "-9", &pid])?;
     let restarts = "docker inspect -f '{{.RestartCount}} {{.State.Status}}' far";
@@ -155,7 +155,7 @@ fn outlive_the_daemon(cluster: &mut Cluster) -> Result<()> {
     engine.ok("docker rm -f far").map(drop)
 }
 
-/// An engine starts its containers before anybody can hear its events.
+/// A restarted engine starts its containers before a client can subscribe to its events.
 fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
     let worker = cluster.docker(1);
     worker.ok(&format!(
@@ -169,7 +169,7 @@ fn outlive_the_engine(cluster: &Cluster) -> Result<()> {
     worker.eventually(ask, "b")
 }
 
-fn leave_nothing(cluster: &Cluster) -> Result<()> {
+fn check_cleanup(cluster: &Cluster) -> Result<()> {
     let (manager, engine) = (cluster.docker(0), cluster.rig()?.engine(2)?);
     engine.ok("docker ps -aq | xargs -r docker rm -f")?;
     manager.ok("docker rm -f near; docker service rm web; docker network rm front")?;

@@ -31,7 +31,7 @@ const AUDIT: &str = "select count(*) from pgbench_history having
     sum(delta) = (select sum(tbalance) from pgbench_tellers) and
     sum(delta) = (select sum(bbalance) from pgbench_branches)";
 
-/// With frequent checkpoints, a copy that is not of one moment is inconsistent.
+/// Frequent checkpoints make any copy inconsistent unless it is a point-in-time snapshot.
 const LOAD: &str = "while psql -qc checkpoint; do sleep 0.2; done & pgbench -n -c 2 -R 100 -T 900";
 
 const FILES: &str = r#"
@@ -60,9 +60,9 @@ pub(crate) fn ctl(cluster: &Cluster, via: usize, line: &str) -> Result<Output> {
 }
 
 #[track_caller]
-pub(crate) fn has(said: impl AsRef<str>, part: &str) {
-    let said = said.as_ref();
-    assert!(said.contains(part), "no {part:?} in: {said}");
+pub(crate) fn assert_has(output: impl AsRef<str>, part: &str) {
+    let output = output.as_ref();
+    assert!(output.contains(part), "no {part:?} in: {output}");
 }
 
 pub(crate) fn file(cluster: &Cluster, name: &str, content: &str) -> Result<String> {
@@ -104,8 +104,8 @@ pub(crate) fn transactions(cluster: &Cluster, host: usize) -> Result<u64> {
 
 pub(crate) fn wait_listed(cluster: &Cluster, via: usize, line: &str, part: &str) -> Result<()> {
     cluster.wait(&format!("{line} to say {part}"), SLOW, |cluster| {
-        let said = cluster.ctl_ok(via, &line.split(' ').collect::<Vec<_>>())?;
-        Ok(said.contains(part).then_some(()))
+        let output = cluster.ctl_ok(via, &line.split(' ').collect::<Vec<_>>())?;
+        Ok(output.contains(part).then_some(()))
     })
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn import_postgres(cluster: &Cluster, hosts: usize) -> Result<()> {
     Ok(())
 }
 
-/// Backs up the database under load. Returns a number of transactions that the backup must hold.
+/// Backs up the database under load. Returns the minimum number of transactions in the backup.
 fn back_up_under_load(cluster: &Cluster, host: usize) -> Result<u64> {
     let count = ["psql", "-Atc", "select count(*) from pgbench_history"];
     let count = || anyhow::Ok(exec(cluster, host, "shop_db", &count)?.parse::<u64>()?);
@@ -132,7 +132,7 @@ fn back_up_under_load(cluster: &Cluster, host: usize) -> Result<u64> {
     };
     let before = grown(idle)?;
     let done = ctl(cluster, 0, "volume backup shop_data")?;
-    has(&done.err, "containers were paused for");
+    assert_has(&done.err, "containers were paused for");
     done.ok()?;
     grown(count()?)?;
     Ok(before)
@@ -159,7 +159,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     );
     let wrong = file(&cluster, "wrong", &format!("{keys}x"))?;
     let refused = ctl(&cluster, 0, &format!("{add} {wrong}"))?.refused(1)?;
-    has(refused, "cannot open the repository");
+    assert_has(refused, "cannot open the repository");
     let keys = file(&cluster, "keys", &keys)?;
     let password = ctl(&cluster, 0, &format!("{add} {keys} --cron=@yearly"))?.ok()?;
     deploy_on_worker(&cluster, DATABASE)?;
@@ -169,9 +169,9 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     cluster.cut_power(1)?;
     wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
     let hint = "swarmctl volume restore shop_data --node NODE --abandon n2";
-    has(ctl(&cluster, 0, "cluster status")?.err, hint);
+    assert_has(ctl(&cluster, 0, "cluster status")?.err, hint);
     let restore = "volume restore shop_data --node n1";
-    has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");
+    assert_has(ctl(&cluster, 0, restore)?.refused(1)?, "add --abandon n2");
     ctl(&cluster, 0, &format!("{restore} --abandon n2"))?.ok()?;
     assert!(transactions(&cluster, 1)? >= before);
     assert_eq!(
@@ -182,8 +182,8 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     let before = back_up_under_load(&cluster, 1)?;
     ctl(&cluster, 0, "cluster backup --target offsite")?.ok()?;
     ctl(&cluster, 0, "backup ls shop_data")?.ok()?;
-    let said = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
-    assert!(said.contains("no backup of volume \"shop_date\""), "{said}");
+    let stderr = ctl(&cluster, 0, "backup ls shop_date")?.refused(1)?;
+    assert_has(stderr, "no backup of volume \"shop_date\"");
     ctl(&cluster, 0, "volume ls")?.ok()?;
     cluster.cut_power(0)?;
     let state = cluster.dir().join("state").display().to_string();
@@ -215,7 +215,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
     Ok(())
 }
 
-/// Service `shop_app` on the worker, with a directory as its target. Returns the target's password.
+/// Deploys `shop_app` on the worker, with a directory as backup target. Also returns its password.
 fn with_files() -> Result<Option<(Cluster, String)>> {
     if program_or_skip("restic")?.is_none() {
         return Ok(None);
@@ -235,7 +235,7 @@ fn app(cluster: &Cluster, host: usize, script: &str) -> Result<String> {
     exec(cluster, host, "shop_app", &["sh", "-c", script])
 }
 
-/// The output of a script in a new container on the worker, with a volume at `/v`.
+/// Runs a script in a new container on the worker, with the volume mounted at `/v`.
 fn in_volume(cluster: &Cluster, volume: &str, script: &str) -> Result<String> {
     let mount = format!("--volume={volume}:/v");
     let run = [
@@ -272,13 +272,13 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
 
     ctl(cluster, 0, "volume restore shop_files --as drill")?.ok()?;
     assert_eq!(in_volume(cluster, "drill", "cat /v/*")?, "two");
-    // The guide's way to open a repository without the cluster.
+    // Open the repository without the cluster, as the guide describes.
     let by_hand = format!(
         "export RESTIC_PASSWORD=$(printf %s volumes/shop_files | openssl dgst -sha256 -hmac \
          {password} -r | cut -c1-64); restic --no-cache -r {}/store/volumes/shop_files ls latest",
         cluster.dir().display()
     );
-    has(
+    assert_has(
         cluster.rig()?.on(1, &["sh", "-c", &by_hand])?,
         "/_data/-a \"b\"",
     );
@@ -287,11 +287,11 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     let packs = cluster.dir().join("store/volumes/shop_files/data");
     std::fs::rename(&packs, packs.with_extension("away"))?;
     let restore = format!("volume restore shop_files --snapshot {}", first.trim());
-    has(ctl(cluster, 0, &restore)?.refused(1)?, "cannot download");
+    assert_has(ctl(cluster, 0, &restore)?.refused(1)?, "cannot download");
     std::fs::rename(packs.with_extension("away"), &packs)?;
     assert_eq!(cluster.rig()?.containers(2, "shop_app")?, running);
 
-    // Nor is data replaced below a container that is no task.
+    // A restore does not replace data that an unmanaged container uses.
     let run = [
         "run",
         "-d",
@@ -304,7 +304,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
         .rig()?
         .docker(2, &[&run[..], &["sleep", "900"]].concat())?
         .ok()?;
-    has(ctl(cluster, 0, &restore)?.refused(1)?, "uses the volume");
+    assert_has(ctl(cluster, 0, &restore)?.refused(1)?, "uses the volume");
     cluster.rig()?.docker(2, &["rm", "-f", "other"])?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "three");
     assert_eq!(volumes(cluster)?, ["drill", "shop_dumped", "shop_files"]);
@@ -312,7 +312,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     ctl(cluster, 0, &restore)?.ok()?;
     assert_eq!(app(cluster, 2, read)?, "one");
     let previous = volumes(cluster)?.pop().context("no volume")?;
-    has(
+    assert_has(
         ctl(cluster, 0, "backup ps")?.ok()?,
         &format!("previous data in {previous}"),
     );
@@ -328,7 +328,7 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
             .map(Some)
     })?;
     ctl(cluster, 0, "service scale -d shop_app=1")?.ok()?;
-    has(
+    assert_has(
         ctl(cluster, 0, "volume backup shop_files")?.refused(1)?,
         "does not exist",
     );
@@ -354,7 +354,7 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
     cluster.ctl_ok(0, &[&update[..], &["--cron=*/15 * * * * *"]].concat())?;
     wait_listed(cluster, 0, "volume ls", "never (failed)")?;
     let warning = "the dump command in service shop_app exited with code 1: cat: can't open";
-    has(ctl(cluster, 0, "cluster status")?.err, warning);
+    assert_has(ctl(cluster, 0, "cluster status")?.err, warning);
     ctl(cluster, 0, "backup status")?.ok()?;
     assert_eq!(ctl(cluster, 0, "backup ls -q shop_dumped")?.ok()?, "");
 
@@ -370,10 +370,10 @@ fn a_failing_dump_is_reported_until_a_scheduled_one_succeeds() -> Result<()> {
             .then_some(()))
     })?;
     let refused = ctl(cluster, 0, "volume restore shop_dumped")?.refused(1)?;
-    has(refused, "holds the output of a command");
+    assert_has(refused, "holds the output of a command");
     ctl(cluster, 0, "volume restore shop_dumped --as sql")?.ok()?;
     assert_eq!(in_volume(cluster, "sql", "cat /v/dump")?, "rows");
-    has(
+    assert_has(
         ctl(cluster, 0, "backup target rm disk")?.refused(1)?,
         "service shop_app",
     );
@@ -395,7 +395,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     ];
     let id = cluster.rig()?.docker(2, &inspect)?.ok()?.trim().to_owned();
 
-    // What a daemon leaves that dies during a pause.
+    // Recreate the state that a daemon leaves if it dies while containers are paused.
     let operation = ctl(&cluster, 0, "volume backup -d shop_files")?.ok()?;
     cluster.kill(1)?;
     let journals = cluster.node(1).state_dir.join("worker/operations");
@@ -411,7 +411,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     app(&cluster, 2, "true")?;
     let states = "backup ps --format={{.Kind}}={{.State}}";
     cluster.wait("a backup", SLOW, |cluster| {
-        // It has failed if the node was seen down before it had accepted it.
+        // The backup fails if the node was marked down before it accepted the operation.
         let states = ctl(cluster, 0, states)?.ok()?;
         if states.starts_with("backup=failed") {
             ctl(cluster, 0, "volume backup shop_files")?.ok()?;
@@ -419,7 +419,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
         Ok(states.contains("backup=done").then_some(()))
     })?;
 
-    // A container that is no task holds the restore in its last phase, until both daemons are gone.
+    // An unmanaged container blocks the last phase of the restore until both daemons are killed.
     app(&cluster, 2, "echo two > /files/f")?;
     let run = [
         "run",
@@ -455,7 +455,7 @@ fn operations_continue_after_their_daemon_was_killed() -> Result<()> {
     Ok(())
 }
 
-/// Starts backups until one is seen pausing the task, and returns its freezer's file.
+/// Starts backups until one pauses the task, and returns the path of its freezer state file.
 fn catch_a_pause(cluster: &Cluster) -> Result<String> {
     let (rig, daemon) = (cluster.rig()?, cluster.pid(1)?);
     let id = rig.docker(2, &["ps", "-q", "--no-trunc"])?.ok()?;
@@ -476,7 +476,7 @@ fn a_pause_ends_after(signal: Signal) -> Result<()> {
     let Some((cluster, _)) = with_files()? else {
         return Ok(());
     };
-    // The pause covers a walk over all names.
+    // The pause includes a directory walk, so many files lengthen it.
     app(&cluster, 2, "cd /files; seq 20000 | xargs touch")?;
     let daemon = cluster.pid(1)?;
     let group = catch_a_pause(&cluster)?;

@@ -1,4 +1,4 @@
-//! The Engine API in front of a real engine, and beside one in swarm mode.
+//! The Engine API in front of a real engine, compared with dockerd in swarm mode.
 
 use anyhow::{Result, anyhow, ensure};
 use integration::{Cluster, Docker, Output, missing_keys};
@@ -23,7 +23,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     ours.eventually("docker info -f '{{.Swarm.LocalNodeState}}'", "inactive")?;
     commands_agree(&cluster, &ours)?;
 
-    // A second cluster in the same process has networks as the first had.
+    // Networks also work in a second cluster that the same process creates.
     ours.ok("docker swarm init; docker network create -d overlay back")?;
     ours.ok(&format!(
         "docker service create -q {QUICK} --name db --network back busybox sleep 900"
@@ -43,9 +43,9 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
         "0",
     )?;
     reader.refuses("docker network inspect bridge", "not found")?;
-    the_engine_is_reached(&ours)?;
+    check_engine_passthrough(&ours)?;
     raw_and_long_urls_reach_the_engine(&ours)?;
-    clients_leave_nothing_behind(&cluster, &ours)?;
+    check_no_connection_leak(&cluster, &ours)?;
 
     cluster.rig()?.kill_engine(1)?;
     ours.refuses("docker ps", "does not answer")?;
@@ -96,7 +96,7 @@ fn difference(theirs: &Output, ours: &Output) -> Option<String> {
     Some(format!("  dockerd: {theirs:?}\n  swarmd:  {ours:?}"))
 }
 
-/// The words of a text, but for those that are as long as ids.
+/// Splits a text into words, and masks those that have the length of an ID.
 fn without_ids(text: &str) -> impl Iterator<Item = &str> {
     let words = text
         .split(|c: char| !c.is_ascii_alphanumeric())
@@ -126,7 +126,7 @@ fn raw_and_long_urls_reach_the_engine(docker: &Docker) -> Result<()> {
     Ok(())
 }
 
-fn the_engine_is_reached(docker: &Docker) -> Result<()> {
+fn check_engine_passthrough(docker: &Docker) -> Result<()> {
     let events = docker.spawn("docker events --since 1")?;
     docker.prints(
         "head -c 5000000 /dev/zero | docker run -i --rm busybox wc -c",
@@ -148,7 +148,7 @@ fn the_engine_is_reached(docker: &Docker) -> Result<()> {
     events.wait_for("name=late").map(drop)
 }
 
-fn clients_leave_nothing_behind(cluster: &Cluster, docker: &Docker) -> Result<()> {
+fn check_no_connection_leak(cluster: &Cluster, docker: &Docker) -> Result<()> {
     const CLIENTS: usize = 4;
     let pid = std::fs::read_to_string(cluster.node(0).state_dir.join("lock"))?;
     let pid = pid.trim();

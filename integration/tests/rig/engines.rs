@@ -1,4 +1,4 @@
-//! Docker Engines that are late, are restarted under their node, or stay away.
+//! Docker Engines that start late, restart under a running node, or stay down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::ensure;
 use integration::{Cluster, TaskRow};
 
-use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
+use crate::support::{SOON, cluster, count_on, sleepers, wait_containers_match};
 
-/// The node whose engine is troubled, and its host.
+/// The node whose engine fails, and its host.
 const NODE: usize = 1;
 const HOST: usize = 2;
 
-/// An engine that stays away is given up after 30 s; the rest is what it takes to notice.
-const GIVEN_UP_TIME_MAX: Duration = Duration::from_secs(75);
+/// A node gives up on its engine after 30 s. The rest allows for detection.
+const NODE_DOWN_TIME_MAX: Duration = Duration::from_secs(75);
 
 fn on_node(cluster: &Cluster, tasks: &[TaskRow]) -> BTreeSet<String> {
     let name = &cluster.node(NODE).name;
@@ -27,13 +27,13 @@ fn containers(cluster: &Cluster) -> anyhow::Result<BTreeSet<String>> {
     Ok(ids.lines().map(str::to_owned).collect())
 }
 
-/// Waits until the node is listed as down because of its engine, and says so to whoever looks.
-fn wait_for_trouble(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
+/// Waits until the node is down and `node inspect` names its engine as the cause.
+fn wait_for_engine_error(cluster: &Cluster, limit: Duration) -> anyhow::Result<()> {
     cluster.wait("the node to be down for its engine", limit, |cluster| {
         let row = cluster.row(0, NODE)?;
-        let told = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &row.id])?;
-        let told = told.contains("docker.sock does not answer");
-        Ok((row.status == "Down" && told).then_some(()))
+        let details = cluster.ctl_ok(0, &["node", "inspect", "--pretty", &row.id])?;
+        let details = details.contains("docker.sock does not answer");
+        Ok((row.status == "Down" && details).then_some(()))
     })
 }
 
@@ -56,11 +56,11 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     cluster.stop(NODE)?;
     cluster.rig()?.kill_engine(HOST)?;
     cluster.start(NODE, &["run"])?;
-    wait_for_trouble(&cluster, SOON)?;
+    wait_for_engine_error(&cluster, SOON)?;
     let log = cluster.node(NODE).log_tail(20);
     ensure!(log.contains("waits for its executor"), "{log}");
     ensure!(cluster.node(NODE).said().is_empty(), "it is not ready");
-    // Its tasks run where there is an engine.
+    // Its tasks move to the node that has an engine.
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;
         Ok((count_on(&tasks, "n1") == 4).then_some(()))
@@ -69,18 +69,21 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     cluster.rig()?.start_engine(HOST)?;
     cluster.ready(NODE)?;
     wait_until_ready(&cluster)?;
-    // Nothing of before runs there twice, and it takes tasks again.
+    // The node accepts tasks again, and runs no duplicates of the old ones.
     cluster.ctl_ok(
         0,
         &["service", "scale", "--quiet", "--timeout=60s", "web=6"],
     )?;
     let tasks = cluster.wait_running(0, "web", 6, SOON)?;
     ensure!(count_on(&tasks, "n2") == 2, "{tasks:?}");
-    wait_true(&cluster, "web", &tasks)?;
-    // A node that leaves needs its engine for that as well.
+    wait_containers_match(&cluster, "web", &tasks)?;
+    // Leaving also needs the engine, to remove the containers.
     cluster.stop(NODE)?;
-    let said = cluster.swarmd(NODE, &["leave"])?.ok()?;
-    ensure!(said.contains("tasks were stopped and removed"), "{said}");
+    let output = cluster.swarmd(NODE, &["leave"])?.ok()?;
+    ensure!(
+        output.contains("tasks were stopped and removed"),
+        "{output}"
+    );
     ensure!(containers(&cluster)?.is_empty());
     Ok(())
 }
@@ -94,7 +97,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
     let before = sleepers(&cluster, 0, "web", 4)?;
     let died = on_node(&cluster, &before);
     ensure!(died.len() == 2, "{before:?}");
-    // This engine ends what it finds running from before.
+    // Without live restore, a restarted engine stops the existing containers.
     cluster.rig()?.kill_engine(HOST)?;
     cluster.rig()?.start_engine_with(HOST, "")?;
     let after = cluster.wait("the tasks to be replaced", SOON, |cluster| {
@@ -102,7 +105,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
         let is_gone = tasks.iter().all(|task| !died.contains(&task.id));
         Ok(is_gone.then_some(tasks))
     })?;
-    wait_true(&cluster, "web", &after)?;
+    wait_containers_match(&cluster, "web", &after)?;
     let kept = before.iter().filter(|task| !died.contains(&task.id));
     for task in kept {
         ensure!(
@@ -111,7 +114,7 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
         );
     }
 
-    // This one leaves it running; the node adopts it.
+    // With live restore, the containers keep running and the node adopts them.
     cluster.rig()?.kill_engine(HOST)?;
     cluster.rig()?.start_engine_with(HOST, "--live-restore")?;
     let (alive, running) = (on_node(&cluster, &after), containers(&cluster)?);
@@ -123,30 +126,30 @@ fn tasks_of_a_restarted_engine_are_replaced_or_live_on_with_live_restore() -> an
     let tasks = cluster.wait_running(0, "web", 5, SOON)?;
     ensure!(on_node(&cluster, &tasks).is_superset(&alive), "{tasks:?}");
     ensure!(containers(&cluster)?.is_superset(&running));
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_that_stays_away_costs_its_node_the_tasks_until_it_is_back() -> anyhow::Result<()> {
+fn a_long_engine_outage_reschedules_the_tasks_of_its_node() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
     sleepers(&cluster, 0, "web", 4)?;
     cluster.rig()?.kill_engine(HOST)?;
-    wait_for_trouble(&cluster, GIVEN_UP_TIME_MAX)?;
+    wait_for_engine_error(&cluster, NODE_DOWN_TIME_MAX)?;
     let tasks = cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;
         Ok((count_on(&tasks, "n1") == 4).then_some(tasks))
     })?;
     cluster.rig()?.start_engine_with(HOST, "--live-restore")?;
     wait_until_ready(&cluster)?;
-    // What its containers were doing is done elsewhere by now.
-    wait_true(&cluster, "web", &tasks)
+    // The surviving containers must stop, because their tasks were replaced.
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
-/// Makes the next start of a daemon take longer than a leader awaits a silent node: its first check
-/// of the machine hangs for 20 seconds.
+/// Delays the daemon's next start beyond the heartbeat timeout, by blocking its first host check
+/// for 20 seconds.
 fn delay_next_start(cluster: &Cluster, host: usize) -> anyhow::Result<()> {
     let script = "wg=$(command -v wg); cp $wg /run/wg.real; touch /run/slow
         printf '%s\\n' '#!/bin/sh' 'rm /run/slow 2>/dev/null && sleep 20' \
@@ -163,7 +166,7 @@ fn a_slow_start_without_a_keep_alive_process_replaces_no_task() -> anyhow::Resul
     };
     let ids = |tasks: Vec<TaskRow>| tasks.into_iter().map(|t| t.id).collect::<BTreeSet<_>>();
     let before = ids(sleepers(&cluster, 0, "web", 4)?);
-    // The only manager leaves none when it stops, and a daemon that is killed cannot.
+    // Neither a single manager that stops nor a killed daemon leaves a keep-alive process.
     for node in [0, NODE] {
         delay_next_start(&cluster, node + 1)?;
         match node {

@@ -1,4 +1,4 @@
-//! Commands in containers of other hosts.
+//! `swarmctl exec` in containers on other hosts.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use crate::support::{SOON, cluster, sleepers};
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<()> {
+fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
@@ -27,8 +27,8 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
             script,
         ];
         let done = cluster.ctl(0, &line)?;
-        let said = (done.code, done.out.as_str(), done.err.as_str());
-        ensure!(said == (5, "me 7 /tmp\n", "no\n"), "{task}: {done:?}");
+        let output = (done.code, done.out.as_str(), done.err.as_str());
+        ensure!(output == (5, "me 7 /tmp\n", "no\n"), "{task}: {done:?}");
         let shown = cluster.ctl_ok(0, &["exec", "--tty", task, "tty"])?;
         let is_terminal = shown.starts_with("/dev/pts/") && shown.ends_with("\r\n");
         ensure!(is_terminal, "{task}: {shown:?}");
@@ -42,7 +42,7 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
         let counted = reader.wait_with_output()?;
         ensure!(counted.stdout == b"1000000\n", "{task}: {counted:?}");
     }
-    // What a terminal shows may look like the frames in which the engine packs output.
+    // TTY output may look like the engine's stream multiplexing frames.
     let binary = [
         "exec",
         "-t",
@@ -57,7 +57,7 @@ fn a_command_in_a_task_of_another_host_is_as_one_beside_it() -> anyhow::Result<(
     let missing = cluster.ctl(0, &["exec", "web", "no-such-program"])?;
     ensure!(missing.code == 126 || missing.code == 127, "{missing:?}");
 
-    // Nothing is left of commands that nobody sees any more, nor of what they have started.
+    // When a client disconnects, its command and that command's children are killed.
     let count = |cluster: &integration::Cluster| -> anyhow::Result<usize> {
         let count = "ps | grep -c '[s]leep 777\\|[y]es' || true";
         let counts = ["web.1", "web.2"].map(|task| {

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use integration::{Cluster, TaskRow};
 
-use crate::support::{SOON, cluster, count_on, sleepers, wait_true};
+use crate::support::{SOON, cluster, count_on, sleepers, wait_containers_match};
 
-/// Waits until all tasks run without a node, and says after how long. The times that are promised
-/// are measured by `swarm-bench failover --power-cut`.
-fn moved(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
+/// Waits until all tasks run on nodes other than `away`, and prints the elapsed time. `swarm-bench
+/// failover --power-cut` measures the documented failover times.
+fn wait_rescheduled(cluster: &Cluster, via: usize, away: &str) -> anyhow::Result<()> {
     let start = Instant::now();
     let tasks = cluster.wait("the dead node's tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(via, "web", 10, Duration::ZERO)?;
@@ -31,7 +31,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     sleepers(&cluster, 0, "web", 10)?;
 
     cluster.cut_power(4)?;
-    moved(&cluster, 0, "n5")?;
+    wait_rescheduled(&cluster, 0, "n5")?;
 
     let leader = cluster.leader(0)?;
     let witness = (leader + 1) % 3;
@@ -39,8 +39,8 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     cluster.cut_power(leader)?;
     let label = format!("cut={}", cluster.node(leader).name);
     let write = ["node", "update", "--label-add", &label, "n5"];
-    // Each try is a client of its own; one that is told of no leader, or that its write may be
-    // lost, tries again, as people do.
+    // Each attempt is a new client. Like a user, the test retries if there is no leader or the
+    // outcome of the write is unknown.
     cluster.wait("an acknowledged write", SOON, |cluster| {
         cluster.ctl(witness, &write)?.ok().map(Some)
     })?;
@@ -50,7 +50,7 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     );
     assert_ne!(cluster.leader(witness)?, leader);
     let name = cluster.node(leader).name.clone();
-    moved(&cluster, witness, &name)?;
+    wait_rescheduled(&cluster, witness, &name)?;
 
     for node in [4, leader] {
         cluster.power_on(node)?;
@@ -77,13 +77,13 @@ fn leader_worker_and_then_everything_lose_power_and_the_service_comes_back() -> 
     for node in 0..5 {
         cluster.ready(node)?;
     }
-    // Those that died are listed as running until their nodes have told.
+    // Dead tasks are listed as running until their nodes report them.
     let tasks = cluster.wait("all tasks to be replaced", 2 * SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 10, Duration::ZERO)?;
         let is_new = |task: &TaskRow| dead.iter().all(|old| old.id != task.id);
         Ok(tasks.iter().all(is_new).then_some(tasks))
     })?;
-    wait_true(&cluster, "web", &tasks)
+    wait_containers_match(&cluster, "web", &tasks)
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn only_a_down_worker_without_volumes_is_removed_automatically() -> anyhow::Resu
     })?;
     cluster.kill(2)?;
     cluster.kill(1)?;
-    // The setting outlasts its leader.
+    // The setting survives a leader restart.
     cluster.stop(0)?;
     cluster.resume(0)?;
     let left = cluster.wait("a node to be removed", 5 * SOON, |cluster| {

@@ -5,22 +5,22 @@ use integration::{Cluster, Docker, Engine, Role, rig_with_or_skip};
 
 use crate::support::prepared;
 
-/// The nodes of the containers that the flags of `docker ps` behind it select.
+/// Lists the node of each container. Append `docker ps` flags to filter.
 const NODES: &str = r#"docker ps --format '{{.Label "com.docker.swarm.node.name"}}'"#;
 
-/// Makes a container without starting it, which would only take time.
+/// Creates a container without starting it, to save time.
 const CREATE: &str = "docker create --network none";
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn containers_are_placed_by_ports_resources_and_constraints() -> Result<()> {
-    on_three_hosts(|_, view| placing(view))
+    on_three_hosts(|_, view| check_placement(view))
 }
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn placed_containers_are_as_those_of_one_engine() -> Result<()> {
-    on_three_hosts(|cluster, view| life(cluster, view))
+fn placed_containers_behave_like_local_ones() -> Result<()> {
+    on_three_hosts(|cluster, view| check_lifecycle(cluster, view))
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_compose_project_spans_the_nodes() -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_placed_container_stays_while_its_node_is_down() -> Result<()> {
-    on_three_hosts(node_comes_and_goes)
+    on_three_hosts(check_node_outage)
 }
 
 /// Runs a scenario on the cluster socket of the follower n2. The worker n3 has the label `size`.
@@ -68,21 +68,21 @@ fn on_hosts(
     cluster.join(0, Role::Worker, &[])?;
     cluster.wait_voters(0, 2)?;
     view.eventually("docker node ls | grep -c Ready", "3")?;
-    // Refused if the node describes itself anew meanwhile.
+    // Retry, because the update conflicts if the node reports a new description at the same time.
     view.eventually("docker node update --label-add size=xxl n3", "n3")?;
     scenario(&mut cluster, &view)
 }
 
-/// The node of a container that is made with these flags.
-fn lands(view: &Docker, flags: &str, node: &str) -> Result<()> {
-    let made = format!("$({CREATE} {flags} busybox true)");
+/// Checks that a container created with these flags is placed on `node`.
+fn check_node(view: &Docker, flags: &str, node: &str) -> Result<()> {
+    let created = format!("$({CREATE} {flags} busybox true)");
     view.prints(
-        &format!("docker inspect -f '{{{{.Node.Name}}}}' {made}"),
+        &format!("docker inspect -f '{{{{.Node.Name}}}}' {created}"),
         node,
     )
 }
 
-fn placing(view: &Docker) -> Result<()> {
+fn check_placement(view: &Docker) -> Result<()> {
     view.ok(&format!(
         "for i in 1 2 3; do {CREATE} -p 8080:80 busybox true; done"
     ))?;
@@ -99,25 +99,25 @@ fn placing(view: &Docker) -> Result<()> {
         &format!("{CREATE} -e constraint:size=s busybox true"),
         "needs constraint:size=s",
     )?;
-    lands(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
-    lands(
+    check_node(view, "--name big -l tier=db -e constraint:size=xxl", "n3")?;
+    check_node(
         view,
         "-l swarm.strategy=binpack -e constraint:size==~none",
         "n3",
     )?;
-    lands(
+    check_node(
         view,
         "-e 'constraint:node==/^n[23]$/' -e 'affinity:tier!=d*'",
         "n2",
     )?;
-    lands(view, "--volumes-from big", "n3")?;
+    check_node(view, "--volumes-from big", "n3")?;
     view.refuses(&format!("{CREATE} --name big busybox true"), "on node n3")?;
     view.prints("docker ps -aq | wc -l; docker node ps -q n3", "7")?;
     view.ok("docker rm $(docker ps -aq)")?;
     view.prints("docker ps -aq", "")
 }
 
-fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
+fn check_lifecycle(cluster: &Cluster, view: &Docker) -> Result<()> {
     let events = view.spawn("docker events --since 1 -f container=job")?;
     let run = "docker run --rm -i --name job -e constraint:node==n3 busybox";
     let done = view.sh(&format!(
@@ -135,9 +135,9 @@ fn life(cluster: &Cluster, view: &Docker) -> Result<()> {
         "site exited",
     )?;
     view.prints("docker start site; docker exec site echo up", "site up")?;
-    // Removed behind the cluster's back, it frees its name and its port all the same.
+    // Removing the container directly on its engine also frees its name and port.
     cluster.rig()?.engine(3)?.ok("docker rm -f site")?;
-    lands(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
+    check_node(view, "--name site -e constraint:node==n3 -p 8080:80", "n3")?;
     view.prints("docker rm site", "site")
 }
 
@@ -169,15 +169,15 @@ fn images(cluster: &Cluster, view: &Docker) -> Result<()> {
     view.ok("docker rmi localhost:5000/app")?;
     rig.engine(3)?.prints(count, "0")?;
 
-    // What is built on one node is seen by affinities at once, and follows its containers.
+    // Affinities see a locally built image immediately, and it is copied to nodes that need it.
     for version in ["one", "two"] {
         let file = format!("FROM busybox\\nCMD echo {version}");
         view.ok(&format!(
             "printf '{file}' | DOCKER_BUILDKIT=0 docker build -qt own -"
         ))?;
         if version == "one" {
-            lands(view, "-e affinity:image=own", "n2")?;
-            lands(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
+            check_node(view, "-e affinity:image=own", "n2")?;
+            check_node(view, "-e affinity:image!=own -e constraint:node!=n1", "n3")?;
         }
         view.prints("docker run --rm -e constraint:node==n1 own", version)?;
     }
@@ -237,7 +237,8 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
         "1",
     )?;
 
-    // The new db needs the node of the old one for its volume, and the port that this still holds.
+    // The new db needs the old one's node for its volume, and the port that the old one still
+    // holds.
     let done = view.sh(&format!("{two} up --exit-code-from probe"))?;
     ensure!(done.code == 7, "{done:?}");
     view.prints(&format!("docker logs {probe} | tail -2"), "one two")?;
@@ -248,7 +249,7 @@ fn compose(cluster: &Cluster, view: &Docker) -> Result<()> {
     )
 }
 
-fn node_comes_and_goes(cluster: &mut Cluster, view: &Docker) -> Result<()> {
+fn check_node_outage(cluster: &mut Cluster, view: &Docker) -> Result<()> {
     view.ok("docker run -d --name stays -e constraint:size=xxl busybox sleep 900")?;
     view.eventually("docker node update --label-rm size n3", "n3")?;
     cluster.ctl_ok(0, &["node", "drain", "n3"])?;

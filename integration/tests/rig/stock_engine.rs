@@ -1,4 +1,4 @@
-//! A stock Docker Engine as a worker: it joins with its own command and knows nothing of us.
+//! An unmodified Docker Engine as a worker, joined with `docker swarm join`.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -11,14 +11,14 @@ use types::{NodeRole, Timestamp};
 
 use crate::support::{IMAGE, SOON, count_on, prepared, sleepers};
 
-/// An engine that is a node.
+/// A stock engine that has joined the cluster.
 struct Engine {
     host: usize,
     id: String,
     name: String,
 }
 
-/// `docker swarm join` on a host.
+/// Runs `docker swarm join` on a host.
 fn join(cluster: &Cluster, via: usize, host: usize, role: Role) -> anyhow::Result<String> {
     let token = cluster.token(via, role)?;
     let (seed, own) = (cluster.node(via).endpoint(), cluster.rig()?.address(host));
@@ -73,7 +73,7 @@ fn create(
     cluster.ctl_ok(0, &line).map(drop)
 }
 
-/// Waits until a task of a service has ended with this reason and another one took its place.
+/// Waits until a task of a service has failed with this reason and has been replaced.
 fn wait_replaced(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Result<()> {
     let what = format!("a task of {service} to be replaced because of {reason:?}");
     cluster.wait(&what, SOON, |cluster| {
@@ -84,7 +84,7 @@ fn wait_replaced(cluster: &Cluster, service: &str, reason: &str) -> anyhow::Resu
     })
 }
 
-/// The network and the log of a service's only container, as its engine made it.
+/// Returns the network mode and log configuration of a service's only container.
 fn network_and_log(cluster: &Cluster, host: usize, service: &str) -> anyhow::Result<String> {
     let names = cluster.rig()?.containers(host, service)?;
     let name = names.first().context("it has no container")?;
@@ -92,8 +92,8 @@ fn network_and_log(cluster: &Cluster, host: usize, service: &str) -> anyhow::Res
         "--format={{.HostConfig.NetworkMode}} {{.HostConfig.LogConfig.Type}} ",
         r#"{{index .HostConfig.LogConfig.Config "max-size"}}"#,
     );
-    let said = cluster.rig()?.docker(host, &["inspect", shown, name])?;
-    Ok(said.ok()?.trim().to_owned())
+    let output = cluster.rig()?.docker(host, &["inspect", shown, name])?;
+    Ok(output.ok()?.trim().to_owned())
 }
 
 fn now() -> anyhow::Result<Timestamp> {
@@ -101,8 +101,8 @@ fn now() -> anyhow::Result<Timestamp> {
     Ok(Timestamp::from_secs(since.as_secs()))
 }
 
-/// Founds a cluster and gives it a root whose key the test knows.
-fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
+/// Creates a cluster and rotates to a root CA whose key the test knows.
+fn init_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateKeyPem)> {
     cluster.form(1, 0)?;
     let root = RootCa::generate(now()?, Serial::new(*b"a root of a test"))?;
     let (certificate, key) = (
@@ -117,7 +117,7 @@ fn found_with_root_key(cluster: &mut Cluster) -> anyhow::Result<(usize, PrivateK
     Ok((0, root.key_pem().clone()))
 }
 
-/// Gives an engine a certificate nine tenths of whose life are over. Returns it.
+/// Installs and returns an engine certificate that is at 90% of its lifetime.
 fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<String> {
     let file = |name: &str| dir.join("swarm/certificates").join(name);
     let old = std::fs::read_to_string(file("swarm-node.crt"))?;
@@ -129,7 +129,7 @@ fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<Strin
         node_id: identity.node_id,
         role: NodeRole::Worker,
         cluster_id: identity.cluster_id,
-        // With the hour by which certificates are backdated: 108 of 120 minutes.
+        // Certificates are backdated by an hour, so 108 of 120 minutes have passed.
         now: now()?.minus(Duration::from_secs(48 * 60)),
         validity: Duration::from_secs(60 * 60),
         serial: Serial::new(*b"an old engine's "),
@@ -161,8 +161,8 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
         "echo hello; exec sleep 900",
     )?;
     cluster.wait("the engine's logs", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "talker"])?.ok()?;
-        Ok(said.contains("hello").then_some(()))
+        let output = cluster.ctl(0, &["service", "logs", "talker"])?.ok()?;
+        Ok(output.contains("hello").then_some(()))
     })?;
 
     let drain = ["node", "update", "--availability", "drain", &engine.id];
@@ -189,7 +189,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Result<()> {
+fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };
@@ -226,8 +226,8 @@ fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Re
     )?;
 
     cluster.wait("the task to have read its files", SOON, |cluster| {
-        let said = cluster.ctl(0, &["service", "logs", "needy"])?.ok()?;
-        Ok((said.contains("a secret") && said.contains("a config")).then_some(()))
+        let output = cluster.ctl(0, &["service", "logs", "needy"])?.ok()?;
+        Ok((output.contains("a secret") && output.contains("a config")).then_some(()))
     })?;
     cluster.wait_running(0, "needy", 1, SOON)?;
     // The engine publishes it for two address families.
@@ -236,8 +236,8 @@ fn an_engine_gets_what_a_task_needs_and_tells_what_becomes_of_it() -> anyhow::Re
     assert_eq!(ports.matches("->80/tcp").count(), 1, "{ports}");
     for network in ["host", "none"] {
         cluster.wait_running(0, network, 1, SOON)?;
-        let made = network_and_log(&cluster, engine.host, network)?;
-        assert_eq!(made, format!("{network} json-file 1m"));
+        let created = network_and_log(&cluster, engine.host, network)?;
+        assert_eq!(created, format!("{network} json-file 1m"));
     }
     wait_replaced(&cluster, "fails", "non-zero exit (3)")?;
     wait_replaced(&cluster, "ill", "unhealthy")
@@ -250,18 +250,18 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
         return Ok(());
     };
     cluster.form(1, 0)?;
-    let said = join(&cluster, 0, 2, Role::Manager)
+    let output = join(&cluster, 0, 2, Role::Manager)
         .expect_err("an engine became a manager")
         .to_string();
-    eprintln!("{said}");
-    assert!(said.contains("join-token worker"), "{said}");
+    eprintln!("{output}");
+    assert!(output.contains("join-token worker"), "{output}");
     assert_eq!(cluster.list_nodes(0)?.len(), 1, "it left something behind");
 
     let engine = worker(&cluster, 0, 2)?;
     let promote = ["node", "promote", &engine.id];
-    let said = cluster.ctl(0, &promote)?.refused(1)?;
-    eprintln!("{said}");
-    assert!(said.contains("stock Docker Engine"), "{said}");
+    let output = cluster.ctl(0, &promote)?.refused(1)?;
+    eprintln!("{output}");
+    assert!(output.contains("stock Docker Engine"), "{output}");
     let row = cluster
         .list_nodes(0)?
         .into_iter()
@@ -276,11 +276,11 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Result<()> {
+fn an_engine_survives_a_leader_change_a_restart_and_an_aging_certificate() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(4)? else {
         return Ok(());
     };
-    let (first, root_key) = found_with_root_key(&mut cluster)?;
+    let (first, root_key) = init_with_root_key(&mut cluster)?;
     cluster.join(first, Role::Manager, &[])?;
     cluster.join(first, Role::Manager, &[])?;
     cluster.wait_voters(first, 3)?;
@@ -289,7 +289,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
     cluster.wait_running(first, "web", 2, SOON)?;
     let before = cluster.rig()?.containers(engine.host, "web")?;
 
-    // The one that it joined through, and has its session with.
+    // Kill the manager that the engine joined through and has its session with.
     cluster.kill(first)?;
     let via = 1;
     cluster.wait("the engine to go to another manager", SOON, |cluster| {
@@ -313,7 +313,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
     })?;
     let renewed = NodeChain::parse(&std::fs::read_to_string(&certificate)?)?.claimed_identity()?;
     assert_eq!(renewed.node_id.to_string(), engine.id);
-    // What ran ended with its engine, as with any engine; it runs again on the same node.
+    // The containers stopped with their engine. Their replacements run on the same node.
     let tasks = cluster.wait("the tasks to run again", SOON, |cluster| {
         let tasks = cluster.wait_running(via, "web", 3, Duration::ZERO)?;
         let real = cluster.rig()?.containers(engine.host, "web")?;
@@ -325,8 +325,7 @@ fn an_engine_outlives_a_leader_its_own_end_and_its_certificate() -> anyhow::Resu
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_notice()
--> anyhow::Result<()> {
+fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::Result<()> {
     let Some(mut cluster) = prepared(2)? else {
         return Ok(());
     };
@@ -348,10 +347,10 @@ fn an_engine_that_is_asked_to_renews_its_certificate_and_its_containers_do_not_n
         "the engine has its new certificate after {:.2} s",
         start.elapsed().as_secs_f64()
     );
-    // It follows to a new root as well, and from there to the next.
+    // The engine also follows two consecutive root rotations.
     for _ in 0..2 {
         let root = cluster.ctl_ok(0, &["ca", "--rotate", "--timeout=120s"])?;
-        // An engine tells of a root before it has stored it.
+        // An engine reports a new root before it has stored it.
         cluster.wait("the engine to store the new root", SOON, |_| {
             let trusted = std::fs::read_to_string(file.with_file_name("swarm-root-ca.crt"))?;
             Ok((trusted.trim() == root.trim()).then_some(()))

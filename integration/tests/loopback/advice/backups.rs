@@ -21,7 +21,7 @@ fn sh(cluster: &Cluster, script: &str) -> Result<String> {
     Ok(String::from_utf8(done.stdout)?)
 }
 
-/// A manager that finds programs only in `bin` of the cluster's directory.
+/// Starts a manager whose `PATH` is only `bin` in the cluster's directory.
 fn manager() -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
     sh(&cluster, "mkdir bin store")?;
@@ -34,7 +34,7 @@ fn manager() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Makes a script the manager's restic.
+/// Installs a script as the manager's restic.
 fn install(cluster: &Cluster, script: &str) -> Result<()> {
     let (new, path) = (cluster.dir().join("new"), cluster.dir().join("bin/restic"));
     std::fs::write(&new, format!("#!/bin/sh\n{script}\n"))?;
@@ -71,8 +71,8 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
         "does not exist on this node",
     );
 
-    let said = refused("cluster backup --target a")?;
-    let list = advice("`swarmctl backup target ls` lists the targets").heard(&said)?;
+    let stderr = refused("cluster backup --target a")?;
+    let list = advice("`swarmctl backup target ls` lists the targets").heard(&stderr)?;
     let mount = "src=data,dst=/d,volume-label=swarm.volume.backup.to=a";
     let create = format!("service create -d --no-resolve-image --mount={mount} image");
     has(refused(&create)?, "backup target \"a\" of volume \"data\"");
@@ -80,7 +80,7 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
     Ok(())
 }
 
-/// A backup that hangs blocks the next one until it is canceled, and that is a problem.
+/// A hung backup blocks the next one until it is canceled. The cancellation raises an alert.
 fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
     install(cluster, "exec /bin/sleep 300")?;
     let often = ["backup", "target", "update", "disk", "--cron=*/5 * * * * *"];
@@ -91,15 +91,15 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
             .contains("running")
             .then_some(()))
     })?;
-    let said = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
-    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").heard(&said)?;
+    let output = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
+    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").heard(&output)?;
     cancel.run(cluster, 0)?;
     has(
         ctl(cluster, "cluster status")?.err,
         "the cluster state failed: it was canceled",
     );
-    let said = ctl(cluster, "alert ls --format json")?.ok()?;
-    let status = advice("`swarmctl cluster status` shows the cause").heard(&said)?;
+    let output = ctl(cluster, "alert ls --format json")?.ok()?;
+    let status = advice("`swarmctl cluster status` shows the cause").heard(&output)?;
     status.run(cluster, 0)?;
     let scrape = format!(
         "curl -s --noproxy '*' {}:9323/metrics",
@@ -119,9 +119,9 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     let real = format!("exec '{}' \"$@\"", restic.display());
     install(cluster, &real)?;
     let store = cluster.dir().join("store").display().to_string();
-    let said = ctl(cluster, "backup ls")?.refused(1)?;
+    let stderr = ctl(cluster, "backup ls")?.refused(1)?;
     let password = advice("add one with `swarmctl backup target add NAME LOCATION`")
-        .heard(&said)?
+        .heard(&stderr)?
         .with(&["disk", &store])
         .run(cluster, 0)?;
     assert_eq!(ctl(cluster, "backup target password disk")?.ok()?, password);
@@ -130,7 +130,8 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
 
     cancel_a_hanging_backup(cluster)?;
 
-    // The next daemon takes over, and retention keeps one of two, and the one on demand.
+    // The restarted daemon resumes the schedule. Retention keeps the latest scheduled backup and
+    // the manual one.
     install(cluster, &real)?;
     cluster.kill(0)?;
     cluster.resume(0)?;

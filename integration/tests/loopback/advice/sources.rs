@@ -1,4 +1,4 @@
-//! Holds the sentences of the product's sources against those that tests quote.
+//! Checks that a test quotes every command that a message in the product's sources suggests.
 
 use std::ops::Range;
 use std::path::Path;
@@ -15,7 +15,7 @@ struct Literal {
     is_quote: bool,
 }
 
-/// The text of a literal that has been opened, and the code behind it.
+/// Parses a literal from after its opening quote. Returns its text and the remaining code.
 fn unescape(mut code: &str) -> (String, &str) {
     let mut text = String::new();
     while let Some(at) = code.find(['"', '\\']) {
@@ -56,7 +56,7 @@ fn literals(file: &str, mut code: &str) -> Vec<Literal> {
     found
 }
 
-/// The literals below a path, without those of tests that lie there.
+/// Collects the string literals under a directory, except those in unit tests.
 fn collect(path: &Path) -> Result<Vec<Literal>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -75,12 +75,12 @@ fn collect(path: &Path) -> Result<Vec<Literal>> {
     Ok(found)
 }
 
-/// What is wrong: quotes that are not of one sentence, and commands that no quote has.
-fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
+/// Reports quotes that do not match exactly one message, and commands that no quote covers.
+fn findings(messages: &[Literal], quotes: &[&str]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut quoted: Vec<(&str, Range<usize>)> = Vec::new();
     for quote in quotes {
-        let texts = sentences.iter().map(|sentence| sentence.text.as_str());
+        let texts = messages.iter().map(|message| message.text.as_str());
         let mut sources: Vec<_> = texts.filter(|text| text.contains(quote)).collect();
         if sources.contains(quote) {
             sources = vec![quote];
@@ -90,7 +90,7 @@ fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
             _ => wrong.push(format!("{quote:?} must be of one sentence: {sources:?}")),
         }
     }
-    for Literal { file, text, .. } in sentences {
+    for Literal { file, text, .. } in messages {
         for command in commands_in(text) {
             let covers = |(of, part): &(&str, Range<usize>)| {
                 of == text && part.start <= command.start && command.end <= part.end
@@ -105,25 +105,25 @@ fn findings(sentences: &[Literal], quotes: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn every_command_that_a_sentence_proposes_is_run_by_a_test() -> Result<()> {
+fn every_suggested_command_is_run_by_a_test() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut sentences = Vec::new();
+    let mut messages = Vec::new();
     for folder in ["crates", "cmd/swarmd", "cmd/swarmctl"] {
-        sentences.extend(collect(&root.join(folder))?);
+        messages.extend(collect(&root.join(folder))?);
     }
-    sentences.retain(|sentence| !commands_in(&sentence.text).is_empty());
+    messages.retain(|message| !commands_in(&message.text).is_empty());
     let mut tests = collect(&root.join("integration/tests/loopback"))?;
     tests.extend(collect(&root.join("integration/tests/rig"))?);
     let quotes = tests.iter().filter(|literal| literal.is_quote);
     let quotes: Vec<_> = quotes.map(|quote| quote.text.as_str()).collect();
-    let wrong = findings(&sentences, &quotes).join("\n");
+    let wrong = findings(&messages, &quotes).join("\n");
     assert!(wrong.is_empty(), "see `advice` in advice.rs:\n{wrong}");
 
-    // A new sentence is found, also with a command that another one has.
-    sentences.extend(literals(
+    // A new message is detected even if a covered message has the same command.
+    messages.extend(literals(
         "new.rs",
         "f('\"', \"go; `swarmd \\\n   run` helps\")",
     ));
-    assert_eq!(findings(&sentences, &quotes).len(), 1);
+    assert_eq!(findings(&messages, &quotes).len(), 1);
     Ok(())
 }
