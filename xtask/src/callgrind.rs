@@ -1,27 +1,27 @@
 //! `cargo xtask callgrind`: counts the instructions of the scheduler's and the orchestrator's hot
-//! paths, so that one that became dearer shows without a clock. Compares with the counts on record
-//! in `design/performance.md`; needs valgrind.
+//! paths, to detect regressions without timing noise. The baseline is in `design/performance.md`.
+//! Requires valgrind.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-/// Where the counts on record are.
+/// The page that holds the baseline counts.
 const RECORD: &str = "design/performance.md";
 
-/// How much dearer a path may be than on record, in percent: compilers and allocators differ.
+/// The allowed increase over the baseline, in percent, since compilers and allocators differ.
 const SLACK_PERCENT: u64 = 10;
 
 /// A program with hot paths.
 struct Program {
     package: &'static str,
     example: &'static str,
-    /// What its two numbers are.
+    /// The meaning of its two numeric arguments.
     numbers: &'static str,
-    /// What is run: two numbers and a shape.
+    /// The arguments of each run: two numbers and a scenario.
     shapes: &'static [(u64, u64, &'static str)],
-    /// Functions that are counted, with what they include.
+    /// The functions that are counted, including their callees.
     paths: &'static [&'static str],
 }
 
@@ -59,7 +59,7 @@ const PROGRAMS: [Program; 2] = [
     },
 ];
 
-/// Builds, counts and compares. Fails if a path became dearer than the record allows.
+/// Runs the task. Fails if a path exceeds its baseline by more than the tolerance.
 pub(crate) fn run() -> ExitCode {
     match count_all() {
         Ok(table) => {
@@ -79,7 +79,8 @@ pub(crate) fn run() -> ExitCode {
     }
 }
 
-/// The tables of counts, as the record has them: thousands of instructions by shape and path.
+/// Returns Markdown tables in the baseline's format: thousands of instructions by scenario and
+/// path.
 fn count_all() -> Result<String, String> {
     let mut tables = String::new();
     for program in &PROGRAMS {
@@ -121,7 +122,7 @@ fn build(program: &Program) -> Result<PathBuf, String> {
     Ok(examples.join(example))
 }
 
-/// Counts the instructions of all paths, each with all that it calls: what valgrind's tools print.
+/// Runs a program under callgrind, and returns the inclusive counts from `callgrind_annotate`.
 fn count(program: &Path, args: [&str; 3]) -> Result<String, String> {
     let counts = std::env::temp_dir().join(format!("callgrind.{}", std::process::id()));
     let file = counts.display();
@@ -145,7 +146,7 @@ fn count(program: &Path, args: [&str; 3]) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&text.stdout).into_owned())
 }
 
-/// The instructions of one path; none where it was not taken.
+/// Returns the instruction count of one path, or 0 if it did not run.
 fn instructions(counted: &str, path: &str) -> u64 {
     let name = format!("::path_{path} ");
     let line = counted.lines().find(|line| line.contains(&name));
@@ -154,7 +155,7 @@ fn instructions(counted: &str, path: &str) -> u64 {
     digits.and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
-/// What is dearer than on record.
+/// Returns a message for each regression and each missing baseline.
 fn compare(table: &str) -> Vec<String> {
     let record = fs::read_to_string(RECORD).unwrap_or_default();
     let mut dearer = Vec::new();
@@ -176,7 +177,7 @@ fn compare(table: &str) -> Vec<String> {
     dearer
 }
 
-/// Rows of counts: the shape, then the numbers.
+/// Parses table rows into a scenario and its counts.
 fn rows(table: &str) -> impl Iterator<Item = (String, Vec<u64>)> {
     table.lines().filter_map(|line| {
         let mut cells = line.trim_matches('|').split('|').map(str::trim);

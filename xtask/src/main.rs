@@ -1,10 +1,13 @@
-//! Tasks of the project: `cargo xtask tidy` checks the house rules that the compiler cannot;
-//! `cargo xtask proto` generates the code of the wire;
-//! `cargo xtask measure` prints figures about the shape of the code;
-//! `cargo xtask callgrind` counts the instructions of hot paths; `cargo xtask sim` runs whole
-//! clusters in simulated time; `cargo xtask torture` torments real ones;
-//! `cargo xtask package` builds the packages;
-//! `cargo xtask soak` runs every check that is too slow for `.ci/run`.
+//! Development tasks, run as `cargo xtask TASK`:
+//!
+//! - `tidy` checks the project rules that the compiler cannot.
+//! - `proto` generates the protobuf and gRPC code.
+//! - `measure` prints code statistics.
+//! - `callgrind` counts the instructions of hot paths.
+//! - `sim` runs whole clusters in simulated time.
+//! - `torture` injects faults into real clusters.
+//! - `package` builds the packages.
+//! - `soak` runs every check that is too slow for `.ci/run`.
 
 mod callgrind;
 mod manual;
@@ -21,7 +24,7 @@ mod workspace;
 
 use std::process::ExitCode;
 
-/// Success, or failure with the reason on standard error.
+/// Converts a result to an exit code, and prints any error to standard error.
 fn exit_code(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,

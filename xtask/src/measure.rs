@@ -1,5 +1,5 @@
-//! `cargo xtask measure [LOG]`: figures about the shape of the code, and about the time that the
-//! steps of `.ci/run` took where its output is given.
+//! `cargo xtask measure [LOG]`: prints code statistics. Given the output of `.ci/run`, it also
+//! prints the duration of each step.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -10,7 +10,7 @@ use crate::source::Source;
 use crate::tidy::rust_files;
 use crate::workspace::root;
 
-/// The crates in which a leader decides, and the one that carries that out.
+/// The crates with the leader's logic, and the crate that executes its decisions.
 const LEADER: [&str; 7] = [
     "crates/core/leadership/",
     "crates/core/orchestrator/",
@@ -21,8 +21,8 @@ const LEADER: [&str; 7] = [
     "crates/shell/manager/",
 ];
 
-/// A scalar field of the service spec and a map, as code, JSON and flags spell them. Neither has
-/// a namesake.
+/// A scalar field and a map of the service spec, as spelled in code, JSON and flags. Nothing else
+/// has these names.
 const FIELDS: [&[&str]; 2] = [
     &["oom_score_adj", "OomScoreAdj", "oom-score-adj"],
     &["sysctls", "Sysctls"],
@@ -31,7 +31,7 @@ const FIELDS: [&[&str]; 2] = [
 /// Names that Rust's conventions give to many types.
 const CONVENTIONAL: [&str; 6] = ["Args", "Cli", "Command", "Config", "Error", "Result"];
 
-/// Crates and modules that serve tests and benchmarks alone.
+/// Crates and modules that only tests and benchmarks use.
 const NOT_PRODUCT: [&str; 8] = [
     "crates/sim/",
     "cmd/swarm-",
@@ -46,7 +46,7 @@ const NOT_PRODUCT: [&str; 8] = [
 /// The lines of code of each file of the product, without its tests.
 type Files = BTreeMap<String, Vec<String>>;
 
-/// Prints the figures.
+/// Prints the statistics.
 pub(crate) fn run(args: &[String]) -> ExitCode {
     crate::exit_code(measure(args.first()))
 }
@@ -128,7 +128,7 @@ fn print_namesakes(files: &Files) {
     println!("names of three types and more: {}", counts.join(", "));
 }
 
-/// The type that a line defines at the top level of its file.
+/// Returns the name of the top-level type that a line defines.
 fn defined(line: &str) -> Option<&str> {
     let mut words = line.split(' ').skip_while(|word| word.starts_with("pub"));
     let is_type = ["struct", "enum", "trait", "type"].contains(&words.next()?);
@@ -136,8 +136,8 @@ fn defined(line: &str) -> Option<&str> {
     name.split(|c: char| !c.is_alphanumeric()).next()
 }
 
-/// The steps of the gate with their seconds. Those that ran beside the tests have a clock of their
-/// own, which begins where the time falls.
+/// Returns the steps of the gate with their durations in seconds. Steps that ran in parallel with
+/// the tests have their own clock, which starts where the timestamps decrease.
 fn steps(log: &str) -> Vec<(&str, u64)> {
     let marks = log.lines().filter_map(|line| {
         let (step, at) = line.strip_prefix("== ")?.rsplit_once(" (at ")?;

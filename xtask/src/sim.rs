@@ -2,7 +2,7 @@
 
 use std::process::{Command, ExitCode};
 
-/// What a batch is when nobody says otherwise: 139 simulated hours of faults.
+/// The default arguments: 139 simulated hours of faults.
 const BATCH: [&str; 4] = ["--seeds", "500", "--ticks", "10000"];
 
 /// Builds and runs the simulator.

@@ -1,4 +1,4 @@
-//! What a check needs to know of a source file: its lines, and which of them are tests.
+//! Splits a source file into code, comments and tests.
 
 /// A source file.
 pub(crate) struct Source<'a> {
@@ -7,13 +7,13 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// The file of this text at this path.
+    /// Wraps the text of a file. The path determines whether it is a test file.
     pub(crate) fn new(text: &'a str, path: &str) -> Self {
         let is_test = path.contains("/tests/") || path.ends_with("tests.rs");
         Self { text, is_test }
     }
 
-    /// Whether the first line says what the file is for.
+    /// Returns whether the file starts with a module doc comment.
     pub(crate) fn opens_with_doc(&self) -> bool {
         self.text.starts_with("//!")
     }
@@ -23,7 +23,7 @@ impl<'a> Source<'a> {
         self.text.lines().enumerate().map(|(i, line)| (i + 1, line))
     }
 
-    /// Lines before the test module; none for a file of tests.
+    /// Returns the lines before the test module, or none for a test file.
     fn body(&self) -> impl Iterator<Item = &'a str> {
         let stop = if self.is_test {
             0
@@ -33,8 +33,7 @@ impl<'a> Source<'a> {
         self.text.lines().take(stop)
     }
 
-    /// The line where an inline test module begins. A test module in a file of its own
-    /// (`mod tests;`) ends nothing.
+    /// Returns the line where an inline test module begins. A `mod tests;` declaration is ignored.
     fn first_test_line(&self) -> usize {
         let lines: Vec<_> = self.text.lines().collect();
         let begins = |i: &usize| {
@@ -44,12 +43,12 @@ impl<'a> Source<'a> {
         (0..lines.len()).find(begins).unwrap_or(lines.len())
     }
 
-    /// How many lines the file has without its tests.
+    /// Returns the number of lines outside tests.
     pub(crate) fn lines_without_tests(&self) -> usize {
         self.body().count()
     }
 
-    /// Those of them that are code: neither blank nor comment.
+    /// Returns the lines outside tests that are neither blank nor comments.
     pub(crate) fn code(&self) -> impl Iterator<Item = &'a str> {
         let code = |line: &&str| {
             let line = line.trim();

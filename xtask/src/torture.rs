@@ -1,12 +1,12 @@
-//! `cargo xtask torture`: builds the programs and torments clusters of them.
+//! `cargo xtask torture`: builds the programs and runs the fault injection tests.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-/// What is built: the programs under test and the one that torments them.
+/// The programs under test, and the test driver.
 const PACKAGES: [&str; 6] = ["-p", "swarmd", "-p", "swarmctl", "-p", "torture"];
 
-/// Builds and runs.
+/// Builds and runs the test driver.
 pub(crate) fn run(args: &[String]) -> ExitCode {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let built = Command::new(cargo)
@@ -28,7 +28,7 @@ pub(crate) fn run(args: &[String]) -> ExitCode {
     }
 }
 
-/// Where this program is, and therefore the others with its profile.
+/// Returns the directory of this executable, which also holds the other programs of its profile.
 fn target_dir() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.parent().map(PathBuf::from).unwrap_or_default()

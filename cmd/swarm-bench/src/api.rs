@@ -1,8 +1,8 @@
-//! `swarm-bench api`: Docker's Engine API of three managers with many pretended nodes.
+//! `swarm-bench api`: measures the Engine API of three managers with many simulated nodes.
 //!
-//! First many commands create a service each and wait for it. Then there are many services of one
-//! task, and the long lists are read. The requests are the docker command's; the command itself
-//! would take more of the processors than the managers do.
+//! First, many clients each create a service and wait for it. Then the benchmark creates many
+//! single-task services and lists them. It sends the Docker CLI's requests itself, because the CLI
+//! would use more CPU time than the managers.
 
 mod client;
 
@@ -25,7 +25,7 @@ const MANAGERS: usize = 3;
 /// Tasks of each service that is waited for.
 const REPLICAS: usize = 3;
 
-/// Clients that make the many services.
+/// The number of clients that create services concurrently.
 const CREATORS: usize = 6;
 
 /// How often each list is read.
@@ -61,14 +61,14 @@ enum Peer {
     Docker,
 }
 
-/// What the waiting commands cost the managers together.
+/// The total load that the waiting commands put on the managers.
 #[derive(Debug, Serialize)]
 struct Waiting {
     looks_per_sec: f64,
     cores: f64,
 }
 
-/// A list, from the request to the last byte; the median of the turns.
+/// The median time of a list request, up to the last byte.
 #[derive(Debug, Serialize)]
 struct List {
     what: &'static str,
@@ -76,7 +76,7 @@ struct List {
     secs: f64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u16,
@@ -85,7 +85,7 @@ struct Report {
     lists: Vec<List>,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, a request is refused, or tasks do not run in time.
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     figures::print(&report, format, print_table)
 }
 
-/// Managers that take no tasks; returns their sockets, which have the cluster view.
+/// Starts drained managers, and returns their sockets for the cluster view.
 fn form(testbed: &mut Cluster) -> anyhow::Result<Vec<PathBuf>> {
     let mut sockets = Vec::new();
     for n in 0..MANAGERS {
@@ -172,7 +172,7 @@ async fn create_many(socket: &Path, services: usize, replicas: usize) -> anyhow:
     try_join_all((0..CREATORS).map(creator)).await.map(drop)
 }
 
-/// A swarm of one stock engine with so many services, and its socket.
+/// Starts a stock engine in swarm mode with `services` services, and returns its socket.
 async fn stock_engine(services: usize) -> anyhow::Result<(Rig, PathBuf)> {
     let missing = Rig::missing().unwrap_or_default();
     ensure!(missing.is_empty(), "a stock engine {missing}");
@@ -183,7 +183,7 @@ async fn stock_engine(services: usize) -> anyhow::Result<(Rig, PathBuf)> {
     Ok((rig, engine.0))
 }
 
-/// Seconds until a list is there, and its rows.
+/// Fetches a list. Returns the time in seconds and the number of rows.
 async fn read(socket: &Path, path: &str) -> anyhow::Result<(f64, usize)> {
     let start = Instant::now();
     let list = Client::connect(socket).await?.get(path).await?;

@@ -1,8 +1,8 @@
-//! `swarm-bench backup`: what a backup costs the writes beside it.
+//! `swarm-bench backup`: measures how a backup of the cluster state slows concurrent writes.
 //!
-//! Clients write as fast as three managers let them. Each changes a config of its own again and
-//! again, so that the tables keep their size. Turns alternate: one lasts as long as `swarmctl
-//! cluster backup` runs through a follower, the next as long without it.
+//! Clients write to three managers at full speed. Each repeatedly updates its own config, so the
+//! cluster state keeps its size. Each round measures while `swarmctl cluster backup` runs through a
+//! follower, and then for the same time without it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const MANAGERS: usize = 3;
 /// Clients, each with one write in flight.
 const CLIENTS: usize = 64;
 
-/// Time before measuring: the writes have reached their rate.
+/// The time for the write rate to stabilize.
 const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Arguments.
@@ -38,21 +38,21 @@ pub(crate) struct Args {
     turns: u16,
 }
 
-/// Medians of the turns.
+/// The medians over all rounds.
 #[derive(Debug, Serialize)]
 struct Report {
     tasks: u64,
     file_mib: f64,
-    /// A backup while nobody writes.
+    /// The duration of a backup without concurrent writes.
     idle_secs: f64,
     busy_secs: f64,
     writes_per_sec_with: f64,
     writes_per_sec_without: f64,
-    /// Of each pair of turns.
+    /// The drop in the write rate, computed for each round.
     cost_percent: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, or a backup or a write fails.
@@ -96,14 +96,14 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     figures::print(&report, format, print_table)
 }
 
-/// Takes a backup as an operator does; how long that took.
+/// Takes a backup with `swarmctl`, and returns its duration.
 pub(crate) fn take(testbed: &Cluster, via: usize, file: &Path) -> anyhow::Result<Duration> {
     let start = Instant::now();
     testbed.ctl_ok(via, &["cluster", "backup", &file.to_string_lossy()])?;
     Ok(start.elapsed())
 }
 
-/// Makes a config and changes it until that fails or the task is aborted.
+/// Creates a config, and updates it until an update fails or the task is aborted.
 async fn rewrite(
     mut client: ControlClient<Channel>,
     name: String,

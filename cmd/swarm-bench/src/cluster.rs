@@ -1,4 +1,4 @@
-//! A cluster on loopback and questions to it over its own API.
+//! Starts test clusters and queries them through the control API.
 
 use std::time::{Duration, Instant};
 
@@ -8,18 +8,18 @@ use tonic::transport::Channel;
 use wire::api::{self, control_client::ControlClient};
 use wire::swarm::v1::{StatusRequest, StatusResponse, cluster_client::ClusterClient};
 
-/// Largest answer accepted: the list of all that a benchmark has written.
+/// The maximum response size. A list of everything that a benchmark wrote must fit.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 /// Longest wait for the tasks that a benchmark begins with.
 const POPULATE_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// An empty testbed for nodes with pretended containers.
+/// Creates an empty loopback testbed whose nodes use the given executor.
 pub(crate) fn with_executor(executor: &str) -> anyhow::Result<Cluster> {
     Cluster::loopback_with(Binaries::beside_this_program()?, executor)
 }
 
-/// An empty testbed where every node is a host of its own, with pretended containers.
+/// Creates an empty testbed with one host for each node, and simulated containers.
 pub(crate) fn on_hosts(hosts: usize) -> anyhow::Result<Cluster> {
     if let Some(missing) = Rig::missing() {
         bail!("cannot make hosts on this machine: it {missing}");
@@ -28,7 +28,7 @@ pub(crate) fn on_hosts(hosts: usize) -> anyhow::Result<Cluster> {
     Cluster::on_rig_with(Rig::up_bare(hosts)?, binaries, "sim")
 }
 
-/// Waits for the answer to a question that is asked again and again.
+/// Polls until `ask` returns a value or `limit` expires.
 pub(crate) async fn until<T>(
     what: &str,
     limit: Duration,
@@ -37,7 +37,7 @@ pub(crate) async fn until<T>(
     until_paced(what, limit, Duration::from_millis(2), ask).await
 }
 
-/// The same with at least this pause between two questions.
+/// Like [`until`], but waits at least `pause_min` between polls.
 pub(crate) async fn until_paced<T>(
     what: &str,
     limit: Duration,
@@ -58,25 +58,25 @@ pub(crate) async fn until_paced<T>(
                 Ok(_) => bail!("not within {secs} s: {what}"),
             }
         }
-        // Asking costs the manager something; a fifth of its time at most.
+        // Polling may take at most a fifth of the manager's time.
         let pause = (asked.elapsed() * 4).max(pause_min);
         tokio::time::sleep(pause).await;
     }
 }
 
-/// The API of a node, through its control socket.
+/// Connects to the control socket of a node.
 pub(crate) async fn control(node: &Node) -> anyhow::Result<ControlClient<Channel>> {
     let channel = node.local_channel().await?;
     Ok(ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
 }
 
-/// How the managers are, as one of them sees it.
+/// Returns the cluster status that a manager reports.
 pub(crate) async fn status(node: &Node) -> anyhow::Result<StatusResponse> {
     let mut client = ClusterClient::new(node.local_channel().await?);
     Ok(client.status(StatusRequest {}).await?.into_inner())
 }
 
-/// The manager that leads, as a manager sees it.
+/// Returns the index of the leader, according to the manager `via`.
 pub(crate) async fn leader(cluster: &Cluster, via: usize) -> anyhow::Result<usize> {
     let status = status(cluster.node(via)).await?;
     let leads = |m: &&wire::swarm::v1::Member| m.node_id == status.leader_node_id;
@@ -84,12 +84,12 @@ pub(crate) async fn leader(cluster: &Cluster, via: usize) -> anyhow::Result<usiz
     cluster.named(&found.hostname)
 }
 
-/// A service of containers that sleep.
+/// Returns the spec of a service whose containers sleep.
 pub(crate) fn sleepers(name: &str, image: &str, replicas: u64) -> api::ServiceSpec {
     let container = api::ContainerSpec {
         image: image.to_owned(),
         command: vec!["sleep".into(), "100000".into()],
-        // A sleep that is process 1 takes no notice of the usual signal.
+        // As PID 1, `sleep` ignores SIGTERM.
         stop_signal: "SIGKILL".into(),
         ..Default::default()
     };
@@ -111,7 +111,7 @@ pub(crate) fn sleepers(name: &str, image: &str, replicas: u64) -> api::ServiceSp
     }
 }
 
-/// Makes a service and returns its id.
+/// Creates a service and returns its ID.
 pub(crate) async fn create(
     client: &mut ControlClient<Channel>,
     spec: api::ServiceSpec,
@@ -121,7 +121,7 @@ pub(crate) async fn create(
     Ok(created.service.context("read the new service")?.id)
 }
 
-/// How many tasks of a service run.
+/// Returns the number of running tasks of a service.
 pub(crate) async fn running(
     client: &mut ControlClient<Channel>,
     service: &str,
@@ -149,7 +149,7 @@ pub(crate) fn small_config(name: &str) -> api::ConfigSpec {
     }
 }
 
-/// Forms a cluster whose managers take no tasks, and whose two agents run so many.
+/// Creates a cluster with drained managers, and runs `tasks` tasks on two workers.
 pub(crate) async fn populate(
     testbed: &mut Cluster,
     managers: usize,

@@ -1,4 +1,4 @@
-//! `swarm-bench console`: the pages of `swarmctl console` on one manager with pretended nodes.
+//! `swarm-bench console`: measures console page loads on one manager with simulated nodes.
 //!
 //! Pages are loaded through the control socket, and with the token of a viewer. The viewer's come
 //! from a masked copy of the state, so a write before each load makes the manager mask it again.
@@ -38,7 +38,7 @@ pub(crate) struct Args {
     turns: u32,
 }
 
-/// One page, from the request to the last byte.
+/// The load times of one page, up to the last byte.
 #[derive(Debug, Serialize)]
 struct Page {
     who: &'static str,
@@ -49,7 +49,7 @@ struct Page {
     cpu_ms: f64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u16,
@@ -59,7 +59,7 @@ struct Report {
     entries_while_open: u64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, tasks do not run in time, or a page is refused.

@@ -1,7 +1,7 @@
-//! `swarm-bench converge`: from `service create` until all tasks run.
+//! `swarm-bench converge`: measures the time from `service create` until all tasks run.
 //!
-//! Managers and agents are processes of their own; the agents' containers are pretended, so that
-//! what is measured is the cluster's own work. Managers take no tasks.
+//! Managers and agents are separate processes. Containers are simulated, so only the cluster's own
+//! work is measured. Managers run no tasks.
 
 use std::time::{Duration, Instant};
 
@@ -30,13 +30,13 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-/// One service.
+/// The results for one service.
 #[derive(Debug, Serialize)]
 struct Step {
     tasks: u64,
-    /// Until the call returned.
+    /// The time until the create call returned.
     created_secs: f64,
-    /// Until all tasks ran.
+    /// The time until all tasks were running.
     running_secs: f64,
     tasks_per_sec: f64,
     /// CPU time of all managers and agents.
@@ -45,7 +45,7 @@ struct Step {
     log_entries: u64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     managers: u8,
@@ -53,11 +53,11 @@ struct Report {
     steps: Vec<Step>,
     idle_leader_rss_mib: f64,
     idle_agent_rss_mib: f64,
-    /// What the leader's memory grew by, for each task of all steps.
+    /// The growth of the leader's memory, divided by the total number of tasks.
     leader_bytes_per_task: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, or a service does not converge in time.

@@ -1,7 +1,7 @@
-//! `swarm-bench docker`: containers of a service against the engine's own pace.
+//! `swarm-bench docker`: compares the start of a service with direct calls to the engine.
 //!
-//! The floor is what the same engine takes to create and start as many containers through its API
-//! with nothing around it. Nothing that starts containers through that API can be faster.
+//! The floor is the time that the same engine needs to create and start as many containers through
+//! its API. No client of that API can be faster.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use crate::cluster::until;
 use crate::figures;
 use crate::{Format, cluster};
 
-/// Starts in flight at the floor; more gain nothing on the machines that were measured.
+/// Concurrent starts when measuring the floor. More were not faster on the machines tested.
 const IN_FLIGHT: usize = 8;
 
 /// Name of the service.
@@ -43,7 +43,7 @@ pub(crate) struct Args {
     rounds: u8,
 }
 
-/// One turn of each.
+/// One measurement of the floor and one of the service.
 #[derive(Debug, Clone, Copy, Serialize)]
 struct Round {
     floor_secs: f64,
@@ -51,7 +51,7 @@ struct Round {
     ratio: f64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     containers: u16,
@@ -60,7 +60,7 @@ struct Report {
     ratio_median: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If there is no engine or no image, or containers do not start.
@@ -91,7 +91,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     figures::print(&report, format, print_table)
 }
 
-/// Time of plain create and start calls.
+/// Measures direct create and start calls.
 async fn floor(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     let ids = Arc::new(tokio::sync::Mutex::new(Vec::new()));
     let start = Instant::now();
@@ -101,7 +101,7 @@ async fn floor(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
         .try_collect::<Vec<_>>()
         .await;
     let took = start.elapsed();
-    // Removed also when some did not start.
+    // Remove the containers even if some failed to start.
     let ids = ids.lock().await.clone();
     remove(engine, ids).await?;
     started?;
@@ -144,7 +144,7 @@ async fn remove(engine: &Docker, ids: Vec<String>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Time from the call that makes a service until all its containers run.
+/// Measures the time from creating a service until all its containers run.
 async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     let mut testbed = cluster::with_executor("docker")?;
     testbed.form(1, 0)?;
@@ -156,7 +156,7 @@ async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
         Ok((cluster::running(&mut client, &id).await? == count).then_some(start.elapsed()))
     })
     .await;
-    // The engine, not the cluster, says what runs; and what is left is removed in any case.
+    // Verify the count with the engine, and remove the containers even after a failure.
     let found = of_service(engine).await?;
     let logs = testbed.node(0).log_tail(20);
     drop(testbed);

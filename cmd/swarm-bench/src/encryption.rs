@@ -1,5 +1,5 @@
-//! `swarm-bench encryption`: TCP between two tasks on an encrypted network, beside a bare WireGuard
-//! tunnel between the same hosts, and beside a plain network.
+//! `swarm-bench encryption`: compares TCP throughput between two tasks on an encrypted network with
+//! a bare WireGuard tunnel between the same hosts, and with an unencrypted network.
 
 use std::time::Duration;
 
@@ -24,17 +24,17 @@ struct Report {
     plain_gbit: f64,
     encrypted_gbit: f64,
     bare_gbit: f64,
-    /// Of the encrypted network to the bare tunnel, turn by turn.
+    /// Encrypted throughput divided by that of the bare tunnel, computed for each round.
     ratio: f64,
 }
 
-/// Where iperf3 runs, as a prefix of its command, and the address of its server.
+/// The command prefix of the iperf3 client, and the address of the server.
 struct Way {
     client: String,
     server: String,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or iperf3 fails.
@@ -68,7 +68,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     })
 }
 
-/// A network with a task on each host. iperf3 runs in their network namespaces.
+/// Creates a network with a task on each host. iperf3 runs in their network namespaces.
 fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
     ctl(cluster, &format!("network create {flags}{name}"))?;
     let create = "service create -q --no-resolve-image --mode=global";
@@ -91,7 +91,7 @@ fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
     Ok(Way { client, server })
 }
 
-/// A tunnel of the implementation that the nodes use.
+/// Creates a tunnel with the same WireGuard implementation that the nodes use.
 fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<Way> {
     let make = "ip link add bare type wireguard || wireguard-go bare >/dev/null 2>&1; \
                 wg genkey >/run/bare; wg set bare listen-port 51820 private-key /run/bare; \

@@ -1,4 +1,4 @@
-//! etcd as the yardstick of writes: three members on loopback, measured by etcd's own tool.
+//! The baseline for writes: three etcd members on loopback, measured with `etcdctl`.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -10,15 +10,14 @@ use serde::Serialize;
 
 use crate::cluster::until;
 
-/// Members.
 const MEMBERS: usize = 3;
 
-/// What etcd's tool measured.
+/// The results of `etcdctl check perf`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) version: String,
     pub(crate) writes_per_sec: f64,
-    /// The tool's own lines.
+    /// The PASS and FAIL lines of its output.
     said: Vec<String>,
 }
 
@@ -117,7 +116,7 @@ fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
         .collect()
 }
 
-/// The endpoint whose member leads.
+/// Returns the leader's endpoint.
 fn leader_of(endpoints: &[String]) -> anyhow::Result<Option<String>> {
     for endpoint in endpoints {
         let text = etcdctl(&["--endpoints", endpoint, "endpoint", "status", "-w", "json"])?;
@@ -146,7 +145,7 @@ fn version() -> anyhow::Result<String> {
     Ok(version.context("read the version of etcdctl")?.to_owned())
 }
 
-/// What `etcdctl` writes to standard output; its exit code is 1 also when a check is not passed.
+/// Runs `etcdctl` and returns its output. Ignores exit code 1, which a failed check also causes.
 fn etcdctl(args: &[&str]) -> anyhow::Result<String> {
     let done = Command::new("timeout")
         .args(["180", "etcdctl"])

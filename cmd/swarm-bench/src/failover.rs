@@ -1,8 +1,8 @@
-//! `swarm-bench failover`: the leader is killed again and again under steady writes.
+//! `swarm-bench failover`: repeatedly kills the leader under a steady write load.
 //!
-//! With `--power-cut` every node is a host of its own on this machine, with its own network link,
-//! and the leader's host loses power: the link falls silent and no connection is closed. That is
-//! the harder case, for nobody is told.
+//! With `--power-cut`, each node has its own host and network link on this machine. The leader's
+//! host loses power, so its link goes silent and no connection is closed. This case is harder,
+//! because the peers are not notified.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,10 +20,10 @@ use crate::{Format, cluster};
 /// Managers; all of them run tasks too.
 const MANAGERS: usize = 3;
 
-/// Tasks of the service whose life is watched.
+/// The number of tasks in the monitored service.
 const TASKS: u64 = 12;
 
-/// Longest wait for anything in a round; far above every promise, so that misses are measured.
+/// The timeout of each wait. It far exceeds the targets, so that a miss is still measured.
 const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Arguments.
@@ -38,22 +38,22 @@ pub(crate) struct Args {
     power_cut: bool,
 }
 
-/// One death of a leader.
+/// The results of one failover.
 #[derive(Debug, Clone, Copy, Serialize)]
 struct Round {
-    /// Until a write that was sent after the death was acknowledged.
+    /// The time until a write that was sent after the failure was acknowledged.
     write_secs: f64,
-    /// Until the tasks of the dead node ran elsewhere.
+    /// The time until the failed node's tasks ran elsewhere.
     moved_secs: f64,
-    /// How many those were.
+    /// The number of rescheduled tasks.
     moved_tasks: usize,
-    /// Until the node served again, from its restart.
+    /// The time from the node's restart until it was ready.
     back_secs: f64,
-    /// Tasks of other nodes that did not live on; must be 0.
+    /// Tasks on other nodes that stopped running; must be 0.
     disturbed_tasks: usize,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     power_cut: bool,
@@ -63,15 +63,15 @@ struct Report {
     moved_secs_median: f64,
     moved_secs_max: f64,
     acknowledged: usize,
-    /// Acknowledged writes that are not there at the end; must be 0.
+    /// Acknowledged writes that are missing at the end; must be 0.
     lost: usize,
     disturbed_tasks: usize,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// If the cluster does not recover from a death, or lost a write, or disturbed a task.
+/// Fails if the cluster does not recover, loses a write, or stops a task on another node.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut testbed = match args.power_cut {
         true => cluster::on_hosts(MANAGERS)?,
@@ -125,7 +125,7 @@ async fn round(
     let dead_id = node_id(testbed, dead).await?;
     let killed = Instant::now();
     testbed.cut_power(dead)?;
-    // What was sent before may have been answered by the dying leader.
+    // The old leader may still have acknowledged earlier writes.
     let is_dead = Instant::now();
 
     let written = until("a write after the death", ROUND_TIME_MAX, async || {
@@ -164,7 +164,7 @@ async fn node_id(testbed: &Cluster, node: usize) -> anyhow::Result<String> {
     Ok(member.context("find the leader among the members")?.node_id)
 }
 
-/// The running tasks that should run, with their nodes.
+/// Maps each task whose desired and observed states are both running to its node.
 async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let filters = api::list_tasks_request::Filters {
         service_ids: vec![service.to_owned()],
@@ -190,7 +190,7 @@ async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, Str
 
 fn report(rounds: Vec<Round>, kept: Kept) -> Report {
     let writes = spread(rounds.iter().map(|r| r.write_secs));
-    // A leader without tasks has none to move: it had just come back.
+    // A leader that has just restarted has no tasks to reschedule.
     let moving = rounds.iter().filter(|r| r.moved_tasks > 0);
     let moves = spread(moving.map(|r| r.moved_secs));
     Report {
@@ -206,7 +206,7 @@ fn report(rounds: Vec<Round>, kept: Kept) -> Report {
     }
 }
 
-/// Median and longest.
+/// Returns the median and the maximum.
 fn spread(values: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
     (figures::median(values.clone()), values.fold(0.0, f64::max))
 }

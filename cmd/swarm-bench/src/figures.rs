@@ -1,4 +1,4 @@
-//! Times of many events in few figures, and how reports are printed.
+//! Summary statistics and report output.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::Format;
 
-/// Percentiles of some times, in milliseconds.
+/// Percentiles of durations, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub(crate) struct Times {
     pub(crate) p50_ms: f64,
@@ -15,11 +15,11 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// The percentiles of these times; zeros for none.
+    /// Computes the percentiles, which are zero if `times` is empty.
     pub(crate) fn of(mut times: Vec<Duration>) -> Self {
         times.sort_unstable();
         let at = |share: f64| {
-            // The share is below one, so the index fits.
+            // For the maximum, the index is past the end, so the last element is used.
             let index = (times.len() as f64 * share) as usize;
             let found = times.get(index).or(times.last()).copied();
             found.unwrap_or_default().as_secs_f64() * 1e3
@@ -32,7 +32,7 @@ impl Times {
     }
 }
 
-/// The middle one of some values; zero for none.
+/// Returns the median, or zero if there are no values.
 pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -44,7 +44,7 @@ pub(crate) fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-/// Prints a report as the user asked.
+/// Prints a report in the requested format.
 pub(crate) fn print<T: Serialize>(
     report: &T,
     format: Format,

@@ -1,4 +1,4 @@
-//! Pretended nodes: real agents with certificates and sessions of their own, in this process.
+//! Simulated nodes: real agents in this process, each with its own certificate and session.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use transport::{Credentials, Dialer};
 use types::Availability;
 
-/// Nodes that ask for a certificate at one time.
+/// The number of concurrent certificate requests.
 const JOINS_AT_ONCE: usize = 8;
 
 struct Dials(Dialer);
@@ -31,7 +31,7 @@ impl Connect for Dials {
     }
 }
 
-/// Joins so many workers through the first manager, and returns when all have a session.
+/// Joins `nodes` workers through the first manager, and waits until all have a session.
 pub(crate) async fn join(testbed: &Cluster, nodes: u16) -> anyhow::Result<Fleet> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
@@ -59,7 +59,7 @@ async fn enroll(number: u16, token: &str, addr: &str) -> anyhow::Result<agent::C
             node: None,
             addr: addr.to_owned(),
         }],
-        // Half of what a list says of a node.
+        // The TLS information is half of a node's size in a list response.
         amend: Arc::new(move |description| description.tls_info = Some(tls_info.clone())),
         examiner: None,
         networks: None,

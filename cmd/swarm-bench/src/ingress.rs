@@ -1,4 +1,4 @@
-//! `swarm-bench ingress`: the proxy beside nginx, Traefik and Caddy.
+//! `swarm-bench ingress`: compares the ingress proxy with nginx, Traefik and Caddy.
 //!
 //! All four have the same certificate, and forward HTTP/2 over TLS to the same task: an nginx that
 //! answers with 1 kB. Times are processor time of the proxies' own processes.
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     route_hundreds: u8,
 }
 
-/// A way to the task, and the processes on it.
+/// A proxy under test, and the processes that handle its requests.
 struct Contender {
     name: &'static str,
     endpoint: Endpoint,
@@ -52,7 +52,7 @@ struct Contender {
 #[derive(Debug, Serialize)]
 struct Row {
     name: &'static str,
-    /// One for each turn.
+    /// One value for each round.
     micros_per_request: Vec<f64>,
     median_micros: f64,
     idle: Memory,
@@ -61,7 +61,7 @@ struct Row {
 
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 struct Memory {
-    /// What no file on a disk holds.
+    /// Resident memory that is not backed by a file on disk.
     private_mib: f64,
     resident_mib: f64,
 }
@@ -126,7 +126,7 @@ fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
     ctl(cluster, &create).map(|_| port)
 }
 
-/// Our proxy with the task on its own node, and with the task behind another proxy.
+/// Returns two setups of the ingress proxy: with a local task, and with a hop to another node.
 fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
     let proxy = |node: usize| {
         let dir = cluster.node(node).state_dir.join("worker/proxy");
@@ -148,7 +148,7 @@ fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
     ])
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If a program is missing, or a request fails.
@@ -178,7 +178,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
             row.median_micros = figures::median(row.micros_per_request.iter().copied());
         }
     }
-    // The second node's proxy has not had a crowd of connections yet.
+    // Run this before the connection test, which inflates the memory of a proxy.
     let route_change = (args.route_hundreds > 0)
         .then(|| route_change::measure(&cluster, &all[1], args.route_hundreds))
         .transpose()?;

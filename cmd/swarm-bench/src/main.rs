@@ -1,8 +1,8 @@
-//! `swarm-bench`: measures the parts of a cluster and the whole of it.
+//! `swarm-bench`: benchmarks of single components and of whole clusters.
 //!
-//! Everything but `scheduler`, `orchestrator`, `leader-start` and `sealing` runs real `swarmd`
-//! processes of the directory where `swarm-bench` is, on loopback, in bounded time, and leaves
-//! nothing behind.
+//! All benchmarks except `scheduler`, `orchestrator`, `leader-start` and `sealing` run the `swarmd`
+//! from the same directory as `swarm-bench`, on loopback or in network namespaces. They have
+//! timeouts and clean up after themselves.
 
 mod api;
 mod backup;
@@ -32,7 +32,7 @@ mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
 
-/// That of `swarmd`, whose parts are measured in this process.
+/// The same allocator as in `swarmd`, whose components are measured in this process.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -30,12 +30,12 @@ struct Report {
     rsync_secs: f64,
     ratio: f64,
     stop_secs: f64,
-    /// Of the leader, the source and the destination.
+    /// The CPU times of the leader, the source and the destination.
     daemon_cpu_secs: Vec<f64>,
     daemon_peak_mib: Vec<f64>,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or the move fails.
@@ -82,7 +82,7 @@ fn daemon_cpu_secs(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
     (0..3).map(|node| cpu_secs(cluster.pid(node)?)).collect()
 }
 
-/// From the task's last write on the source to its first on the destination.
+/// Returns the time from the task's last write on the source to its first on the destination.
 fn stop_secs(cluster: &Cluster) -> anyhow::Result<f64> {
     let copied = volume::beats(cluster, 2)?;
     let last = copied.last().context("the task has written nothing")?;

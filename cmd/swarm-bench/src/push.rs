@@ -1,4 +1,4 @@
-//! `swarm-bench push`: `swarmctl image push` beside `docker save | docker load`.
+//! `swarm-bench push`: compares `swarmctl image push` with `docker save | docker load`.
 //!
 //! The first host has the images and runs the manager. The second one has only an engine.
 
@@ -28,11 +28,11 @@ struct Row {
     ratio: f64,
     client_peak_mib: f64,
     manager_peak_mib: f64,
-    /// What the push says after a small layer was added.
+    /// The output of a second push, after a small layer was added.
     second_push: String,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or a push fails.
@@ -92,7 +92,7 @@ fn push(cluster: &Cluster, image: &str) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Runs a command to its end, and returns the most memory that it was seen with.
+/// Runs a command to completion, and returns its peak memory in MiB.
 fn peak_of(mut command: Command) -> anyhow::Result<f64> {
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let (pid, mut peak) = (i32::try_from(child.id())?, 0);

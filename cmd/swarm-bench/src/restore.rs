@@ -1,6 +1,6 @@
-//! `swarm-bench restore`: a manager from a backup, beside the start of the one that gave it.
+//! `swarm-bench restore`: compares a restore of the cluster state with a normal manager restart.
 //!
-//! The agents are gone by then. Each time counts from the start of the process to its ready line.
+//! The agents are killed first. Each time runs from the start of the process to its ready line.
 
 use std::time::Instant;
 
@@ -21,20 +21,20 @@ pub(crate) struct Args {
     turns: u8,
 }
 
-/// Medians of the turns.
+/// The medians over all rounds.
 #[derive(Debug, Serialize)]
 struct Report {
     tasks: u64,
-    /// The manager that made the tasks, from its snapshot and the log behind that.
+    /// The restart of the original manager, which loads its snapshot and replays its log.
     start_secs: f64,
     restore_secs: f64,
-    /// The restored manager once more: it has a snapshot and next to no log.
+    /// The restart of the restored manager, which has a snapshot and almost no log.
     start_from_snapshot_secs: f64,
-    /// Restore by start, of each turn.
+    /// The restore time divided by the restart time, computed for each round.
     ratio: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, or a manager does not get ready.
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     })
 }
 
-/// Seconds until a node is ready. It is killed then, before it gives its agents up.
+/// Returns the seconds until a node is ready. Then kills it, before it marks its agents as down.
 fn time(testbed: &mut Cluster, node: usize, verb: &[&str]) -> anyhow::Result<f64> {
     let start = Instant::now();
     testbed.start(node, verb)?;

@@ -1,7 +1,7 @@
-//! `swarm-bench scale`: what the everyday commands cost as a cluster grows.
+//! `swarm-bench scale`: measures the cost of common commands as a cluster grows.
 //!
-//! Each size has a cluster of its own, with pretended containers; managers take no tasks. The
-//! commands are those of `swarmctl`, given to the leader.
+//! Each size gets a new cluster with simulated containers and drained managers. The benchmark runs
+//! `swarmctl` against the leader.
 
 mod meter;
 mod report;
@@ -53,10 +53,10 @@ pub(crate) struct Args {
     detach_rm: bool,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// If a command fails or is late, a cost grows faster than the size, or the leader changes.
+/// Fails if a command fails or times out, a cost grows faster than the size, or the leader changes.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
     let report = Report {
@@ -70,7 +70,8 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A small size is over in a moment, and a shared machine's speed differs by a third between two.
+/// Interleaves the sizes over several rounds, because small runs are short and the speed of a
+/// shared machine varies by a third.
 async fn in_turns(
     args: &Args,
     sizes: &[u64],
@@ -120,7 +121,7 @@ async fn one_service(args: &Args, size: u64) -> anyhow::Result<Meter> {
 async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let mut meter = Meter::new(args, size).await?;
     let names: Vec<_> = (0..size).map(|number| format!("s{number}")).collect();
-    // Through the API: a process for each would cost more than what is measured.
+    // Use the API, because one process for each service would dominate the measurement.
     let begun = meter.begin()?;
     let create = async |names: &[String]| {
         let mut client = cluster::control(meter.leader()).await?;
@@ -160,7 +161,7 @@ async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Res
     meter.end("service rm", begun, peak).await
 }
 
-/// What each client has to do.
+/// Splits the names among the clients.
 fn shares(names: &[String]) -> impl Iterator<Item = &[String]> {
     names.chunks(names.len().div_ceil(CLIENTS).max(1))
 }

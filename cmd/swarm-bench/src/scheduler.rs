@@ -1,8 +1,8 @@
 //! `swarm-bench scheduler`: time from building the scheduler's index until every task has a node.
 //!
-//! The shapes are those of SwarmKit's own scheduler benchmark: equal nodes, tasks that reserve
-//! nothing, optionally a network plugin that every third node has. Plans are applied to the
-//! tables as a leader applies them before it proposes; nothing is logged or sent.
+//! The scenarios match SwarmKit's scheduler benchmark: identical nodes, tasks without reservations,
+//! and optionally a network plugin on every third node. Plans are applied to the cluster state as
+//! on a leader before it proposes them. Nothing is logged or sent.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ use crate::Format;
 /// Name of the network plugin that `--plugin-filter` asks for.
 const PLUGIN: &str = "bench-network";
 
-/// Every so many nodes have the plugin, as in SwarmKit's benchmark.
+/// Every nth node has the plugin, as in SwarmKit's benchmark.
 const PLUGIN_EVERY: u64 = 3;
 
 /// Arguments.
@@ -93,7 +93,7 @@ enum Services {
     None,
 }
 
-/// What was measured. Times are in seconds.
+/// The benchmark results. Times are in seconds.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u64,
@@ -122,12 +122,12 @@ struct Parts {
     plan: Duration,
     apply: Duration,
     observe: Duration,
-    /// CPU time of the whole: what is missing from the wall time went to other processes.
+    /// The total CPU time. The rest of the wall time went to other processes.
     cpu: Duration,
     plans: usize,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If a task got no node.
@@ -187,7 +187,7 @@ pub(crate) fn cpu_time() -> anyhow::Result<Duration> {
     Ok(Duration::from_micros(micros.unsigned_abs()))
 }
 
-/// The most memory that this process had so far.
+/// Returns the peak memory of this process.
 pub(crate) fn peak_rss_mib() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_SELF).context("read this process's memory")?;
     Ok(usage.max_rss() as f64 / 1024.0)
@@ -288,7 +288,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
         .map(|_| TaskId::random(&mut entropy))
         .collect();
     if args.services == Services::One {
-        // As the orchestrator makes them.
+        // Assign neighbouring IDs, as the orchestrator does.
         let plans = ids.chunks_mut(orchestrator::ACTIONS_PER_PLAN_MAX);
         plans.for_each(orchestrator::gather_ids);
     }
@@ -372,7 +372,7 @@ fn network(id: NetworkId) -> Network {
     }
 }
 
-/// A service with nothing special.
+/// Returns a service with default settings.
 pub(crate) fn service(id: ServiceId, n: u64) -> Service {
     let spec = ServiceSpec {
         annotations: Annotations::named(format!("service-{n}")),
@@ -381,7 +381,7 @@ pub(crate) fn service(id: ServiceId, n: u64) -> Service {
     Service::new(id, spec)
 }
 
-/// Has a service say what the arguments ask for.
+/// Applies the strategy and the placement rule from the arguments to a service.
 fn declare(service: &mut Service, args: &Args) {
     let mut spec = ServiceSpec::clone(&service.spec);
     if let Some(ranking) = args.strategy {

@@ -1,7 +1,7 @@
-//! What sealing adds to the processor time of a durable append to the raft log.
+//! `swarm-bench sealing`: measures the CPU time that encryption adds to a durable raft log append.
 //!
-//! Two logs on one disk are written in turns, so that both meet the same machine. An append is only
-//! a part of a durable write, so the share of a whole write is smaller.
+//! Two logs on one disk are written alternately, so that both run under the same conditions. An
+//! append is only a part of a durable write, so the overhead on a whole write is smaller.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,14 +31,14 @@ pub(crate) struct Args {
     bytes: u16,
 }
 
-/// Medians of the turns; processor time of one append, user and system.
+/// The median CPU time (user and system) of one append.
 #[derive(Debug, Serialize)]
 struct Report {
     clear_us: f64,
     sealed_us: f64,
-    /// The cipher without a log, which shows what of the difference is noise.
+    /// The cost of the cipher alone, which shows how much of the difference is noise.
     cipher_us: f64,
-    /// Of each pair of turns.
+    /// The overhead, computed for each round.
     added_percent: f64,
     optimised: bool,
 }
@@ -70,7 +70,7 @@ fn append(log: &mut EngineLog, entry: &mut Entry) -> anyhow::Result<()> {
     })?)
 }
 
-/// Runs it in the directory for temporary files.
+/// Runs the benchmark in a temporary directory.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (dir, key) = (
         tempfile::tempdir().context("make a directory")?,
@@ -89,7 +89,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     };
     for round in 0..args.turns as usize {
         let mut times = [0.0; 3];
-        // Each goes first every other time.
+        // Alternate which log goes first.
         for which in [round % 2, 1 - round % 2] {
             times[which] = turn(|| append(&mut logs[which], &mut entry))?;
         }

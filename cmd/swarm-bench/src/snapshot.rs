@@ -28,7 +28,7 @@ struct Row {
     agent_peak_mib: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or a backup fails.

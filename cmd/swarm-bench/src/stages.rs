@@ -1,7 +1,7 @@
-//! `swarm-bench orchestrator` and `leader-start`: what one death costs in a huge service, and how
-//! long a new leader takes until every stage of its pipeline has looked at everything.
+//! `swarm-bench orchestrator` and `leader-start`: measure the cost of one task failure in a large
+//! service, and the time that a new leader needs for the first pass of its pipeline.
 //!
-//! The stages run on the tables alone: nothing is logged or sent.
+//! The stages run on the cluster state alone. Nothing is logged or sent.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ use crate::Format;
 use crate::figures::{self, Times};
 use crate::scheduler::{cpu_time, node, peak_rss_mib, service, task};
 
-/// When it all happens.
+/// The fixed current time.
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000);
 
 /// Arguments of `orchestrator`.
@@ -51,7 +51,7 @@ pub(crate) struct LeaderArgs {
     nodes: u64,
 }
 
-/// What a death costs. Times are wall time, but for the CPU time of all deaths together.
+/// The cost of a task failure. All times except the CPU mean are wall times.
 #[derive(Debug, Serialize)]
 struct Deaths {
     slots: u64,
@@ -62,7 +62,7 @@ struct Deaths {
     peak_rss_mib: f64,
 }
 
-/// What the start of a leader costs.
+/// The cost of starting a leader.
 #[derive(Debug, Serialize)]
 struct Start {
     tasks: u64,
@@ -80,7 +80,7 @@ struct Start {
 /// Measures the orchestrator.
 ///
 /// # Errors
-/// If a death is not answered by one step.
+/// Fails unless each task failure results in exactly one step.
 pub(crate) fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::Result<()> {
     let mut state = cluster(1, args.slots, args.nodes)?;
     let mut entropy = SeededEntropy::new(1);
@@ -129,7 +129,7 @@ pub(crate) fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::R
 /// Measures the start of a leader's pipeline.
 ///
 /// # Errors
-/// If the pipeline wants to change a cluster that is settled.
+/// Fails if the pipeline plans a change to a converged cluster.
 pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<()> {
     let per_service = args.tasks / args.services.max(1);
     let state = cluster(args.services, per_service, args.nodes)?;
@@ -182,7 +182,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
     })
 }
 
-/// Lets a stage plan until it is done; how many steps it planned.
+/// Runs a stage until it is done, and returns the number of steps that it planned.
 fn look_at_everything(stage: &mut dyn Stage, state: &State, entropy: &mut dyn Entropy) -> usize {
     let mut steps = 0;
     loop {
@@ -227,7 +227,7 @@ fn apply(state: &mut State, steps: Vec<Step>) -> anyhow::Result<store::Commit> {
     Ok(commit)
 }
 
-/// Services of so many running tasks each, spread over nodes.
+/// Builds a state whose services each have `slots` running tasks, spread over the nodes.
 fn cluster(services: u64, slots: u64, nodes: u64) -> anyhow::Result<State> {
     let mut entropy = SeededEntropy::new(7);
     let mut image = Image::new();

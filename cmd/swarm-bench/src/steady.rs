@@ -1,8 +1,8 @@
-//! Steady writes through every manager, and when each was acknowledged.
+//! Sends a steady write load through every manager, and records the acknowledgements.
 //!
-//! Each manager gets a write every few milliseconds whether the one before was answered or not,
-//! as many independent clients would send them. Every write has a name of its own, so that at the
-//! end each acknowledged one can be looked for.
+//! Each manager gets a write at a fixed interval, even if the previous one is still pending, as it
+//! would from many independent clients. Each write has a unique name, so that lost writes can be
+//! detected at the end.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use crate::cluster::{self, until};
 /// Time between two writes through one manager.
 const WRITE_PERIOD: Duration = Duration::from_millis(20);
 
-/// A write that is not answered by then is given up; it may still be done.
+/// The timeout of a write. A write that times out may still take effect.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Longest wait for the list of all writes.
@@ -34,15 +34,15 @@ struct Acknowledged {
 
 type Journal = Arc<Mutex<Vec<Acknowledged>>>;
 
-/// What has become of the writes.
+/// The numbers of acknowledged and lost writes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Kept {
     pub(crate) acknowledged: usize,
-    /// Acknowledged, and not there at the end.
+    /// Acknowledged writes that are missing at the end.
     pub(crate) lost: usize,
 }
 
-/// Writes that go on until they are finished.
+/// A write load that runs until [`Self::finish`] is called.
 pub(crate) struct SteadyWrites {
     journal: Journal,
     writers: JoinSet<()>,
@@ -59,7 +59,7 @@ impl SteadyWrites {
         Ok(Self { journal, writers })
     }
 
-    /// When the first of the writes that were sent after `moment` was acknowledged.
+    /// Returns the earliest acknowledgement of a write that was sent after `time`.
     pub(crate) fn first_answer_after(&self, moment: Instant) -> Option<Instant> {
         let journal = lock(&self.journal);
         let recent = journal.iter().rev().take_while(|a| a.answered > moment);
@@ -72,7 +72,7 @@ impl SteadyWrites {
         longest_gap(since, answers, Instant::now())
     }
 
-    /// Stops writing, and looks for all that was acknowledged.
+    /// Stops writing, and checks which acknowledged writes are stored.
     pub(crate) async fn finish(mut self, via: &Node) -> anyhow::Result<Kept> {
         self.writers.shutdown().await;
         let stored = until("the list of all writes", LIST_TIME_MAX, async || {
@@ -99,7 +99,7 @@ fn longest_gap(since: Instant, mut moments: Vec<Instant>, until: Instant) -> Dur
     gaps.max().unwrap_or_default()
 }
 
-/// Sends a write every now and then, until the task is aborted.
+/// Sends writes periodically until the task is aborted.
 async fn write(client: ControlClient<Channel>, writer: String, journal: Journal) {
     let mut ticks = tokio::time::interval(WRITE_PERIOD);
     let mut in_flight = JoinSet::new();
@@ -126,7 +126,7 @@ async fn write_one(mut client: ControlClient<Channel>, name: String, journal: Jo
     }
 }
 
-/// The journal is only ever appended to, so a writer that panicked left it whole.
+/// Ignores poisoning: the journal is append-only, so a panic leaves it consistent.
 fn lock(journal: &Journal) -> MutexGuard<'_, Vec<Acknowledged>> {
     journal.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
-//! `swarm-bench upgrade`: three managers of the last release are replaced one at a time under
-//! steady writes, and the cluster rises to this release's feature level.
+//! `swarm-bench upgrade`: upgrades three managers from the last release one at a time under a
+//! steady write load, and then raises the feature level.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::{Format, cluster, figures};
 
 const MANAGERS: usize = 3;
 
-/// How long writes are watched after a step: managers catch up, convert and seal meanwhile.
+/// How long writes are monitored after a step, while managers catch up, convert and encrypt.
 const SETTLE: Duration = Duration::from_secs(5);
 
 /// Arguments.
@@ -41,17 +41,17 @@ struct Step {
     pause_secs: f64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     tasks: u64,
     steps: Vec<Step>,
     acknowledged: usize,
-    /// Acknowledged writes that are not there at the end; must be 0.
+    /// Acknowledged writes that are missing at the end; must be 0.
     lost: usize,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If a step fails, or a write was lost.

@@ -1,7 +1,7 @@
-//! `swarm-bench usage`: what sampling the usage of its containers costs a node.
+//! `swarm-bench usage`: measures the CPU time that a node spends on sampling container usage.
 //!
-//! Sampling cannot be switched off, so this measures all that an idle worker does, first without
-//! tasks and then with them. The difference also holds whatever else idle tasks cost.
+//! Sampling cannot be disabled, so this measures the whole daemon of an idle worker, first without
+//! tasks and then with them. The difference includes any other cost of idle tasks.
 
 use std::time::{Duration, Instant};
 
@@ -34,10 +34,10 @@ struct Report {
     loaded_percent: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// If the hosts do not come up, or the containers do not start or have no figures.
+/// Fails if the hosts or the containers do not start, or if no usage is reported.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     figures::print(&Box::pin(measure(args)).await?, format, |report| {
         println!("without tasks   {:.2} % of a core", report.empty_percent);

@@ -1,5 +1,5 @@
-//! What the benchmarks of volumes share: a task on the first worker that appends the time to a
-//! file in its volume, so that a gap in that file is a time in which the task did not run.
+//! Volume benchmarks and their shared setup. A task on the first worker appends timestamps to a
+//! file in its volume, so a gap in that file shows when the task was not running.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(crate) const FILE_MIB: u32 = 16;
 
 const TASK: &str = "trap exit TERM; while :; do cat /proc/uptime >> /data/beats; sleep 0.05; done";
 
-/// A manager and so many workers, with the task on host 2.
+/// Starts a manager and `workers` workers, with the task on host 2.
 pub(crate) fn cluster(workers: usize) -> anyhow::Result<Cluster> {
     let mut cluster = Cluster::on_rig(Rig::up(1 + workers)?)?;
     cluster.form(1, workers)?;
@@ -47,7 +47,7 @@ pub(crate) fn sh(cluster: &Cluster, host: usize, script: &str) -> anyhow::Result
     cluster.rig()?.on(host, &["sh", "-ec", script])
 }
 
-/// Gives the volume on a host so many files of random bytes.
+/// Fills the volume on a host with `files` files of random bytes.
 pub(crate) fn fill(cluster: &Cluster, host: usize, files: u32) -> anyhow::Result<()> {
     let write = format!("[ -e $n ] || head -c {FILE_MIB}M /dev/urandom > $n");
     let script = format!("cd {DATA}; for n in $(seq {files}); do {write}; done; sync -f .");
@@ -61,7 +61,7 @@ pub(crate) fn beats(cluster: &Cluster, host: usize) -> anyhow::Result<Vec<f64>> 
     Ok(written.lines().filter_map(time).collect())
 }
 
-/// The most memory that a node's daemon has had.
+/// Returns the peak memory of a node's daemon.
 pub(crate) fn peak_mib(cluster: &Cluster, node: usize) -> anyhow::Result<f64> {
     peak_resident_bytes(cluster.pid(node)?).map(figures::mib)
 }

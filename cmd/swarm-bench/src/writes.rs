@@ -19,7 +19,7 @@ use wire::api::{self, control_client::ControlClient};
 use crate::figures::{self, Times};
 use crate::{Format, cluster, etcd};
 
-/// Time before measuring: connections are made, caches and threads are warm.
+/// The time to open connections and to warm up caches and threads.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Arguments.
@@ -52,7 +52,7 @@ enum Peer {
     Etcd,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     managers: u8,
@@ -69,7 +69,7 @@ struct Report {
     /// Processor time for each write, in microseconds: of all managers, and the leader's part.
     managers_cpu_us: f64,
     leader_cpu_us: f64,
-    /// Log entries that the writes took: fewer than writes if they were grouped.
+    /// The number of log entries, which is lower than that of writes if they were batched.
     log_entries: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     etcd: Option<etcd::Report>,
@@ -77,7 +77,7 @@ struct Report {
     times_etcd: Option<f64>,
 }
 
-/// What all clients share.
+/// The state that all clients share.
 struct Shared {
     size: usize,
     measuring: AtomicBool,
@@ -86,7 +86,7 @@ struct Shared {
     failed: AtomicU64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form or a client loses its connection.
@@ -161,7 +161,7 @@ fn cpu_secs(testbed: &Cluster, leader: usize) -> anyhow::Result<(f64, f64)> {
     Ok((all.sum::<anyhow::Result<_>>()?, of(leader)?))
 }
 
-/// Channels to the leader that show its own certificate.
+/// Opens channels to the leader, authenticated with the leader's own certificate.
 async fn connect(testbed: &Cluster, leader: usize, count: u16) -> anyhow::Result<Vec<Channel>> {
     let node = testbed.node(leader);
     let dialer = node.dialer()?;
@@ -173,7 +173,7 @@ async fn connect(testbed: &Cluster, leader: usize, count: u16) -> anyhow::Result
     Ok(channels)
 }
 
-/// Writes until the end; times of what was acknowledged while measuring.
+/// Writes until stopped. Returns the latencies of the writes acknowledged during the measurement.
 async fn write(mut client: ControlClient<Channel>, shared: Arc<Shared>) -> Vec<Duration> {
     let mut times = Vec::new();
     while !shared.ended.load(Ordering::Relaxed) {
@@ -197,7 +197,7 @@ async fn write(mut client: ControlClient<Channel>, shared: Arc<Shared>) -> Vec<D
     times
 }
 
-/// A config that does not compress and whose name is far from that of the one before it.
+/// Returns a request for a config with incompressible data and a pseudorandom name.
 fn config(number: u64, size: usize) -> api::CreateConfigRequest {
     let mut word = number;
     let mut mix = || {

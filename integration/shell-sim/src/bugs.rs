@@ -1,5 +1,6 @@
-//! Bugs that can be planted around the shell of a manager, to prove that runs see them. The shell
-//! itself is always the real one: a bug changes what its gate is told, or what passes in and out.
+//! Bugs that can be planted around a manager, to prove that the simulation detects them. The
+//! manager's code is unchanged: a bug alters requests, responses, or the cluster view of the
+//! authorization layer.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,19 +29,19 @@ use wire::api::control_server::ControlServer;
 /// A bug that can be planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// A manager answers reads itself, whether it leads or not, without asking anybody.
+    /// A manager serves reads locally without a read barrier, even as a follower.
     StaleRead,
-    /// One answer to a write in four is lost, and the write is passed on once more.
+    /// The response to every fourth write is lost, and the write is forwarded again.
     RepeatWrites,
-    /// A write whose outcome nobody knows is told as refused.
+    /// A write with an unknown outcome is reported as rejected.
     UnknownIsRefused,
-    /// Calls are passed on to the first leader for ever.
+    /// Calls are always forwarded to the first leader.
     KeepFirstLeader,
-    /// A stream of assignments that is opened anew begins without its content.
+    /// A reopened assignment stream starts with an empty set.
     EmptyReconnect,
-    /// One report of an agent in three is answered and not recorded.
+    /// Every third status report is acknowledged but not stored.
     SwallowReports,
-    /// A manager does not say who runs at its address, so a copy's new one is believed.
+    /// A manager does not answer `Identify`, so the address of its clone is accepted.
     BelieveCopy,
 }
 
@@ -54,23 +55,23 @@ pub const BUGS: [Bug; 6] = [
     Bug::SwallowReports,
 ];
 
-/// Where the doubt is in an answer that tells of one.
+/// Phrases in an error message that indicate an unknown outcome.
 const DOUBTS: [&str; 2] = ["may or may not", "may still take effect"];
-/// One report in so many is swallowed.
+/// Every nth status report is dropped.
 const SWALLOWED: usize = 3;
-/// One answer to a write in so many is lost.
+/// The response to every nth write is lost.
 const LOST: usize = 4;
 /// Bytes before each message of a gRPC stream.
 const PREFIX_BYTES: usize = 5;
 
-/// What changes objects that clients look at.
+/// Returns whether a method changes objects that the clients check.
 fn is_write(method: &str) -> bool {
     let what = ["Create", "Update", "Remove"].iter();
     let mut rests = what.filter_map(|verb| method.strip_prefix(verb));
     rests.any(|object| object == "Config" || object == "Service")
 }
 
-/// Stands before a manager's gate or behind it, and spoils what passes if a bug is planted there.
+/// A layer that injects a bug before or after a manager's authorization layer.
 #[derive(Clone)]
 pub(crate) struct Spoil {
     bug: Option<Bug>,
@@ -88,7 +89,7 @@ impl Spoil {
         }
     }
 
-    /// The same before the gate: what clients get.
+    /// Returns the outer layer, which sees all calls that arrive at this manager.
     pub(crate) fn outside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
             matches!(
@@ -102,7 +103,7 @@ impl Spoil {
         }
     }
 
-    /// The same behind the gate: what this manager answers itself.
+    /// Returns the inner layer, which sees only the calls that this manager handles itself.
     pub(crate) fn inside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
             matches!(
@@ -162,7 +163,7 @@ where
         match (bug, method.as_str()) {
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
                 let mut trusting = self.spoil.trusting.clone();
-                // The gate, which this call goes around, would say whose call it is.
+                // This call bypasses the authorization layer, which normally sets the caller.
                 Box::pin(transport::as_manager(async move {
                     trusting.call(request).await
                 }))
@@ -199,13 +200,13 @@ where
     }
 }
 
-/// Whether an answer says that nobody knows what came of the call.
+/// Returns whether a response reports an unknown outcome.
 fn is_doubtful(answer: &Response<Body>) -> bool {
     let status = Status::from_header_map(answer.headers());
     status.is_some_and(|s| DOUBTS.iter().any(|doubt| s.message().contains(doubt)))
 }
 
-/// What a call is told that did nothing.
+/// Returns an error that claims that the call had no effect.
 fn refusal(path: &str) -> Status {
     if path.contains("/Create") {
         return Status::already_exists("it is there already");
@@ -216,7 +217,7 @@ fn refusal(path: &str) -> Status {
     }
 }
 
-/// All of a body; nothing if it breaks, which the service then says.
+/// Reads a whole body. Returns no bytes on failure, which the service then rejects.
 async fn content(body: Body) -> Bytes {
     let whole = body.collect().await;
     whole.map(|whole| whole.to_bytes()).unwrap_or_default()
@@ -229,7 +230,7 @@ async fn twice(request: Request<Body>) -> (Request<Body>, Request<Body>) {
     (with(parts.clone()), with(parts))
 }
 
-/// A message without compression, as it travels.
+/// Encodes a message as an uncompressed gRPC frame.
 fn framed(message: &impl Message) -> Bytes {
     let bytes = message.encode_to_vec();
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + bytes.len());
@@ -239,7 +240,7 @@ fn framed(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// A report of nothing in place of a report.
+/// Removes all updates from a status report.
 async fn without_reports(request: Request<Body>) -> Request<Body> {
     let (parts, body) = request.into_parts();
     let content = content(body).await;
@@ -249,7 +250,7 @@ async fn without_reports(request: Request<Body>) -> Request<Body> {
     Request::from_parts(parts, Body::new(Full::new(framed(&report))))
 }
 
-/// A stream of assignments whose first message says that there is nothing to do.
+/// Removes all assignments from the first message of a stream.
 fn without_content(body: Body) -> Body {
     let mut is_first = true;
     Body::new(body.map_frame(move |frame| match frame.into_data() {
@@ -259,7 +260,7 @@ fn without_content(body: Body) -> Body {
     }))
 }
 
-/// The first message of these without its changes, and the others.
+/// Clears the changes of the first message, and keeps the other messages.
 fn emptied(messages: &Bytes) -> Bytes {
     let mut rest = messages.clone();
     let length = rest.get(1..PREFIX_BYTES).and_then(|b| b.try_into().ok());
@@ -271,7 +272,7 @@ fn emptied(messages: &Bytes) -> Bytes {
     [framed(&message), rest].concat().into()
 }
 
-/// A quorum that says without asking that this manager leads.
+/// A quorum whose read barrier always succeeds at once.
 struct Trusting(Arc<dyn Quorum>);
 
 impl Quorum for Trusting {
@@ -304,7 +305,7 @@ impl Quorum for Trusting {
     }
 }
 
-/// A manager's view of its cluster, perhaps one in which the first leader leads for ever.
+/// A manager's cluster view. With [`Bug::KeepFirstLeader`], its leader never changes.
 #[derive(Clone)]
 pub(crate) struct Shown {
     view: Arc<View>,

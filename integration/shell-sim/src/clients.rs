@@ -1,4 +1,4 @@
-//! Clients on hosts of their own, and the last one, who waits until everything is as desired.
+//! The workload clients, and the final client that waits for convergence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +11,19 @@ use types::TaskState;
 
 use crate::nodes::{Ended, Stage};
 
-/// Connecting takes no longer, or counts as failed.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// Pause between two looks at a condition.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Simulated time since the beginning.
+/// Returns the simulated time since the start of the run.
 pub(crate) fn elapsed() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// Ways in over the simulated network.
+/// The managers' endpoints on the simulated network.
 pub(crate) struct SimulatedDoors(pub(crate) Arc<Stage>);
 
 impl SimulatedDoors {
-    /// Connects to a manager as the first one: control calls need a manager's certificate.
+    /// Connects with the first manager's certificate, because control calls need a manager's role.
     async fn connect(&self, via: usize) -> anyhow::Result<Caller> {
         let dialer = Dialer::member(self.0.credentials(0).await?);
         let addr = self.0.hosts[via].address();
@@ -44,15 +42,14 @@ impl Doors for SimulatedDoors {
     }
 }
 
-/// Clients that share a host and work until `end`.
+/// Runs two clients on one host until `end`.
 pub(crate) async fn run_all([one, other]: [Client; 2], end: Duration) -> Ended {
     let is_over = || elapsed() >= end;
     tokio::join!(one.run(is_over), other.run(is_over));
     Ok(())
 }
 
-/// After everything is healed: waits until all is as desired, and reads everything through every
-/// manager.
+/// Waits for convergence after healing, and reads all objects through every manager.
 pub(crate) async fn last(stage: Arc<Stage>, scene: Arc<Scene>, begin: Duration) -> Ended {
     sleep(begin.saturating_sub(elapsed())).await;
     for via in 0..scene.doors.count() {
@@ -64,7 +61,7 @@ pub(crate) async fn last(stage: Arc<Stage>, scene: Arc<Scene>, begin: Duration) 
     Ok(())
 }
 
-/// Whether everything is as desired, on paper and on the nodes.
+/// Returns whether all services have converged, both in the cluster state and on the nodes.
 async fn is_settled(stage: &Stage, scene: &Scene, via: usize) -> bool {
     let Some(mut caller) = scene.doors.open(via).await else {
         return false;

@@ -1,4 +1,4 @@
-//! A copy of a running manager starts on another host, as from a cloned machine.
+//! A scenario in which a copy of a running manager starts on another host, as on a cloned machine.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -14,16 +14,16 @@ use crate::run::{MANAGERS, simulation};
 
 /// The host of the copy comes after those of the managers.
 const COPY: usize = MANAGERS;
-/// The cluster has formed by then.
+/// The time by which the cluster has formed.
 const FORMED: Duration = Duration::from_secs(20);
 /// How long the copy is watched.
 const WATCHED: Duration = Duration::from_secs(15);
 
-/// Copies the manager that the seed chooses. The copy must end and name the original, and no
-/// manager may ever have its address in the log.
+/// Clones the manager that the seed selects. The clone must exit with an error that names the
+/// original, and its address must never enter a manager's log.
 ///
 /// # Errors
-/// What was found.
+/// Returns the check that failed.
 pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     let disks = tempfile::tempdir()?;
     let stage = Arc::new(Stage::new((MANAGERS + 1, 0), disks.path().into(), bug)?);
@@ -65,8 +65,8 @@ pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Not by a program: until that runs, its process holds the locks of logs that other simulations
-/// have closed and open again.
+/// Copies a directory without spawning `cp`. Between fork and exec, a child would hold the file
+/// locks of logs that other simulations close and reopen.
 fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {

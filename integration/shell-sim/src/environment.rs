@@ -1,4 +1,4 @@
-//! What a manager has in place of threads and a clock, so that it goes by simulated time.
+//! Replaces a manager's threads and clock, so that it runs in simulated time.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use manager::clock::{self, Steady};
 use manager::{Environment, ThreadWork, Threads};
 
-/// Tasks of the simulated host: one thing after the other. A write to the log holds everything up.
+/// Runs each thread as a task of the simulated host. A write to the log blocks all of them.
 #[derive(Debug)]
 struct Tasks;
 

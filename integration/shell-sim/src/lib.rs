@@ -1,19 +1,17 @@
-//! The shell over a simulated network: real managers with their gates, servers, streams, forwarding
-//! and shutdown, real agents with their sessions, TLS included; the network is `turmoil`'s, and
-//! time is simulated.
+//! Runs real managers and agents on `turmoil`'s simulated network and clock. This covers TLS,
+//! authorization, servers, streams, forwarding, sessions and shutdown.
 //!
-//! A run forms a cluster of three managers and two agents, sets clients to work, cuts and holds
-//! links, crashes and stops managers as its seed says, heals everything, and demands that all
-//! becomes as desired and that the history of all calls is linearizable.
+//! A run creates a cluster of three managers and two agents, and starts clients. Depending on its
+//! seed, it partitions and delays links, and crashes and stops managers. After healing, the cluster
+//! must converge and the history of all calls must be linearizable.
 //!
-//! Everything of a run is on one thread, the leader's pipeline too, and goes by simulated time: how
-//! busy the machine is changes nothing. What is real and not simulated: disks (temporary
-//! directories), random numbers of ids, keys and elections, in what order a task looks at what is
-//! ready at the same moment, and the times that certificates and records show. A seed therefore
-//! fixes the faults, the delays of messages and what clients do, but not everything that follows:
-//! two runs of one seed are alike, not equal.
+//! A run uses one thread, even for the leader's pipeline, so the machine's load has no effect. Some
+//! things are not simulated: disks (temporary directories), the randomness of IDs, keys and
+//! elections, the order in which a task polls ready futures, and timestamps in certificates and
+//! records. A seed therefore determines the faults, message delays and client operations, but two
+//! runs of one seed are not identical.
 //!
-//! Bugs can be planted around the shell ([`BUGS`]) to prove that runs see them.
+//! The bugs in [`BUGS`] can be planted to prove that runs detect them.
 //!
 //! Nothing here is shipped.
 

@@ -1,4 +1,4 @@
-//! The simulated network as the transport wants it.
+//! Implements the transport's network traits for `turmoil`.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

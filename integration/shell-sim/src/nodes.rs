@@ -1,6 +1,7 @@
-//! What runs on the hosts: managers behind their gates, agents with simulated containers.
+//! The simulated nodes: managers with their gRPC servers, and agents with simulated containers.
 //!
-//! The first manager founds the cluster before the simulation begins; all others join with a token.
+//! The first manager creates the cluster before the simulation begins. The others join with a
+//! token.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,42 +31,41 @@ use types::node::Availability;
 use crate::bugs::{Bug, Shown, Spoil};
 use crate::network::Simulated;
 
-/// Where managers listen.
+/// The port on which managers listen.
 pub(crate) const PORT: u16 = 2_377;
 /// Pause between two attempts to join.
 const RETRY_PERIOD: Duration = Duration::from_millis(300);
-/// What a manager that is asked to stop may take.
+/// The timeout of a manager's graceful shutdown.
 const STOP_TIME_MAX: Duration = Duration::from_secs(8);
 
-/// A machine of the simulated network, with what outlives its crashes.
+/// A simulated machine, with the state that survives its crashes.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) role: NodeRole,
-    /// Its certificate, once it has one.
+    /// The node's certificate and key, once issued.
     papers: OnceLock<NodeCredentials>,
-    /// How often it has been asked to stop.
+    /// The number of shutdown requests.
     pub(crate) stops: watch::Sender<u64>,
-    /// What runs its tasks.
     pub(crate) executor: Arc<SimExecutor>,
 }
 
-/// What hosts share.
+/// The state that all hosts share.
 pub(crate) struct Stage {
     /// All hosts of nodes, managers first.
     pub(crate) hosts: Vec<Host>,
     disks: PathBuf,
     seed: Seed,
-    /// What joins, once the cluster has it.
+    /// The join tokens, once the cluster has created them.
     tokens: watch::Sender<Option<JoinTokens>>,
-    /// Who was the last to lead, for faults to hit.
+    /// The most recent leader, as a target for faults.
     pub(crate) leader: AtomicUsize,
-    /// Every address that a manager has had in its log for a member.
+    /// Every raft member address that any manager has stored.
     addresses: Mutex<BTreeSet<String>>,
-    /// What is wrong with the managers.
+    /// The bug that is planted in the managers.
     bug: Option<Bug>,
 }
 
-/// What a host ends with.
+/// The result of a host's main future.
 pub(crate) type Ended = Result<(), Box<dyn std::error::Error>>;
 
 fn network() -> Option<Arc<dyn Network>> {
@@ -93,21 +93,21 @@ impl Host {
         }
     }
 
-    /// Becomes the same node as another host, which has joined.
+    /// Copies the credentials of another host, which must have joined.
     pub(crate) fn take_identity_of(&self, other: &Self) {
         if let Some(papers) = other.papers.get() {
             self.papers.get_or_init(|| papers.clone());
         }
     }
 
-    /// Where its manager is reached.
+    /// Returns the address of this host's manager.
     pub(crate) fn address(&self) -> String {
         format!("{}:{PORT}", self.name)
     }
 }
 
 impl Stage {
-    /// Hosts, and a cluster of which the first one is the founder.
+    /// Creates the hosts, and initializes a cluster on the first one.
     pub(crate) fn new(
         (managers, workers): (usize, usize),
         disks: PathBuf,
@@ -131,7 +131,7 @@ impl Stage {
         })
     }
 
-    /// Every address that a manager has had in its log for a member.
+    /// Returns every raft member address that any manager has stored.
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.addresses
             .lock()
@@ -144,7 +144,7 @@ impl Stage {
         hosts.filter(|host| host.role == NodeRole::Manager)
     }
 
-    /// A node's credentials on the simulated network; a new node gets them for its token.
+    /// Returns a node's credentials. A new node first requests them with its join token.
     pub(crate) async fn credentials(&self, number: usize) -> anyhow::Result<Arc<Credentials>> {
         let papers = match self.hosts[number].papers.get() {
             Some(papers) => papers,
@@ -171,7 +171,7 @@ impl Stage {
     }
 }
 
-/// A manager from its start until it is asked to stop. Anything else that ends it is an error.
+/// Runs a manager until it is asked to stop. Any other exit is an error.
 pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
     let host = &stage.hosts[number];
     let mut stop = host.stops.subscribe();
@@ -211,7 +211,7 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
     Ok(())
 }
 
-/// Starts a manager from what its disk holds, and tries until the others let it in.
+/// Starts a manager from its disk. A new manager retries until it has joined.
 async fn start(
     stage: &Stage,
     number: usize,
@@ -237,7 +237,8 @@ async fn start(
             credentials: credentials.clone(),
             raft_dir: raft_dir.clone(),
             image_dir: raft_dir.join("images"),
-            // Those who join seal their logs and the founder does not: snapshots go both ways.
+            // Joining managers encrypt their logs and the first one does not, so snapshots are
+            // tested in both directions.
             vault: storage::Vault::open(&raft_dir)?,
             origin,
             root_pem: stage.seed.root_cert.clone(),
@@ -251,7 +252,7 @@ async fn start(
     }
 }
 
-/// Tells the tokens as soon as the cluster has them, as an operator would.
+/// Publishes the join tokens to the other hosts as soon as they exist.
 async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
     let (mut state, mut cursor) = ledger.subscribe();
     loop {
@@ -268,7 +269,7 @@ async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
     }
 }
 
-/// Tells the addresses of the members as this manager has them.
+/// Records the raft member addresses that this manager knows.
 async fn tell_addresses(stage: Arc<Stage>, quorum: Arc<dyn Quorum>) {
     loop {
         let members = quorum.members().into_iter();
@@ -277,7 +278,7 @@ async fn tell_addresses(stage: Arc<Stage>, quorum: Arc<dyn Quorum>) {
     }
 }
 
-/// Tells whenever this manager begins to lead.
+/// Records each time that this manager becomes the leader.
 async fn tell_leader(stage: Arc<Stage>, number: usize, mut leader: watch::Receiver<Leader>) {
     while leader.wait_for(|l| *l == Leader::Here).await.is_ok() {
         stage.leader.store(number, Ordering::Relaxed);
@@ -310,7 +311,7 @@ impl Connect for SimulatedConnect {
     }
 }
 
-/// An agent, for as long as the simulation runs.
+/// Runs an agent until the simulation ends.
 pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
     let host = &stage.hosts[number];
     let credentials = stage.credentials(number).await?;

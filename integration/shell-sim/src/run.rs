@@ -1,4 +1,4 @@
-//! One run: hosts, clients, faults chosen by the seed, healing, and the verdict.
+//! Runs one seed: starts hosts and clients, injects and heals faults, and checks the result.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::bugs::Bug;
 use crate::clients::{self, SimulatedDoors};
 use crate::nodes::{self, Stage};
 
-/// How the error of a run begins whose cluster does not converge.
+/// The prefix of the error for a cluster that does not converge.
 pub const NOT_CONVERGED: &str = "not everything was as desired";
 
 /// Managers of each run.
@@ -26,25 +26,25 @@ const CLIENT_HOSTS: [&str; 2] = ["c1", "c2"];
 const TICK: Duration = Duration::from_millis(10);
 /// A message takes at most this long in a healthy network.
 const LATENCY_MAX: Duration = Duration::from_millis(30);
-/// Until then the cluster forms undisturbed.
+/// When faults begin. The cluster forms before this.
 const CALM: Duration = Duration::from_secs(8);
-/// From then on everything is healed.
+/// When all faults are healed.
 const HEALED: Duration = Duration::from_secs(50);
-/// The clients' last calls begin before.
+/// When the clients stop starting calls.
 const QUIET: Duration = Duration::from_secs(65);
-/// The run must be over by then: convergence after healing has a bound.
+/// The deadline for convergence.
 const END: Duration = Duration::from_secs(240);
 
-/// What is done to the network or to a manager.
+/// A fault of the network or of a manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Nothing passes between two hosts.
+    /// Partitions two hosts from each other.
     Cut(usize, usize),
-    /// Nothing passes from one host to another.
+    /// Drops the messages from one host to another.
     CutOneWay(usize, usize),
-    /// Nothing passes between a manager and any other host.
+    /// Partitions a manager from all other hosts.
     Isolate(usize),
-    /// Nothing passes between a manager and the others; clients and agents reach it.
+    /// Partitions a manager from the other managers. Clients and agents still reach it.
     Seclude(usize),
     /// Messages between two hosts wait until the end of the fault.
     Hold(usize, usize),
@@ -54,18 +54,18 @@ enum Fault {
     Stop(usize),
 }
 
-/// What a run without findings was.
+/// The summary of a successful run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Chose everything.
+    /// The seed of the run.
     pub seed: u64,
-    /// Faults.
+    /// The number of injected faults.
     pub faults: usize,
-    /// Calls that were made.
+    /// The number of calls.
     pub calls: usize,
-    /// Calls that were answered.
+    /// The number of calls with a known outcome.
     pub answered: usize,
-    /// Simulated time until everything was as desired.
+    /// The simulated time until the cluster converged.
     pub took: Duration,
 }
 
@@ -93,15 +93,15 @@ struct Run<'a> {
     hosts: Vec<String>,
     clients: u64,
     dice: Dice,
-    /// The fault that is there, and until when.
+    /// The active fault and its end time.
     present: Option<(Fault, Duration)>,
     faults: usize,
 }
 
-/// Runs one seed, with a bug if one is to be found.
+/// Runs one seed, optionally with a planted bug.
 ///
 /// # Errors
-/// What was found, with the seed.
+/// Returns the findings, and the command that repeats the run.
 pub fn run(seed: u64, bug: Option<Bug>) -> anyhow::Result<Report> {
     run_seed(seed, bug)
         .with_context(|| format!("SHELL_SEED={seed} SHELL_SEEDS=1 cargo test -p shell-sim"))
@@ -151,7 +151,7 @@ pub(crate) fn simulation<'a>(seed: u64) -> Sim<'a> {
 }
 
 impl Run<'_> {
-    /// Puts everybody on their hosts.
+    /// Adds the managers, agents and clients to the simulation.
     fn people(&mut self, scene: &Arc<Scene>) {
         let hosts = self.stage.hosts.iter();
         let names: Vec<String> = hosts.map(|host| host.name.clone()).collect();
@@ -204,7 +204,7 @@ impl Run<'_> {
                 return Ok(());
             }
         }
-        // A second between faults on average, in simulated time too.
+        // Faults are one simulated second apart on average.
         let due = self.dice.below(1_000) < u64::try_from(TICK.as_millis())?;
         if now >= CALM && now < HEALED && due {
             let fault = self.choose();

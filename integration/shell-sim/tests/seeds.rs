@@ -1,5 +1,5 @@
-//! Seeds of the shell over a simulated network: `SHELL_SEEDS=n SHELL_SEED=first` for others. Then
-//! the same with bugs that must be found.
+//! Runs the simulation with and without planted bugs. Set `SHELL_SEEDS=n SHELL_SEED=first` to run
+//! other seeds.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -11,9 +11,9 @@ use shell_sim::{BUGS, Bug, NOT_CONVERGED};
 const SEEDS: u64 = 20;
 /// Seeds of the gate.
 const SEEDS_QUICK: u64 = 2;
-/// A planted bug must be found within so many; the rarest shows in four of ten.
+/// The number of seeds within which a planted bug must be found. The rarest shows in four of ten.
 const SEEDS_OF_BUG: u64 = 24;
-/// Runs at the same time; a simulation takes one thread.
+/// The number of parallel runs. Each uses one thread.
 const AT_A_TIME: usize = 2;
 
 fn setting(name: &str, otherwise: u64) -> u64 {
@@ -21,7 +21,7 @@ fn setting(name: &str, otherwise: u64) -> u64 {
     given.unwrap_or(otherwise)
 }
 
-/// Does all of these, some at a time.
+/// Calls `work` for each item, on several threads.
 fn each<T: Send>(
     all: impl Iterator<Item = T> + Send,
     work: impl Fn(T) -> anyhow::Result<()> + Sync,
@@ -65,7 +65,7 @@ fn twenty_clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Re
     run_seeds(SEEDS)
 }
 
-/// What a run must report for a bug to count as found.
+/// Returns the text that a run must report for a bug to count as found.
 fn symptom(bug: Bug) -> &'static str {
     match bug {
         Bug::StaleRead | Bug::RepeatWrites | Bug::UnknownIsRefused => "not linearizable",

@@ -1,4 +1,4 @@
-//! Calls of the control API, and what their answers mean for a history.
+//! A control API client that translates responses into outcomes for the linearizability checker.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use wire::api::control_client::ControlClient;
 
 use crate::record::Kind;
 
-/// A call without an answer by then has an unknown outcome. An election takes 2 s.
+/// A call that times out has an unknown outcome. An election takes 2 s.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Label that holds an object's value.
 const VALUE: &str = "value";
 
-/// How a call ended.
+/// The outcome of a call.
 #[derive(Debug)]
 pub enum Answer {
-    /// With this.
+    /// The call returned this result.
     Known(ObjectsOutput),
-    /// It may have happened or not.
+    /// The call may or may not have taken effect.
     Unknown(String),
 }
 
@@ -36,20 +36,20 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Connects to a manager's control socket, `None` if nobody answers there.
+    /// Connects to a manager's control socket. Returns `None` if that fails.
     pub async fn connect(socket: &Path, mark: &str) -> Option<Self> {
         let channel = timeout(CALL_TIME_MAX, transport::connect_local(socket)).await;
         Some(Self::over(channel.ok()?.ok()?, mark))
     }
 
-    /// Calls through a channel.
+    /// Creates a client on an existing channel.
     pub fn over(channel: Channel, mark: &str) -> Self {
         let control = ControlClient::new(channel);
         let mark = mark.to_owned();
         Self { control, mark }
     }
 
-    /// Does what is asked and says what came of it.
+    /// Performs an operation and returns its outcome.
     pub async fn call(&mut self, kind: Kind, input: &ObjectsInput) -> Answer {
         let done = timeout(CALL_TIME_MAX, self.send(kind, input)).await;
         match done {
@@ -138,10 +138,10 @@ impl Caller {
         }
     }
 
-    /// What has a name, or all that there is if the name is empty; with their names.
+    /// Lists the objects with the given name, or all objects if `name` is empty.
     ///
     /// # Errors
-    /// As the manager answers.
+    /// Returns the manager's error.
     pub async fn list(&mut self, kind: Kind, name: &str) -> Result<Vec<(String, Seen)>, Status> {
         let names: Vec<_> = [name.to_owned()]
             .into_iter()
@@ -171,8 +171,8 @@ impl Caller {
         }
     }
 
-    /// A service of processes that sleep. Its value says how many, and what is in their
-    /// environment: `…-REPLICAS-GENERATION`.
+    /// Returns the spec of a service whose processes sleep. The value has the form
+    /// `…-REPLICAS-GENERATION`, and the generation becomes an environment variable.
     fn service(&self, name: &str, value: &str) -> api::ServiceSpec {
         let mut parts = value.rsplit('-');
         let generation = parts.next().unwrap_or("0");
@@ -187,7 +187,7 @@ impl Caller {
         ];
         let container = api::ContainerSpec {
             image: "busybox".to_owned(),
-            // It ends by itself should a run be killed before it can clean up.
+            // The process exits eventually, even if the test is killed before it cleans up.
             command: vec!["sleep".to_owned(), "3600".to_owned()],
             env: env.into(),
             ..Default::default()
@@ -205,10 +205,10 @@ impl Caller {
         }
     }
 
-    /// The tables as the manager tells them: nodes, services and tasks.
+    /// Fetches the nodes, services and tasks of the cluster state.
     ///
     /// # Errors
-    /// If it does not answer, or with what nobody can read.
+    /// Fails if a call fails or returns an invalid object.
     pub async fn tables(&mut self) -> anyhow::Result<State> {
         let control = &mut self.control;
         let request = api::ListNodesRequest::default();
@@ -230,7 +230,7 @@ impl Caller {
         Ok(image.finish(1))
     }
 
-    /// The control API itself.
+    /// Returns the underlying gRPC client.
     pub fn control(&mut self) -> &mut ControlClient<Channel> {
         &mut self.control
     }
@@ -277,8 +277,8 @@ fn seen(
     (annotations.name, Seen { id, version, value })
 }
 
-/// Only refusals that speak of the object say that nothing happened; what speaks of the cluster
-/// may have come after the write was on its way.
+/// Classifies an error. Only an error about the object proves that nothing changed. An error about
+/// the cluster may occur after the write was proposed.
 fn meaning(status: &Status) -> Answer {
     let text = status.message();
     match status.code() {

@@ -1,5 +1,5 @@
-//! A client: it creates, updates, removes and reads through managers that it picks at random, one
-//! call at a time, and records what it saw.
+//! A workload client. It creates, updates, removes and reads objects through random managers, one
+//! call at a time, and records the results.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,32 +14,32 @@ use crate::dice::Dice;
 use crate::record::{Call, Kind};
 use crate::scene::Scene;
 
-/// Names of configs that clients fight for. Few, so that they meet.
+/// The number of config names. It is small, so that clients conflict.
 const CONFIGS: u64 = 6;
-/// Names of services.
+/// The number of service names.
 const SERVICES: u64 = 3;
-/// Clients that are the same client after a call of unknown outcome have numbers this far apart:
-/// the old one may still be at work.
+/// After a call with an unknown outcome, a client adds this to its number. It needs a new identity
+/// because that call may still be in progress.
 const CLIENTS_MAX: u64 = 1_000;
 
-/// One client.
+/// A client that performs random operations.
 pub struct Client {
     number: u64,
     dice: Dice,
     scene: Arc<Scene>,
     kind: Kind,
-    /// Between two calls, in milliseconds.
+    /// The delay between two calls, in milliseconds.
     pause_ms: RangeInclusive<u64>,
     callers: BTreeMap<usize, Caller>,
     last_seen: BTreeMap<String, Seen>,
     values: u64,
-    /// Configs that it made to stay.
+    /// The number of configs that this client created and never removes.
     kept: u64,
 }
 
 impl Client {
-    /// A client with a number of its own, below a thousand, that works on one kind of objects and
-    /// pauses for so many milliseconds between two calls.
+    /// Creates a client that works on one kind of object and waits `pause_ms` between calls. Its
+    /// number must be unique and below 1,000.
     pub fn new(
         (number, dice): (u64, Dice),
         (kind, pause_ms): (Kind, RangeInclusive<u64>),
@@ -58,7 +58,7 @@ impl Client {
         }
     }
 
-    /// Calls until it is to stop.
+    /// Performs operations until `is_over` returns true.
     pub async fn run(mut self, is_over: impl Fn() -> bool) {
         while !is_over() {
             let input = self.choose();
@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    /// A value that no other call writes; see the services for its last two parts.
+    /// Returns a unique value. Its last two parts set a service's replicas and generation.
     fn value(&mut self) -> String {
         self.values += 1;
         let (replicas, generation) = (self.dice.below(4), self.dice.below(2));
@@ -123,7 +123,7 @@ impl Client {
             }
             Answer::Unknown(why) => {
                 self.note_odd(&input, &why);
-                // The connection is given up, and so is the identity.
+                // Drop the connection and take a new identity.
                 self.number += CLIENTS_MAX;
                 Outcome::Unknown
             }
@@ -148,7 +148,7 @@ impl Client {
         }
     }
 
-    /// Refusals that no fault explains are findings.
+    /// Records a finding for an error that no injected fault explains.
     fn note_odd(&self, input: &ObjectsInput, why: &str) {
         let odd = ["Internal", "DataLoss", "InvalidArgument", "OutOfRange"];
         if odd.iter().any(|code| why.starts_with(code)) {
@@ -176,7 +176,7 @@ impl Client {
             ObjectsOutput::Found(Some(seen)) => {
                 self.last_seen.insert(name.clone(), seen.clone());
             }
-            // What is stale stays known for a while: late updates must be refused.
+            // Keep a stale version for a while, to test that outdated updates are rejected.
             ObjectsOutput::Stale if self.dice.below(2) == 0 => {}
             ObjectsOutput::Taken => {}
             _ => {

@@ -1,4 +1,4 @@
-//! A small disk of its own for one node's state, which can be filled up.
+//! A small tmpfs for one node's state, used to inject a full disk.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -8,14 +8,14 @@ use anyhow::{Context, ensure};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tempfile::TempDir;
 
-/// Room on the disk: several times what a raft log of a small cluster and its reserves take.
+/// The capacity: several times the raft log of a small cluster and its reserved space.
 const DISK_BYTES: &str = "size=192m";
-/// File that takes the room away.
+/// The file that uses up the free space.
 const FILLER: &str = "filler";
-/// What is written at a time.
+/// The size of each write.
 const CHUNK_BYTES: usize = 1 << 16;
 
-/// A mounted disk; gone when dropped.
+/// A tmpfs that is unmounted on drop.
 #[derive(Debug)]
 pub(crate) struct SmallDisk {
     dir: TempDir,
@@ -27,8 +27,8 @@ impl SmallDisk {
         nix::unistd::geteuid().is_root()
     }
 
-    /// Makes a directory that is a disk. Hosts that are made afterwards see it, and after a power
-    /// cut find what was on it.
+    /// Mounts the disk on a temporary directory. Hosts that are created later see it, and its
+    /// content survives their power cuts.
     pub(crate) fn mount() -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new()
             .prefix("disk-")
@@ -44,12 +44,12 @@ impl SmallDisk {
         Ok(Self { dir })
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Leaves no byte free.
+    /// Fills the disk completely.
     pub(crate) fn fill(&self) -> anyhow::Result<()> {
         let mut file = File::create(self.dir().join(FILLER))?;
         let chunk = [0_u8; CHUNK_BYTES];
@@ -62,7 +62,7 @@ impl SmallDisk {
         }
     }
 
-    /// Gives the room back.
+    /// Frees the space again.
     pub(crate) fn free(&self) -> anyhow::Result<()> {
         let file = self.dir().join(FILLER);
         ensure!(file.exists(), "the disk was not full");
@@ -72,7 +72,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Detached: processes that still hold files of it are about to be killed.
+        // Unmount lazily: processes that still have files open are about to be killed.
         if let Err(error) = umount2(self.dir(), MntFlags::MNT_DETACH) {
             eprintln!("the disk at {} stays: {error}", self.dir().display());
         }

@@ -1,58 +1,58 @@
-//! The faults of a run, all chosen from its seed before it begins.
+//! The kinds of faults, and how a seed selects them.
 
 use std::fmt;
 
 use crate::dice::Dice;
 
-/// Clocks are turned by at most so much: a node that starts again when others contradict its clock
-/// by half an hour says so and ends.
+/// The maximum clock skew. A restarting node exits with an error if its clock differs from the
+/// others by half an hour.
 const TURN_SECS_MAX: u64 = 14 * 60;
 
-/// Whom a fault hits; nodes are counted from 0, managers first.
+/// The target of a fault. Nodes are numbered from 0, managers first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Who {
-    /// Whoever leads then.
+    /// The leader at the time of the fault.
     Leader,
-    /// This one.
+    /// A specific node.
     Node(usize),
 }
 
-/// What is done to a cluster for a while.
+/// A temporary fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The process dies; its tasks go on.
+    /// The process is killed, and its tasks keep running.
     Kill(Who),
-    /// The process dies, comes back and dies, three times.
+    /// The process is killed three times, and restarted in between.
     RestartStorm(Who),
-    /// The process is asked to stop; its tasks go on.
+    /// The process stops gracefully, and its tasks keep running.
     Stop(Who),
     /// The process and its tasks die.
     CutPower(Who),
     /// Every process dies.
     KillAll,
-    /// The process stands still.
+    /// The process is suspended.
     Pause(Who),
     /// The disk of the state directory is full.
     FillDisk(usize),
-    /// The clock is set ahead or back, by so many seconds.
+    /// The clock is shifted by this number of seconds.
     TurnClock(Who, i64),
-    /// The process stands still every other moment.
+    /// The process is suspended and resumed repeatedly.
     Slow(Who),
     /// A worker becomes a manager, and a worker again.
     Promote(usize),
     /// The network link is down.
     Isolate(Who),
-    /// No packet between the two.
+    /// All packets between the two nodes are dropped.
     Cut(usize, usize),
-    /// No packet from the first to the second.
+    /// All packets from the first node to the second are dropped.
     CutOneWay(usize, usize),
-    /// This share of the packets to and from everybody is lost, in percent.
+    /// This percentage of the node's packets is dropped, in both directions.
     Lose(Who, u64),
-    /// Every packet takes this much longer, give or take a half, in milliseconds.
+    /// Every packet is delayed by this number of milliseconds, with 50 % jitter.
     Delay(Who, u64),
 }
 
-/// Faults that are there together, and a rest after them.
+/// Simultaneous faults, followed by a recovery period.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Round {
     pub(crate) faults: Vec<Fault>,
@@ -60,14 +60,14 @@ pub(crate) struct Round {
     pub(crate) rest_ms: u64,
 }
 
-/// What a cluster allows to be done to it.
+/// The size of a cluster, and the faults that it supports.
 #[derive(Debug, Clone)]
 pub(crate) struct Reach {
     pub(crate) managers: usize,
     pub(crate) workers: usize,
     /// Whether links can be cut.
     pub(crate) has_links: bool,
-    /// Whether clocks can be turned.
+    /// Whether clocks can be shifted.
     pub(crate) has_clocks: bool,
     /// The node whose disk can be filled.
     pub(crate) small_disk: Option<usize>,
@@ -110,7 +110,7 @@ impl Reach {
         self.managers + self.workers
     }
 
-    /// The next round. Half of the faults hit the leader or a manager: they decide.
+    /// Chooses the next round. Half of the faults target the leader or another manager.
     pub(crate) fn round(&self, dice: &mut Dice) -> Round {
         let mut faults = vec![self.fault(dice)];
         if dice.below(3) == 0 {
@@ -168,7 +168,7 @@ impl Reach {
     }
 }
 
-/// By how many seconds a clock is turned.
+/// Chooses a clock skew in seconds.
 fn turn(dice: &mut Dice) -> i64 {
     let secs = dice.between(2, TURN_SECS_MAX).cast_signed();
     if dice.below(2) == 0 { secs } else { -secs }

@@ -1,15 +1,17 @@
-//! Torments clusters of real processes and judges what their clients saw.
+//! Fault injection tests for clusters of real processes.
 //!
-//! A run forms a cluster, sets clients to work through all managers, does faults to it
-//! that its seed has chosen, heals everything, and then demands that the cluster comes together,
-//! that clients can write, that every service is as desired in its tables (the predicates of
-//! `invariants`) and in its processes, that no task ever had two processes, that no process ended
-//! by itself, and that the history of all calls is [linearizable](linearizability).
+//! A run creates a cluster, starts clients against all managers, injects the faults that its seed
+//! selects, and heals them. It then checks the following:
 //!
-//! The seed gives the faults and what clients do, not the moments at which machines do it: a
-//! failure may take several tries to come again. Everything that was seen is written to a file.
+//! - All nodes rejoin, and clients can write.
+//! - Every service converges, both in the cluster state (see `invariants`) and in its processes.
+//! - No task ever had two processes, and no daemon exited unexpectedly.
+//! - The history of all calls is [linearizable](linearizability).
 //!
-//! Nothing here looks into a node: it sees what users and the operating system see.
+//! The seed determines the faults and the operations but not their timing, so a failure may take
+//! several attempts to reproduce. A failed run writes its history to a file.
+//!
+//! These are black-box tests: they observe only what users and the operating system can see.
 
 mod calls;
 mod client;
@@ -39,34 +41,34 @@ pub use scene::{Doors, Opened, Scene};
 
 use stage::{Remedy, Stage};
 
-/// Clients that work on configs, and those that work on services.
+/// The number of clients for each kind of object.
 const CLIENTS: [(Kind, u64); 2] = [(Kind::Config, 6), (Kind::Service, 2)];
-/// Calls that must be answered after everything is healed before the clients may stop.
+/// The number of calls that must complete after healing, before the clients stop.
 const FRESH_ANSWERS: usize = 100;
-/// They are by then.
+/// The timeout for those calls.
 const FRESH_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Where the nodes are.
+/// Where the nodes run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hosting {
-    /// On loopback: no privileges, no links to cut. With root, one disk can be filled.
+    /// On loopback, without privileges or network faults. With root, one disk can be filled.
     Loopback,
-    /// On hosts of their own, with links.
+    /// On separate hosts, which allows network faults.
     Hosts,
 }
 
-/// What to run.
+/// The options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Chooses everything.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Where.
+    /// Where the nodes run.
     pub ground: Hosting,
-    /// How long faults are done.
+    /// How long faults are injected.
     pub faults: Duration,
 }
 
-/// What a run without findings was.
+/// The summary of a successful run.
 #[derive(Debug, Clone)]
 pub struct Report {
     options: Options,
@@ -115,7 +117,7 @@ impl fmt::Display for Report {
 }
 
 impl Options {
-    /// The line that does the same again.
+    /// Returns the command that repeats this run.
     fn line(&self) -> String {
         let Self {
             seed,
@@ -127,10 +129,10 @@ impl Options {
     }
 }
 
-/// Torments one cluster.
+/// Runs the test on one cluster.
 ///
 /// # Errors
-/// What was found, with the line that does the same again and the file of everything seen.
+/// Returns the findings, the command that repeats the run, and the location of the history.
 pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
     let mut dice = Dice::new(options.seed);
     let begin = Instant::now();
@@ -169,7 +171,7 @@ pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
     })
 }
 
-/// Faults, healing, and what must be true then. Returns the number of rounds.
+/// Injects faults, heals them and checks the recovery. Returns the number of rounds.
 fn play(
     options: &Options,
     stage: &mut Stage,
@@ -217,7 +219,7 @@ fn start_clients(
     (0..).zip(kinds).map(start).collect()
 }
 
-/// Does faults until the time is up, and undoes them all.
+/// Injects faults until the time is up, and heals them all.
 fn torment(
     options: &Options,
     stage: &mut Stage,
@@ -247,7 +249,7 @@ fn torment(
     Ok(rounds)
 }
 
-/// Lets a fault last, or a cluster rest: the time is what was chosen, nothing is waited for.
+/// Sleeps for the duration of a fault or a recovery period. Do not use it to await a condition.
 pub(crate) fn let_pass(time: Duration) {
     let end = Instant::now() + time;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
@@ -255,7 +257,7 @@ pub(crate) fn let_pass(time: Duration) {
     }
 }
 
-/// What must be true at any time.
+/// Checks the invariants that must hold at all times.
 fn look(stage: &mut Stage, scene: &Scene) {
     for found in stage.unexpected_ends() {
         scene.record.finding(found);
@@ -266,7 +268,7 @@ fn look(stage: &mut Stage, scene: &Scene) {
     }
 }
 
-/// Waits until clients are answered again.
+/// Waits until the clients' calls complete again.
 fn wait_fresh(scene: &Scene) -> anyhow::Result<()> {
     let (_, before) = scene.record.counts();
     wait_for("clients to be answered again", FRESH_TIME_MAX, || {
@@ -275,7 +277,7 @@ fn wait_fresh(scene: &Scene) -> anyhow::Result<()> {
     })
 }
 
-/// Keeps what was seen and the nodes' logs, and says where.
+/// Saves the history and the nodes' logs, and returns their directory.
 fn keep(options: &Options, stage: &Stage, record: &Record) -> anyhow::Result<PathBuf> {
     let Options { seed, ground, .. } = options;
     let target = std::env::current_exe()?;

@@ -1,4 +1,4 @@
-//! `cargo xtask torture`: runs clusters under faults until the time is up or something is found.
+//! `cargo xtask torture`: runs clusters under faults until the time is up or a check fails.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What clients saw, with times of one clock, and what was done to the cluster meanwhile.
+//! The history of a run: client calls, injected faults and findings, timed by one clock.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -12,7 +12,7 @@ use linearizability::{Model, Operation};
 /// A call of a client.
 pub(crate) type Call = Operation<ObjectsInput, ObjectsOutput>;
 
-/// Which objects a call was about.
+/// The kind of object that a call operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Configs: only clients change them.
@@ -21,7 +21,7 @@ pub enum Kind {
     Service,
 }
 
-/// Everything that was seen. Times are in microseconds since the beginning.
+/// The history of a run. Times are in microseconds since its start.
 pub struct Record {
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
     calls: Mutex<Vec<(Kind, Call)>>,
@@ -30,7 +30,7 @@ pub struct Record {
 }
 
 impl Kind {
-    /// What objects of this kind are.
+    /// Returns the linearizability model for this kind of object.
     pub fn model(self) -> Objects {
         let touch = match self {
             Self::Config => Touch::OnlyClients,
@@ -47,7 +47,7 @@ impl Kind {
     }
 }
 
-/// The content of a lock; whoever panicked with it is reported elsewhere.
+/// Locks a mutex and ignores poisoning, because the panic is reported elsewhere.
 fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex
         .lock()
@@ -55,7 +55,7 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Record {
-    /// An empty one; `clock` is the time since the beginning.
+    /// Creates an empty history. `clock` returns the time since the start of the run.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
             clock: Box::new(clock),
@@ -73,39 +73,39 @@ impl Record {
         locked(&self.calls).push((kind, call));
     }
 
-    /// Notes what was done to the cluster, and shows it.
+    /// Records and prints an event, such as a fault.
     pub(crate) fn event(&self, text: String) {
         let now = self.now();
         eprintln!("{:9.3} {text}", now as f64 / 1e6);
         locked(&self.events).push((now, text));
     }
 
-    /// Notes something that must not be.
+    /// Records a failed check.
     pub(crate) fn finding(&self, text: String) {
         self.event(format!("FOUND {text}"));
         locked(&self.findings).push(text);
     }
 
-    /// What must not be and was.
+    /// Returns the failed checks.
     pub fn findings(&self) -> Vec<String> {
         locked(&self.findings).clone()
     }
 
-    /// The calls about objects of a kind.
+    /// Returns the calls on one kind of object.
     pub(crate) fn of(&self, kind: Kind) -> Vec<Call> {
         let calls = locked(&self.calls);
         let of_kind = calls.iter().filter(|(k, _)| *k == kind);
         of_kind.map(|(_, call)| call.clone()).collect()
     }
 
-    /// How many calls there were, and how many have an answer.
+    /// Returns the total number of calls, and the number with a known outcome.
     pub fn counts(&self) -> (usize, usize) {
         let calls = locked(&self.calls);
         let answered = calls.iter().filter(|(_, c)| c.output().is_some()).count();
         (calls.len(), answered)
     }
 
-    /// Writes everything to a file, one line each, by time.
+    /// Writes all events and calls to a file in chronological order, one on each line.
     pub(crate) fn write(&self, file: &Path) -> anyhow::Result<()> {
         let mut lines: Vec<(u64, String)> = locked(&self.events).clone();
         for (kind, call) in locked(&self.calls).iter() {

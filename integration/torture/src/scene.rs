@@ -1,4 +1,4 @@
-//! What clients share, wherever they run: the ways into a cluster and the record of what they saw.
+//! The state that clients share in real and simulated runs: manager endpoints and the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -11,35 +11,35 @@ use linearizability::{CONFIGURATIONS_MAX, Model, Outcome, check};
 use crate::calls::Caller;
 use crate::record::{Call, Kind, Record};
 
-/// Number of the client that reads everything in the end.
+/// The number of the client that performs the final reads.
 const LAST_CLIENT: u64 = 999_999;
 
-/// The ways into a cluster, one through each manager.
+/// The API endpoints of a cluster, one for each manager.
 pub trait Doors: Send + Sync {
-    /// How many there are.
+    /// Returns the number of endpoints.
     fn count(&self) -> usize;
 
-    /// Someone to call through one of them; `None` if nobody answers there.
+    /// Connects to an endpoint. The future returns `None` if that fails.
     fn open(&self, via: usize) -> Opened<'_>;
 }
 
-/// A way in that is being opened.
+/// A connection attempt.
 pub type Opened<'a> = Pin<Box<dyn Future<Output = Option<Caller>> + Send + 'a>>;
 
-/// What all clients share.
+/// The state that all clients share.
 pub struct Scene {
-    /// What they saw.
+    /// The recorded calls and events.
     pub record: Record,
-    /// How they get in.
+    /// The managers' endpoints.
     pub doors: Box<dyn Doors>,
 }
 
 impl Scene {
-    /// Reads everything through a manager, as the last client, so that every acknowledged write has
-    /// someone who must see it.
+    /// Reads all objects through a manager, so that every acknowledged write is followed by a read
+    /// that must observe it.
     ///
     /// # Errors
-    /// If the manager does not answer.
+    /// Fails if the manager does not respond.
     pub async fn read_all(&self, via: usize) -> anyhow::Result<()> {
         let mut caller = self.doors.open(via).await.context("nobody answers")?;
         for kind in [Kind::Config, Kind::Service] {
@@ -63,7 +63,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Whether what clients saw can be explained, for each kind of object.
+    /// Records a finding for each kind of object whose history is not linearizable.
     pub fn judge(&self) {
         for kind in [Kind::Config, Kind::Service] {
             if let Err(failure) = check(&kind.model(), &self.record.of(kind), CONFIGURATIONS_MAX) {

@@ -1,4 +1,4 @@
-//! The cluster that is tormented: making it, asking it, doing faults to it and undoing them.
+//! The cluster under test: setup, queries, and injecting and healing faults.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,22 +18,22 @@ use crate::faults::{Fault, Reach, Who};
 use crate::scene::{Doors, Opened};
 use crate::{Hosting, record::Record};
 
-/// A node that is asked something during a fault answers by then or counts as silent.
+/// The timeout of a request to a node during a fault.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
-/// Deaths of a restart storm.
+/// The number of kills in a restart storm.
 const STORM_DEATHS: usize = 3;
-/// Time from one of them to the next: enough to open the log, not to be ready.
+/// The time between those kills: long enough to open the log, but not to become ready.
 const STORM_PERIOD: Duration = Duration::from_millis(250);
-/// How often a slow process is stopped: several elections in all.
+/// How often a slow process is suspended. The total time spans several elections.
 const SLOW_TURNS: usize = 40;
-/// For how long at a time: too short for others to take it for dead.
+/// The length of each suspension, which is too short to trigger failure detection.
 const SLOW_STOPPED: Duration = Duration::from_millis(90);
-/// What it gets in between.
+/// How long the process runs between suspensions.
 const SLOW_AT_WORK: Duration = Duration::from_millis(10);
 
-/// A cluster and what holds it.
+/// A cluster and the resources that it needs.
 pub(crate) struct Stage {
-    /// Before the cluster, whose directory cannot be removed while a disk is mounted in it.
+    /// Dropped before the cluster, whose directory cannot be removed while it contains a mount.
     disk: Option<SmallDisk>,
     pub(crate) cluster: Cluster,
     pub(crate) reach: Reach,
@@ -58,7 +58,7 @@ impl Doors for Sockets {
     }
 }
 
-/// What must be done to end a fault.
+/// The action that heals a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remedy {
     Start(usize),
@@ -71,10 +71,10 @@ pub(crate) enum Remedy {
     HealLinks,
 }
 
-// === impl Stage: making ===
+// === impl Testbed: setup ===
 
 impl Stage {
-    /// A formed cluster whose size follows from the dice.
+    /// Creates a cluster of a random size.
     pub(crate) fn form(
         ground: Hosting,
         binaries: Binaries,
@@ -83,7 +83,7 @@ impl Stage {
         let managers = [3, 3, 5][dice.index(3)];
         let workers = 2;
         let on_hosts = ground == Hosting::Hosts;
-        // Before the hosts, which see what is mounted when they are made.
+        // Mount first, because hosts see only the mounts that exist when they are created.
         let disk = match SmallDisk::is_possible() {
             true => Some(SmallDisk::mount()?),
             false => None,
@@ -153,7 +153,7 @@ impl Stage {
         self.cluster.wait_voters(0, managers)
     }
 
-    /// Marks the processes of this cluster's tasks.
+    /// Returns the marker that identifies the processes of this cluster's tasks.
     pub(crate) fn mark(&self) -> String {
         self.cluster.dir().display().to_string()
     }
@@ -175,15 +175,15 @@ impl Stage {
     }
 }
 
-// === impl Stage: asking ===
+// === impl Testbed: queries ===
 
 impl Stage {
-    /// The leader, as the first manager says that knows one.
+    /// Returns the leader according to the first manager that knows one.
     pub(crate) fn leader(&self) -> Option<usize> {
         (0..self.reach.managers).find_map(|manager| self.leader_by(manager))
     }
 
-    /// The leader, as a manager says.
+    /// Returns the leader according to the given manager.
     pub(crate) fn leader_by(&self, manager: usize) -> Option<usize> {
         let asked = async {
             let channel = self.cluster.node(manager).local_channel().await?;
@@ -199,7 +199,7 @@ impl Stage {
         answer.ok()?.ok()
     }
 
-    /// Nodes whose process ended although nobody ended it, with the end of their logs.
+    /// Returns a message with the log tail of each node that exited unexpectedly.
     pub(crate) fn unexpected_ends(&mut self) -> Vec<String> {
         let mut found = Vec::new();
         for node in 0..self.running.len() {
@@ -217,10 +217,10 @@ impl Stage {
     }
 }
 
-// === impl Stage: faults ===
+// === impl Testbed: faults ===
 
 impl Stage {
-    /// Whom a fault hits now.
+    /// Resolves a target to a node.
     fn find(&self, who: Who) -> usize {
         match who {
             Who::Node(node) => node,
@@ -228,7 +228,7 @@ impl Stage {
         }
     }
 
-    /// Does a fault and says what ends it; nothing if it could not be done now.
+    /// Injects a fault. Returns the actions that heal it, or none if it is not applicable now.
     pub(crate) fn apply(&mut self, fault: Fault, record: &Record) -> anyhow::Result<Vec<Remedy>> {
         record.event(fault.to_string());
         let remedies = match fault {
@@ -294,7 +294,7 @@ impl Stage {
         Ok(remedies)
     }
 
-    /// Ends a process if it runs.
+    /// Terminates a process if it is running.
     fn end(
         &mut self,
         who: Who,
@@ -305,7 +305,7 @@ impl Stage {
         if !self.running[node] {
             return Ok(Vec::new());
         }
-        // What stands still cannot be asked to stop.
+        // A suspended process cannot stop gracefully.
         self.cluster.freeze(node, false)?;
         self.running[node] = false;
         how(&mut self.cluster, node)?;
@@ -329,7 +329,7 @@ impl Stage {
         Ok(vec![Remedy::Start(node)])
     }
 
-    /// Lets a process work a tenth of the time for a while.
+    /// Throttles a process to a tenth of its time for a while.
     fn slow(&mut self, who: Who) -> anyhow::Result<Vec<Remedy>> {
         let node = self.find(who);
         if !self.running[node] {
@@ -353,7 +353,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Starts a process without waiting until it serves: it may need others for that.
+    /// Starts a process without waiting for it to be ready, which may require other nodes.
     fn start(&mut self, node: usize) -> anyhow::Result<()> {
         if self.running[node] {
             return Ok(());
@@ -387,7 +387,7 @@ impl Stage {
         }
     }
 
-    /// Asks managers in turn to give a node a role; a cluster in trouble may refuse.
+    /// Tries each manager to set a node's role. A degraded cluster may refuse.
     fn set_role(&self, node: usize, role: api::NodeRole, record: &Record) {
         let asked = |via| {
             let asked = self.ask_role(via, node, role);
@@ -435,7 +435,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Brings everything back that is not there.
+    /// Restarts every node that is down.
     pub(crate) fn bring_back(&mut self, record: &Record) -> anyhow::Result<()> {
         for node in 0..self.running.len() {
             if !self.running[node] {

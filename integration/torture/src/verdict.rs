@@ -1,5 +1,4 @@
-//! After the faults: the cluster must converge, hold what it acknowledged, and its clients must
-//! have seen one object that does one thing at a time.
+//! Checks that the cluster converges after the faults and keeps every acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,11 +13,11 @@ use types::TaskState;
 use crate::scene::Scene;
 use crate::stage::Stage;
 
-/// After the last fault every node is ready and knows the same leader by then.
+/// The time after the last fault for all nodes to be ready and agree on a leader.
 const TOGETHER_TIME_MAX: Duration = Duration::from_secs(90);
-/// Everything runs as desired by then: waiting times for tasks of lost nodes are part of it.
+/// The time for all services to converge, including the grace periods for tasks of lost nodes.
 const CONVERGED_TIME_MAX: Duration = Duration::from_secs(180);
-/// One question for all tables takes no longer.
+/// The timeout for fetching the cluster state.
 const ASK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Waits until all nodes are ready and all managers name the same leader.
@@ -42,7 +41,7 @@ pub(crate) fn wait_together(stage: &Stage) -> anyhow::Result<()> {
         })
 }
 
-/// Waits until every service is as desired, on paper and as processes.
+/// Waits until every service has converged, both in the cluster state and in its processes.
 pub(crate) fn wait_converged(stage: &Stage, scene: &Scene) -> anyhow::Result<State> {
     stage.cluster.wait(
         "everything to be as desired",
@@ -57,7 +56,7 @@ pub(crate) fn wait_converged(stage: &Stage, scene: &Scene) -> anyhow::Result<Sta
     )
 }
 
-/// The tables as a manager tells them.
+/// Fetches the cluster state from a manager.
 fn state(stage: &Stage, scene: &Scene, via: usize) -> anyhow::Result<State> {
     let asked = async {
         let caller = scene.doors.open(via).await;
@@ -69,7 +68,7 @@ fn state(stage: &Stage, scene: &Scene, via: usize) -> anyhow::Result<State> {
     asked.context("no answer in time")?
 }
 
-/// The processes are the tasks that run, each once.
+/// Checks that running tasks and processes correspond one to one.
 fn truthful(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
     let running = state
         .tasks()
@@ -94,7 +93,7 @@ fn truthful(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Tasks with more than one process; there must be none at any time.
+/// Returns a message for each task with more than one process, which must never happen.
 pub(crate) fn doubled(processes: &[TaskProcess]) -> Vec<String> {
     let mut by_task: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for process in processes {

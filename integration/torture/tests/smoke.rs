@@ -1,12 +1,12 @@
 //! A short run of faults on loopback, then one on hosts.
-//! `TORTURE_SEED=n` chooses other faults than those of the day's first seed.
+//! Set `TORTURE_SEED=n` to select different faults.
 
 use std::time::Duration;
 
 use integration::{Binaries, Rig};
 use torture::{Hosting, Options};
 
-/// Seed where none is given. Every run does the same faults, at moments of its own.
+/// The default seed. Every run injects the same faults, but their timing varies.
 const SEED: u64 = 1;
 
 const FAULTS_TIME: Duration = Duration::from_secs(75);

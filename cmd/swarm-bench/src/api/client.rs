@@ -1,4 +1,4 @@
-//! One connection to a socket of the Engine API, and what the docker command sends over it.
+//! An Engine API client that sends the same requests as the Docker CLI.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
-/// The docker command's pause between two looks at a service.
+/// The interval at which the Docker CLI polls a service.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 
-/// How long it goes on looking once all tasks run.
+/// How long the Docker CLI keeps polling after all tasks are running.
 const MONITOR: Duration = Duration::from_secs(5);
 
 /// Longest wait for the tasks of a service.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// A client.
+/// One connection to an Engine API socket.
 pub(super) struct Client(SendRequest<String>);
 
 impl Client {
@@ -46,20 +46,20 @@ impl Client {
         Ok(answer.into_body())
     }
 
-    /// The whole answer to a question.
+    /// Sends a GET request and returns the response body.
     pub(super) async fn get(&mut self, path: &str) -> anyhow::Result<Bytes> {
         let body = self.send(Method::GET, path, String::new()).await?;
         Ok(body.collect().await?.to_bytes())
     }
 
-    /// Reads an answer and keeps nothing of it: the processors are the managers' too.
+    /// Discards the response body, to save the CPU time that the managers share with this client.
     async fn skim(&mut self, path: &str) -> anyhow::Result<()> {
         let mut body = self.send(Method::GET, path, String::new()).await?;
         while body.frame().await.transpose()?.is_some() {}
         Ok(())
     }
 
-    /// Makes a service and returns its id.
+    /// Creates a service and returns its ID.
     pub(super) async fn create(&mut self, name: &str, replicas: usize) -> anyhow::Result<String> {
         let spec = json!({
             "Name": name,
@@ -72,7 +72,7 @@ impl Client {
         Ok(id.to_owned())
     }
 
-    /// Waits for a service as `docker service create` does. Returns how often it looked.
+    /// Waits for a service as `docker service create` does. Returns the number of polls.
     pub(super) async fn wait(&mut self, id: &str, replicas: usize) -> anyhow::Result<u32> {
         let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}}).to_string();
         let escaped: String = filters.bytes().map(|b| format!("%{b:02X}")).collect();

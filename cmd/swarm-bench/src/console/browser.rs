@@ -11,7 +11,7 @@ use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-/// A console with a login. It ends when this is dropped.
+/// A logged-in console session. The console process is killed on drop.
 pub(super) struct Browser {
     console: Child,
     link: Uri,
@@ -66,7 +66,7 @@ impl Browser {
         Ok(sender.send_request(request.body(form.to_owned())?).await?)
     }
 
-    /// The body of an answer, which stays open for as long as it is kept.
+    /// Returns a streaming response body, which stays open until it is dropped.
     pub(super) async fn follow(&self, path: &str) -> anyhow::Result<Incoming> {
         let answer = self.send(Method::GET, path, "").await?;
         ensure!(answer.status().is_success(), "{path}: {}", answer.status());

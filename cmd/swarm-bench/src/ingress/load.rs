@@ -1,4 +1,4 @@
-//! The clients, which are `h2load`, and their connections as the kernel lists them.
+//! Generates load with `h2load`, and reads its connections from `/proc/net/tcp`.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -15,7 +15,7 @@ pub(super) const HOST: &str = "bench.localhost";
 /// Less than the time after which proxies close idle connections.
 const OPENING_TIME_MAX: Duration = Duration::from_secs(70);
 
-/// A process that ends when this is dropped.
+/// A child process that is killed on drop.
 pub(super) struct Running(pub(super) Child);
 
 impl Drop for Running {
@@ -24,11 +24,11 @@ impl Drop for Running {
     }
 }
 
-/// Where a proxy accepts HTTPS.
+/// The HTTPS address of a proxy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Endpoint(pub(super) SocketAddrV4);
 
-/// Waits for `h2load`, and returns how many requests have got 2xx or 3xx, and how many have not.
+/// Waits for `h2load`, and returns the numbers of successful (2xx or 3xx) and failed requests.
 pub(super) fn outcomes(mut h2load: Running) -> anyhow::Result<(u64, u64)> {
     let mut said = String::new();
     let mut output = h2load.0.stdout.take().context("read h2load's output")?;
@@ -88,7 +88,7 @@ impl Endpoint {
         Ok(clients)
     }
 
-    /// The other ends of the connections that the proxy has accepted.
+    /// Returns the remote addresses of the connections that the proxy has accepted.
     pub(super) fn clients(self) -> anyhow::Result<BTreeSet<String>> {
         let ip = u32::from_ne_bytes(self.0.ip().octets());
         let own = format!("{ip:08X}:{:04X}", self.0.port());

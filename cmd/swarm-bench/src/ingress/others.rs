@@ -1,4 +1,5 @@
-//! The task, the certificate, and the other proxies. None of them calls out or writes a log.
+//! Sets up the backend task, the certificate, and nginx, Traefik and Caddy. None of them contacts
+//! an outside host or writes an access log.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

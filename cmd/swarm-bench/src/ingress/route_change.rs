@@ -11,18 +11,18 @@ use super::load::{self, HOST};
 use super::{Contender, Memory, PATIENCE, ctl};
 use crate::figures::Times;
 
-/// Of HTTP/2, and as many of HTTP/1.1.
+/// The number of connections for each of HTTP/2 and HTTP/1.1.
 const CONNECTIONS: usize = 50;
 
 const LOAD_TIME: Duration = Duration::from_secs(30);
 
-/// The part of that time in which changes begin.
+/// How long routes keep changing after the load starts.
 const CHANGE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     routes: u32,
-    /// Until all of them had a certificate.
+    /// The time until every route had a certificate.
     setup_secs: f64,
     memory: Memory,
     changes: usize,

@@ -1,4 +1,4 @@
-//! Gives commands to one cluster, and notes what each costs its client and the leader.
+//! Runs commands against one cluster, and records the resource usage of the client and the leader.
 
 use std::io::{Read, Seek};
 use std::process::Stdio;
@@ -15,13 +15,13 @@ use super::report::{Cost, Run};
 use crate::cluster;
 use crate::figures::mib;
 
-/// How often the memory of a client is looked at.
+/// The interval at which a client's memory is sampled.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// How often the leader is asked how far it is, which costs it something too.
+/// The interval at which the leader is polled. Polling adds to its CPU time.
 const ASK: Duration = Duration::from_millis(250);
 
-/// The leader rests once it works for less than a tenth of this long; it is given so many tries.
+/// The leader counts as idle once it is busy for less than a tenth of this window.
 const REST: Duration = Duration::from_millis(200);
 const REST_TRIES: usize = 50;
 
@@ -35,7 +35,7 @@ pub(super) struct Meter {
     run: Run,
 }
 
-/// How things stood when a command began.
+/// The counters at the start of a command.
 pub(super) struct Begun {
     at: Instant,
     clients_cpu_secs: f64,
@@ -62,7 +62,7 @@ impl Meter {
         Ok(meter)
     }
 
-    /// The manager that led at first.
+    /// Returns the initial leader.
     pub(super) fn leader(&self) -> &Node {
         self.testbed.node(self.leader)
     }
@@ -74,9 +74,9 @@ impl Meter {
         self.end(name, begun, peak).await
     }
 
-    /// Begins to measure.
+    /// Starts a measurement.
     pub(super) fn begin(&self) -> anyhow::Result<Begun> {
-        // Of children that have ended; the nodes have not.
+        // This counts only children that have exited, so it excludes the nodes.
         let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
         let micros = (usage.user_time() + usage.system_time()).num_microseconds();
         Ok(Begun {
@@ -86,8 +86,8 @@ impl Meter {
         })
     }
 
-    /// Notes what was spent since, with the most memory that a client had. What the leader still
-    /// does after the answer counts too: it would otherwise be charged to the next command.
+    /// Records the usage since `baseline`, and the client's peak memory. Includes the leader's work
+    /// after its response, which would otherwise be charged to the next command.
     pub(super) async fn end(
         &mut self,
         command: &'static str,
@@ -107,7 +107,7 @@ impl Meter {
         Ok(())
     }
 
-    /// Returns the leader's processor time at that moment, from what it is now.
+    /// Waits until the leader is idle, and returns its total CPU time.
     async fn until_leader_rests(&self, mut cpu_secs_now: f64) -> anyhow::Result<f64> {
         for _ in 0..REST_TRIES {
             tokio::time::sleep(REST).await;
@@ -120,7 +120,7 @@ impl Meter {
         Ok(cpu_secs_now)
     }
 
-    /// Runs a command to its end, and returns the most memory that it was seen to have.
+    /// Runs a command to completion, and returns its highest sampled memory usage.
     pub(super) async fn swarmctl(&self, line: &str) -> anyhow::Result<u64> {
         let words: Vec<_> = line.split_whitespace().collect();
         let shown = words[..words.len().min(2)].join(" ");
@@ -148,7 +148,7 @@ impl Meter {
         Ok(peak)
     }
 
-    /// Waits until so many services have their one task running.
+    /// Waits until `count` tasks are running.
     pub(super) async fn until_all_run(&self, count: u64) -> anyhow::Result<()> {
         let mut client = cluster::control(self.leader()).await?;
         let all = cluster::until_paced("all tasks run", self.limit, ASK, async || {
@@ -160,7 +160,7 @@ impl Meter {
         all.await
     }
 
-    /// Waits until the tables hold no task.
+    /// Waits until the cluster state has no tasks.
     pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
         let none = cluster::until_paced("all tasks are gone", self.limit, ASK, async || {
             let counts = cluster::status(self.leader()).await?.counts;
@@ -169,7 +169,7 @@ impl Meter {
         none.await
     }
 
-    /// Lets the cluster rest, and says what was measured.
+    /// Leaves the cluster idle for `rest`, and returns the results.
     pub(super) async fn finish(mut self, rest: Duration) -> anyhow::Result<Run> {
         self.run.elections = cluster::status(self.leader()).await?.term - self.term;
         tokio::time::sleep(rest).await;

@@ -1,55 +1,55 @@
-//! What was measured at each size, how it grows from one to the next, and what grows too fast.
+//! The results for each cluster size, and the limits on how fast costs may grow.
 
 use serde::Serialize;
 
-/// Most that a cost may grow by when the size grows by ten.
+/// The maximum growth factor of a cost when the size grows tenfold.
 const GROWTH_MAX: f64 = 12.0;
 
-/// Most that a manager keeps so long after all was removed, as a multiple of what it had before.
+/// The maximum memory of a manager [`REST_SECS`] after the removal, relative to its initial memory.
 const MEMORY_AFTER_MAX: f64 = 1.5;
 pub(super) const REST_SECS: u64 = 60;
 
-/// Less processor time counts as this much: the kernel tells it in hundredths of a second.
+/// Lower CPU times are rounded up to this, because the kernel reports hundredths of a second.
 const CPU_SECS_MIN: f64 = 0.1;
 
-/// Less memory counts as this much: a short command may end before it is looked at.
+/// Lower memory usage is rounded up to this, because a short command may exit before a sample.
 const MIB_MIN: f64 = 10.0;
 
-/// What one command cost.
+/// The resource usage of one command.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Cost {
     pub(super) command: &'static str,
     pub(super) secs: f64,
     pub(super) client_cpu_secs: f64,
-    /// The most that it was seen to have.
+    /// The client's highest sampled memory usage.
     pub(super) client_mib: f64,
     pub(super) leader_cpu_secs: f64,
-    /// When the command was over.
+    /// The leader's memory after the command.
     pub(super) leader_mib: f64,
 }
 
-/// One cluster.
+/// The results for one cluster.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Run {
     pub(super) size: u64,
     pub(super) costs: Vec<Cost>,
     pub(super) elections: u64,
     pub(super) managers_before_mib: Vec<f64>,
-    /// When everything was removed and they have rested.
+    /// The managers' memory after the removal and the idle period.
     pub(super) managers_after_mib: Vec<f64>,
 }
 
 /// All clusters, the smaller ones first.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
-    /// How long the managers rested after the last removal.
+    /// How long the managers were idle after the last removal.
     pub(super) rest_secs: u64,
     pub(super) tasks: Vec<Run>,
     pub(super) services: Vec<Run>,
 }
 
 impl Cost {
-    /// What is judged: its name, how much it is, and the least that can be measured.
+    /// Returns the name, value and lowest measurable value of each checked metric.
     fn figures(&self) -> [(&'static str, f64, f64); 4] {
         [
             ("client's CPU", self.client_cpu_secs, CPU_SECS_MIN),
@@ -61,7 +61,7 @@ impl Cost {
 }
 
 impl Run {
-    /// The median costs of runs of one size, all their elections, and the memory of the last.
+    /// Merges runs of one size: the median costs, the total elections and the last run's memory.
     pub(super) fn median(mut runs: Vec<Self>) -> Self {
         let median = |at: usize, figure: fn(&Cost) -> f64| {
             let mut all: Vec<_> = runs.iter().map(|run| figure(&run.costs[at])).collect();
@@ -85,7 +85,7 @@ impl Run {
     }
 }
 
-/// How the figures of a command grow from the run before, as if the size had grown by ten.
+/// Returns the growth of a command's costs since the previous run, scaled to a tenfold size.
 fn growth(runs: &[Run], run: usize, command: usize) -> Option<[(&'static str, f64); 4]> {
     let (small, large) = (runs.get(run.checked_sub(1)?)?, runs.get(run)?);
     let tenfolds = (large.size as f64 / small.size as f64).log10();
@@ -103,7 +103,7 @@ impl Report {
         [("tasks", &self.tasks), ("services", &self.services)]
     }
 
-    /// What must not be, in words.
+    /// Returns a message for each violated limit.
     pub(super) fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
         for (unit, runs) in self.series() {

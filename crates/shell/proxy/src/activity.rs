@@ -1,4 +1,4 @@
-//! Watches a connection for clients that are idle or slow.
+//! Detects idle and slow clients on a connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,16 +14,16 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::limits::{HEADER_TIMEOUT, IDLE_TIMEOUT, LINGER_TIMEOUT, STALL_TIMEOUT};
 use crate::lock;
 
-/// What a connection has done lately.
+/// The recent activity of a connection.
 pub(crate) struct Activity(Mutex<Times>);
 
 struct Times {
     open: usize,
     /// When the last request ended.
     idle_since: Instant,
-    /// When the first byte of a request came that has not begun yet.
+    /// When the first byte of an incomplete request head arrived.
     head_since: Option<Instant>,
-    /// Since when the client has taken no byte.
+    /// When writes to the client started to block.
     blocked_since: Option<Instant>,
     /// Open requests whose response waits for the client, not for the task.
     offered: usize,
@@ -33,14 +33,14 @@ struct Times {
     may_be_uploading: bool,
 }
 
-/// Why a connection is to be closed.
+/// The kind of timeout that closes a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
     Idle,
     Slow,
 }
 
-/// An open request.
+/// Marks a request as open until it is dropped.
 pub(crate) struct Busy {
     activity: Arc<Activity>,
     is_offered: bool,
@@ -70,10 +70,10 @@ impl Activity {
         }
     }
 
-    /// The first limit that the connection passes if nothing more happens.
+    /// Returns the timeout that expires first if the connection stays inactive.
     fn deadline(&self, is_h2: bool) -> Option<(Instant, Overdue)> {
         let times = lock(&self.0);
-        // In HTTP/2, bytes between requests are normal, so they do not start the time for headers.
+        // In HTTP/2, bytes between requests are normal, so they do not start the header timeout.
         let head_since = times.head_since.filter(|_| !is_h2);
         let is_idle = times.open == 0 && head_since.is_none();
         // An HTTP/2 client stops a response by flow control, and leaves its socket writable.
@@ -91,11 +91,11 @@ impl Activity {
         running.min_by_key(|(at, _)| *at)
     }
 
-    /// Completes when the connection has passed a limit.
+    /// Waits until one of the connection's timeouts expires.
     pub(crate) async fn overdue(&self, is_h2: bool) -> Overdue {
         loop {
             let now = Instant::now();
-            // No limit that begins to run later can be passed before then.
+            // A timeout that starts later cannot expire before this.
             let recheck = now + HEADER_TIMEOUT;
             match self.deadline(is_h2) {
                 Some((at, overdue)) if at <= now => return overdue,
@@ -129,7 +129,7 @@ impl Busy {
         lock(&self.activity.0).may_be_uploading = may_be_uploading;
     }
 
-    /// Notes whether a part of the response waits for the client.
+    /// Records whether a part of the response is waiting for the client.
     pub(crate) fn set_offered(&mut self, is_offered: bool) {
         if std::mem::replace(&mut self.is_offered, is_offered) == is_offered {
             return;
@@ -156,7 +156,7 @@ pub(crate) struct Watched {
     pub(crate) stream: TcpStream,
     pub(crate) activity: Arc<Activity>,
     pub(crate) _counted: (OwnedSemaphorePermit, TaskTrackerToken),
-    /// The end of a lingering close that has begun.
+    /// The deadline of a lingering close in progress.
     pub(crate) linger: Option<Pin<Box<Sleep>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the service and the task for a request: by its cookie, by weight, and by load.
+//! Load balancing: chooses a request's service and task by sticky cookie, weight and load.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -12,16 +12,16 @@ use crate::state::{Member, Pool};
 /// The route of one service, with its tasks.
 pub(crate) type Share = (Route, Pool);
 
-/// Where a request goes.
+/// The service and task that were chosen for a request.
 pub(crate) struct Choice<'a> {
     pub(crate) share: &'a Share,
-    /// `None` if the request has to wait for a task of this share.
+    /// `None` if the request has to wait for a task of this service.
     pub(crate) member: Option<&'a Member>,
     /// Whether the client's cookie names that task already.
     pub(crate) is_known: bool,
 }
 
-/// Stands for a text in a cookie, and is the same on every node.
+/// Hashes a value for use in a cookie. The result is the same on every node.
 fn token(text: &str) -> String {
     let digest = Sha256::digest(text);
     digest[..8]
@@ -30,7 +30,7 @@ fn token(text: &str) -> String {
         .collect()
 }
 
-/// The cookie that leads to a task. Each route of a host has a name of its own.
+/// Returns the cookie that selects a task, as `NAME=VALUE`. Each route uses a different name.
 pub(crate) fn cookie(route: &Route, task: &str) -> String {
     format!("swarm-{:.8}={}", token(&route.address()), token(task))
 }
@@ -96,7 +96,7 @@ fn by_weight<'a>(shares: &'a [Share], tried: &[String]) -> Option<&'a Share> {
     })
 }
 
-/// Of two random tasks that were not tried, the one with fewer open requests.
+/// Picks two untried tasks at random, and returns the one with fewer open requests.
 fn by_load<'a>(pool: &'a Pool, tried: &[String]) -> Option<&'a Member> {
     let (suspects, others): (Vec<_>, Vec<_>) =
         untried(pool, tried).partition(|m| m.load.is_suspect());

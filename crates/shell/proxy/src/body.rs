@@ -25,7 +25,7 @@ pub(crate) fn whole(bytes: impl Into<Bytes>) -> Body {
     body.map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A response of the proxy itself.
+/// Builds a plain-text response.
 pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(whole(text));
     *response.status_mut() = status;
@@ -47,7 +47,7 @@ where
     body.map_err(convert).boxed_unsync()
 }
 
-/// The body of a response to a client. It tells whether it waits for the client or for the task.
+/// A response body that records whether it is waiting for the client or for the task.
 pub(crate) struct Offered {
     pub(crate) body: Body,
     pub(crate) busy: Busy,
@@ -75,11 +75,11 @@ impl HttpBody for Offered {
     }
 }
 
-/// The body of a request, across its attempts.
+/// A request body that is kept across retries.
 pub(crate) enum Payload {
-    /// It is in memory.
+    /// A body that is buffered in memory.
     Whole(Bytes),
-    /// It belongs to the first attempt that reads from it.
+    /// A streamed body, which the first attempt that reads from it consumes.
     Stream {
         unread: Arc<Mutex<Option<Incoming>>>,
         size: Option<u64>,
@@ -109,7 +109,7 @@ impl Payload {
         Some(Self::Whole(read.ok()?.ok()?.to_bytes()))
     }
 
-    /// Takes the body away from a failed attempt. `None` if that has read from it.
+    /// Takes the body back from a failed attempt. Returns `None` if the attempt has read from it.
     pub(crate) fn reclaim(mut self) -> Option<Self> {
         if let Self::Stream { unread, .. } = &mut self {
             let body = lock(unread).take()?;

@@ -1,7 +1,7 @@
-//! The way from a proxy to the web console of its node: a Unix socket in its working directory.
+//! Connects a proxy to its node's web console, through a Unix socket in its working directory.
 //!
-//! The directory above that one is closed to all but the daemon's user. So nobody else can connect,
-//! and nobody can listen in the place of a daemon that has stopped, as they could on a port.
+//! Only the daemon's user can enter the parent directory. Unlike with a TCP port, other users can
+//! therefore neither connect nor impersonate a daemon that has stopped.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -26,10 +26,10 @@ pub(crate) fn working_directory(dir: &Path) -> io::Result<PathBuf> {
     Ok(inner)
 }
 
-/// Listens for the requests that the proxies of a directory have for the console.
+/// Listens for console requests from the proxies whose files are in `dir`.
 ///
 /// # Errors
-/// If the socket cannot be made.
+/// Fails if the socket cannot be created.
 pub fn listen(dir: &Path) -> io::Result<tokio::net::UnixListener> {
     let inner = working_directory(dir)?;
     let _of_an_earlier_daemon = fs::remove_file(inner.join(SOCKET));

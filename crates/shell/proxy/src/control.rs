@@ -1,4 +1,4 @@
-//! The calls from a daemon to a proxy, which may be of an older release.
+//! The control protocol between a daemon and a proxy, which may be of an older release.
 //!
 //! Each call has a Unix connection of its own. A message is one byte, to which sockets may be
 //! attached, followed by JSON up to the end of the stream.
@@ -24,10 +24,10 @@ use crate::local::Reachable;
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: u64 = 256 << 20;
 
-/// Room for the sockets of all ports.
+/// Buffer size for the file descriptors of all listening sockets.
 const ANCILLARY_BYTES: usize = 128;
 
-/// What a listening socket is for.
+/// The purpose of a listening socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Port {
     Http,
@@ -51,7 +51,7 @@ pub(crate) enum Call {
     Listen(Vec<Port>),
     /// Refuses new requests for a task, and asks for the number of open ones.
     Drain(String),
-    /// Takes what was counted since the last such call.
+    /// Returns the metrics and resets them.
     TakeFigures,
 }
 
@@ -59,7 +59,7 @@ pub(crate) enum Call {
 #[serde(default)]
 pub(crate) struct Reply {
     pub(crate) identity: Option<KeyedChain>,
-    /// What the attached sockets are for.
+    /// The purpose of each attached socket.
     pub(crate) ports: Vec<Port>,
     pub(crate) open: usize,
     pub(crate) problems: Vec<String>,

@@ -1,4 +1,4 @@
-//! A client's request, from its route to the response of a task.
+//! Handles a client's request on an entry node: routing, redirects, forwarding and retries.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,17 +21,17 @@ use crate::state::{Member, Proxy, View};
 use crate::visit::Visit;
 use crate::{balance, headers, upstream};
 
-/// Pause before tasks that have all refused a request are asked again.
+/// The delay before a retry after every task has refused a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Client {
     pub(crate) address: IpAddr,
     pub(crate) has_tls: bool,
 }
 
-/// A request on its way to a task.
+/// A request that is being forwarded to a task.
 struct Exchange {
     host: String,
     head: Parts,
@@ -66,7 +66,7 @@ async fn answer(
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (mut head, incoming) = request.into_parts();
-    // hyper's limit is that of a buffer, which may be somewhat larger than it was asked to be.
+    // hyper limits only its buffer, which may be somewhat larger than configured.
     if headers::size(&head) > HEADER_BYTES_MAX as usize {
         return plain(
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
@@ -144,7 +144,7 @@ fn screen(
     Some(response)
 }
 
-/// The path and query without the route's prefix, if the route removes that.
+/// Returns the path and query without the route's prefix, if the route strips it.
 fn stripped(route: &Route, head: &Parts) -> Option<String> {
     let rest = routes::path::below(&route.path, head.uri.path()).filter(|_| route.strip)?;
     let path = if rest.is_empty() { "/" } else { rest };
@@ -215,7 +215,7 @@ async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -
     }
 }
 
-/// Has the client send its next requests to the same task.
+/// Sets the cookie that sends the client's next requests to the same task.
 fn stick(response: &mut Response<Body>, member: &Member) {
     let cookie = format!("{}; Path=/; Secure; HttpOnly; SameSite=Lax", member.cookie);
     if let Ok(value) = cookie.try_into() {

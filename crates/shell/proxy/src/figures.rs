@@ -1,6 +1,6 @@
-//! What an entry proxy counts. The daemon takes the figures, and the proxy starts again at zero.
+//! The request metrics of an entry proxy. They are reset each time the daemon collects them.
 //!
-//! They travel as JSON between programs of different releases: add only fields that have a default.
+//! Different releases exchange them as JSON, so add only fields that have a default.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::lock;
 /// The upper bounds of the buckets for the time until a response begins, in milliseconds.
 pub const BUCKET_MILLIS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
 
-/// What a proxy has seen since it was last asked.
+/// The metrics of a proxy since the last collection.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
     /// The routes that had traffic.
     pub routes: Vec<RouteFigures>,
-    /// The tasks that answered: their IDs, their responses, and the errors among those.
+    /// The ID, response count and error count of each task that responded.
     pub tasks: Vec<(String, u64, u64)>,
     /// Lines for the access log.
     pub log: String,
-    /// Lines for which there was no room.
+    /// The number of lines that were dropped because the buffer was full.
     pub log_dropped: u64,
 }
 
@@ -35,7 +35,7 @@ pub struct RouteFigures {
     pub route: String,
     /// The ID of the service.
     pub service: String,
-    /// Its requests.
+    /// The request counters.
     pub counts: Counts,
     /// The requests that are open now.
     pub open: u64,
@@ -47,15 +47,15 @@ pub struct RouteFigures {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    /// Requests that asked for a task.
+    /// Requests that needed a task.
     pub begun: u64,
-    /// The time for which they were open, summed up, in microseconds.
+    /// The total time for which they were open, in microseconds.
     pub open_micros: u64,
     /// Responses by the first digit of their status, from 1 to 5.
     pub classes: [u64; 5],
-    /// Responses by the first of [`BUCKET_MILLIS`] within which they began.
+    /// A histogram of the time until a response began, with the bounds [`BUCKET_MILLIS`].
     pub buckets: [u64; BUCKET_MILLIS.len()],
-    /// The time until they began, summed up, in microseconds.
+    /// The total time until responses began, in microseconds.
     pub wait_micros: u64,
 }
 
@@ -77,12 +77,12 @@ impl Counts {
             .for_each(|(sum, n)| *sum = sum.saturating_add(n));
     }
 
-    /// All responses.
+    /// Returns the number of responses.
     pub fn responses(&self) -> u64 {
         self.classes.iter().copied().fold(0, u64::saturating_add)
     }
 
-    /// Responses with a status of 500 or above.
+    /// Returns the number of responses with a status of 500 or above.
     pub fn errors(&self) -> u64 {
         self.classes[4]
     }
@@ -98,12 +98,12 @@ pub(crate) struct Meter {
 struct Reading {
     counts: Counts,
     open: u64,
-    /// Up to when `counts.open_micros` is summed up.
+    /// When `counts.open_micros` was last updated.
     summed_at: Instant,
     taken_at: Instant,
 }
 
-/// An open request.
+/// Counts a request as open on its route until it is dropped.
 pub(crate) struct Open(Arc<Mutex<Reading>>);
 
 fn micros(time: Duration) -> u64 {
@@ -120,7 +120,7 @@ impl Reading {
 }
 
 impl Meter {
-    /// A meter that continues the counts of `before`, which open requests still refer to.
+    /// Creates a meter. It shares the counters of `before`, which open requests still update.
     pub(crate) fn new(route: String, owner: routes::Owner, before: Option<&Self>) -> Arc<Self> {
         let fresh = || {
             Arc::new(Mutex::new(Reading {
@@ -155,7 +155,7 @@ impl Meter {
         }
     }
 
-    /// The figures since the last call, if there was traffic.
+    /// Returns and resets the metrics. Returns `None` if there was no traffic.
     pub(crate) fn take(&self) -> Option<RouteFigures> {
         let mut reading = lock(&self.reading);
         let now = reading.sum_up();

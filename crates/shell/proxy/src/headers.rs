@@ -77,7 +77,7 @@ fn authority(head: &Parts) -> Result<Authority, &'static str> {
     is_valid.then_some(authority).ok_or(invalid)
 }
 
-/// The bytes of a request's target and headers.
+/// Returns the size of a request's target and headers in bytes.
 pub(crate) fn size(head: &Parts) -> usize {
     let target = head.uri.path_and_query().map_or(0, |p| p.as_str().len());
     let sizes = head
@@ -87,7 +87,7 @@ pub(crate) fn size(head: &Parts) -> usize {
     target + sizes.sum::<usize>()
 }
 
-/// Brings a request into the proxy's form. Returns its host in lower case, or why it is refused.
+/// Normalizes a request. Returns its host in lower case, or the reason to reject it.
 pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     let authority = authority(head)?;
     let path = head.uri.path();
@@ -123,14 +123,14 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     Ok(authority.host().trim_end_matches('.').to_ascii_lowercase())
 }
 
-/// Sets a header, unless the text cannot be one.
+/// Sets a header, unless `text` is an invalid header value.
 pub(crate) fn set(headers: &mut HeaderMap, name: &'static str, text: &str) {
     if let Ok(value) = HeaderValue::from_str(text) {
         headers.insert(name, value);
     }
 }
 
-/// Makes one header of all with a name, and of `last`.
+/// Merges all values of a header into one, and appends `last`.
 fn join(headers: &mut HeaderMap, name: &'static str, separator: &[u8], last: Option<&str>) {
     let values = headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let values: Vec<_> = values.chain(last.map(str::as_bytes)).collect();
@@ -141,10 +141,10 @@ fn join(headers: &mut HeaderMap, name: &'static str, separator: &[u8], last: Opt
     }
 }
 
-/// Tells the task who the client is. Only a trusted proxy may have said so itself.
+/// Adds the `X-Forwarded-*` and `X-Real-IP` headers. Keeps existing ones only from a trusted proxy.
 pub(crate) fn forward(headers: &mut HeaderMap, client: IpAddr, is_trusted: bool) {
     if !is_trusted {
-        // CGI and its heirs read an underscore as a dash.
+        // CGI and similar interfaces treat an underscore as a dash.
         remove_where(headers, |name| {
             let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == "x-real-ip";
             name == "forwarded" || (name.starts_with('x') && is_claim(&name.replace('_', "-")))

@@ -49,7 +49,7 @@ pub(crate) struct Destination<'a> {
     pub(crate) h2c: bool,
 }
 
-/// The way to another proxy.
+/// A client for another node's proxy.
 pub(crate) struct Link {
     address: SocketAddr,
     fingerprint: String,
@@ -148,7 +148,7 @@ impl Reservations {
     }
 }
 
-/// Answers a request of the proxy with the fingerprint `caller`.
+/// Handles a request from the proxy with the fingerprint `caller`.
 pub(crate) async fn serve(
     proxy: Arc<Proxy>,
     caller: Arc<str>,

@@ -14,14 +14,14 @@ use std::process::Command;
 use nix::fcntl::OFlag;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-/// This program, also after its file was replaced.
+/// The path of the running executable, which stays valid after its file is replaced.
 pub(crate) const PROGRAM: &str = "/proc/self/exe";
 
 fn path_of(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
-/// A file without a name. Only the pages that the proxy uses stay in memory.
+/// Copies the executable to an unnamed file. Only the pages that the proxy uses stay in memory.
 fn copy_on_disk(dir: &Path) -> io::Result<File> {
     let mut options = File::options();
     let options = options.write(true).mode(0o700);
@@ -31,7 +31,7 @@ fn copy_on_disk(dir: &Path) -> io::Result<File> {
     File::open(path_of(&copy))
 }
 
-/// For a file system that is full, or mounted with `noexec`.
+/// Copies the executable to memory, in case the file system is full or mounted with `noexec`.
 fn copy_in_memory() -> io::Result<File> {
     let mut copy = File::from(memfd_create("swarmd", MFdFlags::MFD_CLOEXEC)?);
     io::copy(&mut File::open(PROGRAM)?, &mut copy)?;

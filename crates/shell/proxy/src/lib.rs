@@ -36,7 +36,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests, take_figures};
 
-/// A panic in one request must not stop all others.
+/// Locks a mutex and ignores poisoning, so that a panic in one request does not stop all others.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

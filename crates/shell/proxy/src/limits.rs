@@ -5,10 +5,10 @@ use std::time::Duration;
 /// Time for a TLS handshake, and for the headers of an HTTP/1.1 request.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time that a connection may have no request. Load balancers commonly keep theirs for 60 s.
+/// How long a connection may be idle. Load balancers commonly keep theirs for 60 s.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// Time that a client may send nothing of a body, or read nothing of a response.
+/// How long a client may stall while it sends a body or reads a response.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time for which the rest of an upload is discarded before its connection is closed.
@@ -29,13 +29,13 @@ pub(crate) const REPLAY_BYTES_MAX: u64 = 64 * 1024;
 /// Time that a request waits for a task.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The same for a service that scales to zero, whose first task has to start.
+/// Time that a request waits for the first task of a service that scales to zero.
 pub(crate) const WAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Lines of the access log that wait for the daemon.
+/// Size of the access log buffer that the daemon collects.
 pub(crate) const LOG_BYTES_MAX: usize = 8 << 20;
 
-/// One text of a client in such a line.
+/// Size of one client-supplied field in the access log.
 pub(crate) const LOG_FIELD_BYTES_MAX: usize = 1_024;
 
 /// Requests of one route that wait for a task.
@@ -53,5 +53,5 @@ pub(crate) const STREAM_WINDOW: u32 = 256 * 1024;
 /// Open requests on an HTTP/2 connection that many clients share.
 pub(crate) const SHARED_STREAMS_MAX: u32 = 8_000;
 
-/// The window of such a connection has room for all streams, so a slow client stalls no other.
+/// The window of a shared connection covers all its streams, so a slow client stalls no other.
 pub(crate) const SHARED_WINDOW: u32 = SHARED_STREAMS_MAX * STREAM_WINDOW;

@@ -1,4 +1,4 @@
-//! Finds the program that listens on an address which the ingress needs.
+//! Finds the process that occupies a port which the ingress needs.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -8,7 +8,7 @@ use std::path::Path;
 /// State of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
-/// The address and the inode in a line of `/proc/net/tcp` or `tcp6`, if it is that of a listener.
+/// Parses the address and inode of a listening socket from a line of `/proc/net/tcp` or `tcp6`.
 fn listener(line: &str) -> Option<(SocketAddr, String)> {
     let words: Vec<_> = line.split_whitespace().collect();
     let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = words[..] else {
@@ -32,7 +32,7 @@ fn listener(line: &str) -> Option<(SocketAddr, String)> {
 }
 
 fn inode_at(wanted: SocketAddr) -> Option<String> {
-    // Listeners come first; the connections behind them may be many.
+    // Listeners come first. Skip the connections after them, which may be many.
     let listeners = |file| {
         let lines = BufReader::new(file).lines().skip(1);
         lines.map_while(|line| listener(&line.ok()?))
@@ -46,7 +46,7 @@ fn inode_at(wanted: SocketAddr) -> Option<String> {
     all.find(collides).map(|(_, inode)| inode)
 }
 
-/// `NAME (PID N)`, if this process may see the one that listens.
+/// Returns `NAME (PID N)` of the listening process, if it is visible to this one.
 pub(crate) fn of(address: SocketAddr) -> Option<String> {
     let socket = format!("socket:[{}]", inode_at(address)?);
     let is_it =

@@ -31,7 +31,7 @@ const UPKEEP_PERIOD: Duration = Duration::from_millis(250);
 /// Runs the proxy until it has retired.
 ///
 /// # Errors
-/// If it cannot start.
+/// Fails if the proxy cannot start.
 pub fn main() -> io::Result<()> {
     let control = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     control.local_addr()?;
@@ -100,7 +100,7 @@ struct Controller {
 impl Controller {
     fn serve(mut self, control: &UnixListener) {
         for stream in control.incoming() {
-            // The daemon sees a call that fails, and repeats it.
+            // The daemon notices a failed call and retries it.
             match stream {
                 Ok(stream) => drop(self.answer(&stream)),
                 // Most likely no file descriptor is free.

@@ -33,13 +33,13 @@ use crate::state::Proxy;
 use crate::upstream::Io;
 use crate::{headers, hop, tls};
 
-/// Pause after `accept` failed, most likely for want of file descriptors.
+/// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The window of a client's HTTP/2 connection.
 const CLIENT_WINDOW: u32 = 4 * STREAM_WINDOW;
 
-/// Who is at the other end of a connection.
+/// The remote end of a connection.
 #[derive(Clone)]
 enum Caller {
     Client(Client),
@@ -55,7 +55,7 @@ struct Handler {
     activity: Arc<Activity>,
 }
 
-/// Serves a port until the proxy retires. What is not accepted by then stays in the socket's queue.
+/// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
 pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let _listening = proxy.connections.token();
@@ -78,8 +78,8 @@ pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener)
     proxy.retired.run_until_cancelled(accept).await;
 }
 
-/// The address of a connection's client. A load balancer that speaks the PROXY protocol must name
-/// it, and nobody else may.
+/// Returns the client IP address. If the PROXY protocol is enabled, a trusted load balancer must
+/// send its header, and no other peer may.
 async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<IpAddr> {
     let speaks = |entry: &routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
     if !proxy

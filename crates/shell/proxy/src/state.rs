@@ -1,4 +1,4 @@
-//! What all connections of a proxy share.
+//! The state that all connections of a proxy share.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -25,13 +25,13 @@ use crate::{balance, lock, tls};
 /// How long a task that failed is chosen only if there is no other.
 const SUSPICION_TIME: Duration = Duration::from_secs(10);
 
-/// A proxy.
+/// The state of a proxy process.
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
     sessions: Arc<ServerSessionMemoryCache>,
     pub(crate) locals: Locals,
     pub(crate) reservations: Reservations,
-    /// Set when the proxy is to finish its requests and end.
+    /// Cancelled when the proxy must finish its requests and exit.
     pub(crate) retired: CancellationToken,
     pub(crate) connections: TaskTracker,
     /// Counts the requests that have no route.
@@ -39,7 +39,7 @@ pub(crate) struct Proxy {
     pub(crate) log: AccessLog,
 }
 
-/// A table, prepared for requests. A request keeps the view that it began with.
+/// A routing table, indexed for lookups. A request keeps the view that it began with.
 pub(crate) struct View {
     pub(crate) table: Table,
     pub(crate) identity: KeyedChain,
@@ -53,7 +53,7 @@ pub(crate) struct View {
 /// The tasks of a route.
 pub(crate) struct Pool {
     pub(crate) members: Vec<Member>,
-    /// Places for requests that wait for a task.
+    /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) meter: Arc<Meter>,
 }
@@ -68,16 +68,16 @@ pub(crate) struct Member {
     pub(crate) cookie: String,
 }
 
-/// What this proxy has seen of a task.
+/// The load and recent failures of a task, as seen by this proxy.
 #[derive(Default)]
 pub(crate) struct Load {
     open: AtomicUsize,
     failed_at: Mutex<Option<Instant>>,
-    /// Responses that the daemon has yet to take, and the errors among them.
+    /// The numbers of responses and errors since the last collection.
     outcomes: Mutex<(u64, u64)>,
 }
 
-/// An open request.
+/// Counts a request as open on its task until it is dropped.
 pub(crate) struct Counted(Arc<Load>);
 
 impl Load {
@@ -150,8 +150,8 @@ impl Proxy {
         }
     }
 
-    /// Takes a new table, and keeps the connections and counts that still apply. Returns the
-    /// problems with its certificates.
+    /// Applies a new table, and keeps the connections and counters that are still valid. Returns an
+    /// error message for each unusable certificate.
     pub(crate) fn configure(
         &self,
         table: Table,
@@ -261,8 +261,8 @@ impl View {
         peers.any(|peer| peer.is_entry && peer.fingerprint == fingerprint)
     }
 
-    /// The certificate for a name. A client that connects to an address sends no name, and behind
-    /// NAT that address is not the local one.
+    /// Returns the certificate for an SNI name. A client that connects to an IP address sends no
+    /// name, and behind NAT that address differs from the local one.
     pub(crate) fn certificate(
         &self,
         name: Option<&str>,

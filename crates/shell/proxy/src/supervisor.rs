@@ -34,7 +34,7 @@ pub struct Addresses {
     pub hop: SocketAddr,
 }
 
-/// What a node's proxy is to serve.
+/// The desired configuration of a node's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     /// The leader's table.
@@ -43,12 +43,12 @@ pub struct Wanted {
     pub addresses: BTreeMap<String, IpAddr>,
 }
 
-/// What the cluster needs to know about a proxy.
+/// The status of a proxy, which the node reports to the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     /// The fingerprint of its certificate for the hop.
     pub fingerprint: String,
-    /// What does not work.
+    /// Errors with ports and certificates.
     pub problems: Vec<String>,
 }
 
@@ -62,13 +62,14 @@ pub struct Supervisor {
     identity: Option<KeyedChain>,
     /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
     listeners: BTreeMap<Port, TcpListener>,
-    /// The programs that listen on wanted addresses. Finding one reads all processes.
+    /// Caches the processes that occupy needed ports, because finding one scans all processes.
     occupants: BTreeMap<SocketAddr, Option<String>>,
-    /// The current proxy, with what it was last told and the problems that it found.
+    /// The current proxy's name, the configuration that it last received, and its errors.
     told: Option<(String, Wanted, Vec<String>)>,
 }
 
-/// The address of a socket is limited to 107 bytes, and the path of a state directory is not.
+/// Calls `act` with a short path to `dir/NAME.sock`. A socket address is limited to 107 bytes, and
+/// the path of a state directory may be longer.
 pub(crate) fn at_socket<T>(
     dir: &Path,
     name: &str,
@@ -99,15 +100,15 @@ fn pid_file(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.pid"))
 }
 
-/// Has all proxies of a directory close their ports, finish their requests and end.
+/// Tells all proxies in `dir` to close their ports, finish their requests and exit.
 pub fn dismiss(dir: &Path) {
     for name in names(dir) {
         let _already_retired = fs::remove_file(pid_file(dir, &name));
     }
 }
 
-/// Has all proxies of a directory refuse new requests for a task, and counts the open ones. A proxy
-/// that runs and does not answer counts as one.
+/// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
+/// ones. A running proxy that does not respond counts as one request.
 pub fn open_requests(dir: &Path, task: &str) -> usize {
     let drain = Call::Drain(task.to_owned());
     let open = |name: &String| match call(dir, name, &drain, &[]) {
@@ -117,7 +118,7 @@ pub fn open_requests(dir: &Path, task: &str) -> usize {
     names(dir).iter().map(open).sum()
 }
 
-/// Takes the figures of all proxies of a directory that answer.
+/// Collects and resets the metrics of all proxies in `dir` that respond.
 pub fn take_figures(dir: &Path) -> Vec<Figures> {
     let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
     names(dir).iter().filter_map(take).collect()
@@ -131,7 +132,7 @@ fn has_ended(error: &io::Error) -> bool {
 }
 
 impl Supervisor {
-    /// A supervisor that runs this program with the argument `proxy`.
+    /// Creates a supervisor that runs the current executable with the argument `proxy`.
     pub fn new(dir: PathBuf, addresses: Addresses) -> Self {
         let program = fs::metadata(PROGRAM).map(|file| (file.len(), file.mtime()));
         let (size, time) = program.unwrap_or_default();
@@ -154,8 +155,8 @@ impl Supervisor {
         self.told = None;
     }
 
-    /// Takes over the sockets and the identity of a running proxy, and forgets those that ended.
-    /// Returns the names of the ones that run.
+    /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
+    /// have exited. Returns the names of the running ones.
     fn survey(&mut self) -> io::Result<Vec<String>> {
         let (mut running, mut failure) = (names(&self.dir), None);
         running.retain(|name| {
@@ -175,7 +176,7 @@ impl Supervisor {
                     let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
                     return false;
                 }
-                // Its ports must not be taken from it before they were handed over.
+                // The proxy must not be retired before it has handed over its sockets.
                 Err(error) if adopts => failure = Some(error),
                 _ => {}
             }
@@ -184,10 +185,10 @@ impl Supervisor {
         failure.map_or(Ok(running), Err)
     }
 
-    /// Makes a proxy of this build serve what is wanted. Call it again regularly.
+    /// Ensures that a proxy of this build runs with the given configuration. Call it periodically.
     ///
     /// # Errors
-    /// If the proxy cannot be started or does not answer. An older one then stays in service.
+    /// Fails if the proxy cannot start or does not respond. An older proxy then stays in service.
     pub fn reconcile(&mut self, wanted: &Wanted) -> io::Result<Report> {
         let mut others = self.survey()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();

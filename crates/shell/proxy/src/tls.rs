@@ -23,14 +23,14 @@ use crate::body::BoxError;
 pub(crate) const H2: &[u8] = b"h2";
 pub(crate) const HTTP1: &[u8] = b"http/1.1";
 
-/// Sessions of clients that can be resumed.
+/// The size of the TLS session cache.
 const SESSIONS_MAX: usize = 1_024;
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// A new key and certificate for the hop.
+/// Generates a key and a self-signed certificate for the hop.
 pub(crate) fn generate_identity() -> Result<KeyedChain, rcgen::Error> {
     let made = rcgen::generate_simple_self_signed(["proxy".to_owned()])?;
     Ok(KeyedChain(
@@ -69,7 +69,7 @@ pub(crate) fn sessions() -> Arc<ServerSessionMemoryCache> {
     ServerSessionMemoryCache::new(SESSIONS_MAX)
 }
 
-/// Serves clients with one certificate.
+/// Builds the configuration that serves clients with one certificate.
 pub(crate) fn public(
     pem: &KeyedChain,
     sessions: Arc<ServerSessionMemoryCache>,
@@ -83,7 +83,7 @@ pub(crate) fn public(
     Ok(Arc::new(config))
 }
 
-/// Serves the proxies with these fingerprints.
+/// Builds a server configuration that accepts only proxies with these fingerprints.
 pub(crate) fn hop_server(
     identity: &KeyedChain,
     callers: Vec<String>,
@@ -97,7 +97,7 @@ pub(crate) fn hop_server(
     Ok(Arc::new(config))
 }
 
-/// Connects to the proxy with this fingerprint.
+/// Builds a client configuration that accepts only the proxy with this fingerprint.
 pub(crate) fn hop_client(
     identity: &KeyedChain,
     peer: &str,

@@ -21,7 +21,7 @@ use crate::headers;
 use crate::limits::{CONNECT_TIMEOUT, HEADER_BYTES_MAX, SHARED_WINDOW, STREAM_WINDOW};
 use crate::task_stream::TaskStream;
 
-/// A proxy that is silent for this long is pinged, and given up after twice as long again.
+/// The idle time before another proxy is pinged. The ping times out after twice this time.
 const PING_PERIOD: Duration = Duration::from_secs(4);
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -53,7 +53,8 @@ pub(crate) async fn http1(io: impl Io) -> Result<Sender, Failure> {
 pub(crate) struct Shared(Mutex<Option<http2::SendRequest<Body>>>);
 
 impl Shared {
-    /// The connection, which is opened if necessary. Tasks get no pings: gRPC servers object.
+    /// Returns the connection, and opens it if necessary. Do not enable `pings` for tasks, because
+    /// gRPC servers reject frequent pings.
     pub(crate) async fn get<T: Io>(
         &self,
         open: impl Future<Output = Result<T, Failure>>,

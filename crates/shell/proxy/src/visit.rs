@@ -1,4 +1,4 @@
-//! The record of one request of a client, for the metrics and the access log.
+//! Records a client's request in the metrics and the access log.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -14,26 +14,26 @@ use crate::limits::{LOG_BYTES_MAX, LOG_FIELD_BYTES_MAX};
 use crate::lock;
 use crate::state::Proxy;
 
-/// What nginx logs for a client that leaves before the response.
+/// The status that nginx logs for a client that disconnects before the response.
 const STATUS_ABANDONED: u16 = 499;
 
-/// The lines that the daemon has yet to take, and the number of those that found no room.
+/// The buffered lines, and the number of lines that were dropped because the buffer was full.
 #[derive(Default)]
 pub(crate) struct AccessLog(Mutex<(String, u64)>);
 
-/// A request. It is recorded when it is dropped, so also if its client leaves.
+/// Records a request on drop, so that it also counts if the client disconnects.
 pub(crate) struct Visit<'a> {
     proxy: &'a Proxy,
     since: Instant,
     asked: Option<Asked>,
     pub(crate) status: u16,
-    /// That of its route, once that is known.
+    /// The meter of the matched route.
     pub(crate) meter: Option<Arc<Meter>>,
     /// The last task that was tried.
     pub(crate) task: String,
 }
 
-/// What the access log keeps of a request. The query is left out, since it often holds tokens.
+/// The request's fields in the access log. The query is omitted, since it often holds tokens.
 #[derive(Serialize)]
 struct Asked {
     time: f64,

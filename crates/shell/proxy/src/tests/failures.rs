@@ -1,4 +1,4 @@
-//! Tasks and nodes that fail, and hosts that nobody serves.
+//! Tests of failing tasks, failing nodes and unknown hosts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

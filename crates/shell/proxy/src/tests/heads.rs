@@ -1,4 +1,4 @@
-//! Properties of what becomes of any head that a client sends.
+//! Property tests of request normalization.
 
 use std::net::IpAddr;
 
@@ -10,12 +10,12 @@ use crate::headers;
 
 const CLIENT: [u8; 4] = [198, 18, 0, 7];
 
-/// Headers that mean something to a proxy, in the spellings that servers treat alike.
+/// Header names that a proxy interprets, in the spellings that servers treat alike.
 const NAME: &str = "host|connection|upgrade|te|keep-alive|transfer-encoding|content-length|expect|\
     proxy-connection|proxy-authorization|cookie|forwarded|x[-_]real[-_]ip|own-[ab]|\
     x[-_]forwarded[-_](for|host|proto|prefix)|swarm-hop-(target|ticket|reserve|failure)";
 
-/// Lists of words that mean something, and of others.
+/// Header values that mix meaningful tokens with arbitrary ones.
 const VALUE: &str = "((upgrade|WebSocket|h2c|close|trailers|host|own-a|x-forwarded-for|x-real-ip|\
     forged|a\\.test|é)(, ?| )?){0,3}";
 

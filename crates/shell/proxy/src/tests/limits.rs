@@ -1,4 +1,4 @@
-//! Clients that go beyond a limit, while others are served.
+//! Tests that a client which exceeds a limit does not affect other clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Weights, cookies, the client's address, and what is counted.
+//! Tests of weights, sticky cookies, client IP addresses and metrics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,7 +124,7 @@ async fn each_request_is_counted_once_and_is_one_line_of_the_access_log() {
     pair.ask("GET /x?token=secret", &format!("User-Agent: {agent}x\r\n"))
         .await;
     pair.send("GET / HTTP/1.0\r\nHost: other\r\n\r\n").await;
-    // A new table must not lose what was counted.
+    // A new table must not reset the metrics.
     pair.share([2, 0], false);
     let figures = pair.figures();
     let lines = figures.log.lines().map(serde_json::from_str::<Value>);
