@@ -5,7 +5,6 @@ use std::hash::{BuildHasher, RandomState};
 use http::HeaderMap;
 use http::header::COOKIE;
 use routes::Route;
-use sha2::{Digest, Sha256};
 
 use crate::state::{Member, Pool};
 
@@ -19,20 +18,6 @@ pub(crate) struct Choice<'a> {
     pub(crate) member: Option<&'a Member>,
     /// Whether the client's cookie names that task already.
     pub(crate) is_known: bool,
-}
-
-/// Hashes a value for use in a cookie. The result is the same on every node.
-fn token(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    digest[..8]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
-}
-
-/// Returns the cookie that selects a task, as `NAME=VALUE`. Each route uses a different name.
-pub(crate) fn cookie(route: &Route, task: &str) -> String {
-    format!("swarm-{:.8}={}", token(&route.address()), token(task))
 }
 
 fn random() -> usize {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use routes::retry::Failure;
 use tokio::net::UnixStream;
 
-use crate::supervisor::at_socket;
+use crate::unix_socket::at_socket;
 
 const NAME: &str = "console";
 const SOCKET: &str = "console.sock";

@@ -5,13 +5,13 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::header::UPGRADE;
 use http::request::Parts;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
 use routes::KeyedChain;
 use routes::retry::Failure;
@@ -21,23 +21,22 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::body::{self, Body, Payload};
+use crate::body::{self, Payload};
 use crate::limits::CONNECT_TIMEOUT;
 use crate::local::Admission;
-use crate::state::Proxy;
 use crate::upstream::{self, Sender, Shared};
 use crate::{headers, lock, tls};
 
 /// `TASK PORT PROTOCOL`.
-const TARGET: &str = "swarm-hop-target";
+pub(crate) const TARGET: &str = "swarm-hop-target";
 
 /// Asks for a ticket instead of a response.
-const RESERVE: &str = "swarm-hop-reserve";
+pub(crate) const RESERVE: &str = "swarm-hop-reserve";
 
-const TICKET: &str = "swarm-hop-ticket";
+pub(crate) const TICKET: &str = "swarm-hop-ticket";
 
 /// `unsent`; anything else means that the task may have seen the request.
-const FAILURE: &str = "swarm-hop-failure";
+pub(crate) const FAILURE: &str = "swarm-hop-failure";
 
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -132,13 +131,13 @@ pub(crate) struct Reservations {
 }
 
 impl Reservations {
-    fn hold(&self, admission: Admission) -> String {
+    pub(crate) fn hold(&self, admission: Admission) -> String {
         let ticket = self.last.fetch_add(1, Ordering::Relaxed).to_string();
         lock(&self.held).insert(ticket.clone(), (admission, Instant::now()));
         ticket
     }
 
-    fn redeem(&self, headers: &HeaderMap) -> Option<Admission> {
+    pub(crate) fn redeem(&self, headers: &HeaderMap) -> Option<Admission> {
         let ticket = headers.get(TICKET)?.to_str().ok()?;
         lock(&self.held).remove(ticket).map(|(held, _)| held)
     }
@@ -146,58 +145,4 @@ impl Reservations {
     pub(crate) fn sweep(&self) {
         lock(&self.held).retain(|_, (_, since)| since.elapsed() < RESERVATION_TIMEOUT);
     }
-}
-
-/// Handles a request from the proxy with the fingerprint `caller`.
-pub(crate) async fn serve(
-    proxy: Arc<Proxy>,
-    caller: Arc<str>,
-    request: Request<Incoming>,
-) -> Response<Body> {
-    // A node may have been removed since it connected.
-    let is_allowed = proxy.view().is_some_and(|view| view.is_entry(&caller));
-    let served = match is_allowed {
-        true => deliver(&proxy, request).await,
-        false => Err(Failure::Unsent),
-    };
-    served.unwrap_or_else(|failure| {
-        let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
-        let word = match failure {
-            Failure::Unsent => "unsent",
-            Failure::Broken => "broken",
-        };
-        headers::set(response.headers_mut(), FAILURE, word);
-        response
-    })
-}
-
-fn destination(headers: &HeaderMap) -> Option<Destination<'_>> {
-    let mut words = headers.get(TARGET)?.to_str().ok()?.split(' ');
-    Some(Destination {
-        task: words.next()?,
-        port: words.next()?.parse().ok()?,
-        h2c: words.next()? == "h2c",
-    })
-}
-
-async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Failure> {
-    let has_upgrade = request.headers().contains_key(UPGRADE);
-    let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
-    let (mut head, incoming) = request.into_parts();
-    let admission = match proxy.reservations.redeem(&head.headers) {
-        Some(admission) => admission,
-        None => {
-            let to = destination(&head.headers).ok_or(Failure::Unsent)?;
-            proxy.locals.admit(to.task, to.port, to.h2c).await?
-        }
-    };
-    if head.headers.contains_key(RESERVE) {
-        let (mut response, ticket) = (Response::default(), proxy.reservations.hold(admission));
-        headers::set(response.headers_mut(), TICKET, &ticket);
-        return Ok(response);
-    }
-    headers::normalize(&mut head).map_err(|_| Failure::Unsent)?;
-    let body = Payload::stream(incoming, true).body();
-    let (response, lease) = admission.send(head, body).await?;
-    Ok(upstream::relay(response, upgrade, lease))
 }

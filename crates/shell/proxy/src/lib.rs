@@ -3,11 +3,12 @@
 //!
 //! ```text
 //! client ─> server ─> entry ─┬──────────────────────────────> local ─> task
-//!                            └─> hop ═ mutual TLS ═> server ─> hop ─> local ─> task
+//!                            └─> hop ═ mutual TLS ═> server ─> hop_server ─> local ─> task
 //! ```
 //!
 //! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
 
+mod access_log;
 mod activity;
 mod balance;
 mod body;
@@ -17,6 +18,7 @@ mod entry;
 pub mod figures;
 mod headers;
 mod hop;
+mod hop_server;
 mod launch;
 mod limits;
 mod local;
@@ -24,11 +26,13 @@ mod occupant;
 pub mod process;
 mod server;
 mod state;
+mod sticky;
 mod supervisor;
 mod task_stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod unix_socket;
 mod upstream;
 mod visit;
 

@@ -31,7 +31,7 @@ use crate::limits::{
 };
 use crate::state::Proxy;
 use crate::upstream::Io;
-use crate::{headers, hop, tls};
+use crate::{headers, hop_server, tls};
 
 /// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -227,7 +227,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         Box::pin(async move {
             let mut response = match caller {
                 Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
-                Caller::Proxy(peer) => hop::serve(proxy.clone(), peer, request).await,
+                Caller::Proxy(peer) => hop_server::serve(proxy.clone(), peer, request).await,
             };
             // Closing an idle HTTP/1.1 connection could break a request that is just being sent.
             let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::access_log::AccessLog;
 use crate::body::BoxError;
 use crate::figures::{Figures, Meter};
 use crate::hop::{Link, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::Locals;
-use crate::visit::AccessLog;
-use crate::{balance, lock, tls};
+use crate::{lock, sticky, tls};
 
 /// How long a task that failed is chosen only if there is no other.
 const SUSPICION_TIME: Duration = Duration::from_secs(10);
@@ -228,7 +228,7 @@ fn pool(
             .entry(task.clone())
             .or_insert(known.unwrap_or_default())
             .clone();
-        let cookie = route.owner.is_sticky.then(|| balance::cookie(route, &task));
+        let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
         Some(Member {
             task,
             link,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use socket2::{Domain, Socket, Type};
 use crate::control::{self, Call, Port, Reply};
 use crate::figures::Figures;
 use crate::launch::{PROGRAM, launch};
+use crate::unix_socket::at_socket;
 use crate::{occupant, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
@@ -66,17 +67,6 @@ pub struct Supervisor {
     occupants: BTreeMap<SocketAddr, Option<String>>,
     /// The current proxy's name, the configuration that it last received, and its errors.
     told: Option<(String, Wanted, Vec<String>)>,
-}
-
-/// Calls `act` with a short path to `dir/NAME.sock`. A socket address is limited to 107 bytes, and
-/// the path of a state directory may be longer.
-pub(crate) fn at_socket<T>(
-    dir: &Path,
-    name: &str,
-    act: fn(String) -> io::Result<T>,
-) -> io::Result<T> {
-    let dir = File::open(dir)?;
-    act(format!("/proc/self/fd/{}/{name}.sock", dir.as_raw_fd()))
 }
 
 fn call(

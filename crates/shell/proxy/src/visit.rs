@@ -1,7 +1,7 @@
 //! Records a client's request in the metrics and the access log.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{HOST, USER_AGENT};
@@ -10,16 +10,11 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::figures::Meter;
-use crate::limits::{LOG_BYTES_MAX, LOG_FIELD_BYTES_MAX};
-use crate::lock;
+use crate::limits::LOG_FIELD_BYTES_MAX;
 use crate::state::Proxy;
 
 /// The status that nginx logs for a client that disconnects before the response.
 const STATUS_ABANDONED: u16 = 499;
-
-/// The buffered lines, and the number of lines that were dropped because the buffer was full.
-#[derive(Default)]
-pub(crate) struct AccessLog(Mutex<(String, u64)>);
 
 /// Records a request on drop, so that it also counts if the client disconnects.
 pub(crate) struct Visit<'a> {
@@ -56,20 +51,6 @@ struct Line<'a> {
     route: &'a str,
     service: &'a str,
     task: &'a str,
-}
-
-impl AccessLog {
-    fn push(&self, line: &str) {
-        let (text, dropped) = &mut *lock(&self.0);
-        match text.len() + line.len() < LOG_BYTES_MAX {
-            true => text.extend([line, "\n"]),
-            false => *dropped += 1,
-        }
-    }
-
-    pub(crate) fn take(&self) -> (String, u64) {
-        std::mem::take(&mut lock(&self.0))
-    }
 }
 
 impl Asked {
