@@ -16,7 +16,7 @@ use integration::{Cluster, Rig};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::figures::{self, median};
+use crate::stats::{self, median};
 use crate::{Format, cluster, fleet};
 use client::Client;
 
@@ -122,7 +122,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         lists: read_in_turns(&lists).await?,
     };
     fleet.stop().await;
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 /// Starts drained managers, and returns their sockets for the cluster view.

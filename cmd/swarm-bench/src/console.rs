@@ -12,7 +12,7 @@ use integration::Cluster;
 use serde::Serialize;
 use wire::api;
 
-use crate::figures::{self, Times};
+use crate::stats::{self, Times};
 use crate::{Format, cluster, fleet};
 use browser::Browser;
 
@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         pages,
         entries_while_open,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 async fn populate(testbed: &Cluster, services: u64) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tonic::transport::Channel;
 use wire::api::control_client::ControlClient;
 
-use crate::figures::{self, mib};
+use crate::stats::{self, mib};
 use crate::{Format, cluster};
 
 /// Arguments.
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         idle_agent_rss_mib: mib(idle_agent),
         leader_bytes_per_task: grown as f64 / args.tasks.iter().sum::<u64>().max(1) as f64,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 async fn step(

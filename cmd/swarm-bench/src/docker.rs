@@ -17,7 +17,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use crate::cluster::until;
-use crate::figures;
+use crate::stats;
 use crate::{Format, cluster};
 
 /// Concurrent starts when measuring the floor. More were not faster on the machines tested.
@@ -88,7 +88,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         ratio_median: ratios[ratios.len() / 2],
         rounds,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 /// Measures direct create and start calls.

@@ -13,8 +13,8 @@ use serde::Serialize;
 use wire::api;
 
 use crate::cluster::until;
-use crate::figures;
-use crate::steady::{Kept, SteadyWrites};
+use crate::stats;
+use crate::write_load::{Kept, SteadyWrites};
 use crate::{Format, cluster};
 
 /// Managers; all of them run tasks too.
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     }
     let mut report = report(rounds, writes.finish(testbed.node(0)).await?);
     report.power_cut = args.power_cut;
-    figures::print(&report, format, print_table)?;
+    stats::print(&report, format, print_table)?;
     ensure!(
         report.lost == 0,
         "{} acknowledged writes were lost",
@@ -208,7 +208,7 @@ fn report(rounds: Vec<Round>, kept: Kept) -> Report {
 
 /// Returns the median and the maximum.
 fn spread(values: impl Iterator<Item = f64> + Clone) -> (f64, f64) {
-    (figures::median(values.clone()), values.fold(0.0, f64::max))
+    (stats::median(values.clone()), values.fold(0.0, f64::max))
 }
 
 fn print_table(r: &Report) {

@@ -4,8 +4,8 @@
 //! answers with 1 kB. Times are processor time of the proxies' own processes.
 
 mod load;
-mod others;
 mod route_change;
+mod setup;
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
 use self::load::{Endpoint, HOST};
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -79,7 +79,7 @@ impl Memory {
         let mib = |field: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(field));
             let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-            let mib = kib.map(|kib| figures::mib(kib * 1_024));
+            let mib = kib.map(|kib| stats::mib(kib * 1_024));
             mib.with_context(|| format!("find {field} of process {pid}"))
         };
         Ok(Self {
@@ -115,7 +115,7 @@ fn ctl(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
 /// Starts the task on the first node, and returns its port.
 fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-    let (task, pem) = (others::task(cluster, port)?, others::certificate(cluster)?);
+    let (task, pem) = (setup::task(cluster, port)?, setup::certificate(cluster)?);
     let enable = format!("ingress enable --http-port=18080 --https-port={HTTPS_PORT}");
     ctl(cluster, &enable)?;
     ctl(cluster, &format!("secret create bench {}", pem.display()))?;
@@ -159,7 +159,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     ctl(&cluster, "cluster update --dispatcher-heartbeat 20s")?;
     let task_port = publish(&cluster)?;
-    let (others, _running) = others::start(&cluster, task_port)?;
+    let (others, _running) = setup::start(&cluster, task_port)?;
     let all: Vec<_> = ours(&cluster)?.into_iter().chain(others).collect();
     let mut rows = Vec::new();
     for one in &all {
@@ -175,7 +175,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     for _ in 0..args.rounds {
         for (one, row) in all.iter().zip(&mut rows) {
             row.micros_per_request.push(one.micros_per_request(args)?);
-            row.median_micros = figures::median(row.micros_per_request.iter().copied());
+            row.median_micros = stats::median(row.micros_per_request.iter().copied());
         }
     }
     // Run this before the connection test, which inflates the memory of a proxy.
@@ -192,7 +192,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         proxies: rows,
         route_change,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 fn print_table(report: &Report) {

@@ -5,29 +5,27 @@
 //! timeouts and clean up after themselves.
 
 mod api;
-mod backup;
 mod cluster;
 mod console;
 mod converge;
 mod docker;
-mod encryption;
 mod etcd;
 mod failover;
-mod figures;
 mod fleet;
+mod image_push;
 mod ingress;
-mod moves;
-mod push;
-mod restore;
+mod log_encryption;
+mod network_encryption;
 mod scale;
 mod scheduler;
-mod sealing;
-mod snapshot;
 mod stages;
-mod steady;
+mod state_backup;
+mod state_restore;
+mod stats;
 mod upgrade;
 mod usage;
-mod volume;
+mod volumes;
+mod write_load;
 mod writes;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -67,7 +65,7 @@ enum Benchmark {
     /// Writes small objects through mTLS, each acknowledged once it is durable on a majority.
     Writes(writes::Args),
     /// Appends to a sealed log and to one in clear, in turns: what sealing costs.
-    Sealing(sealing::Args),
+    Sealing(log_encryption::Args),
     /// Creates services and waits until all their tasks run, with pretended containers.
     Converge(converge::Args),
     /// Gives the everyday commands to clusters of rising size; fails if a cost grows faster.
@@ -75,17 +73,17 @@ enum Benchmark {
     /// Kills the leader again and again under steady writes.
     Failover(failover::Args),
     /// Takes backups of a large cluster, in turns with none: what they cost the writes.
-    Backup(backup::Args),
+    Backup(state_backup::Args),
     /// Restores a large cluster, in turns with a start of the manager that gave the backup.
-    Restore(restore::Args),
+    Restore(state_restore::Args),
     /// Moves a volume between hosts with their own engines, beside plain rsync. Needs root.
-    Move(moves::Args),
+    Move(volumes::moves::Args),
     /// Backs up a growing volume: how long its task is paused. Needs root and restic.
-    Snapshot(snapshot::Args),
+    Snapshot(volumes::backup::Args),
     /// Pushes images to the cluster, beside `docker save | docker load`. Needs root.
-    Push(push::Args),
+    Push(image_push::Args),
     /// Sends data over an encrypted network, beside a bare WireGuard tunnel. Needs root and iperf3.
-    Encryption(encryption::Args),
+    Encryption(network_encryption::Args),
     /// Replaces the managers of the last release one at a time: how long writes pause.
     Upgrade(upgrade::Args),
     /// Asks Docker's Engine API of a large cluster, as many docker commands do.
@@ -110,17 +108,19 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Orchestrator(args) => stages::orchestrator(&args, cli.format),
         Benchmark::LeaderStart(args) => stages::leader_start(&args, cli.format),
         Benchmark::Ingress(args) => ingress::run(&args, cli.format),
-        Benchmark::Move(args) => moves::run(&args, cli.format),
-        Benchmark::Snapshot(args) => snapshot::run(&args, cli.format),
-        Benchmark::Push(args) => push::run(&args, cli.format),
-        Benchmark::Encryption(args) => encryption::run(&args, cli.format),
-        Benchmark::Sealing(args) => sealing::run(&args, cli.format),
+        Benchmark::Move(args) => volumes::moves::run(&args, cli.format),
+        Benchmark::Snapshot(args) => volumes::backup::run(&args, cli.format),
+        Benchmark::Push(args) => image_push::run(&args, cli.format),
+        Benchmark::Encryption(args) => network_encryption::run(&args, cli.format),
+        Benchmark::Sealing(args) => log_encryption::run(&args, cli.format),
         Benchmark::Writes(args) => runtime.block_on(Box::pin(writes::run(&args, cli.format))),
         Benchmark::Converge(args) => runtime.block_on(Box::pin(converge::run(&args, cli.format))),
         Benchmark::Scale(args) => runtime.block_on(Box::pin(scale::run(&args, cli.format))),
         Benchmark::Failover(args) => runtime.block_on(Box::pin(failover::run(&args, cli.format))),
-        Benchmark::Backup(args) => runtime.block_on(Box::pin(backup::run(&args, cli.format))),
-        Benchmark::Restore(args) => runtime.block_on(Box::pin(restore::run(&args, cli.format))),
+        Benchmark::Backup(args) => runtime.block_on(Box::pin(state_backup::run(&args, cli.format))),
+        Benchmark::Restore(args) => {
+            runtime.block_on(Box::pin(state_restore::run(&args, cli.format)))
+        }
         Benchmark::Upgrade(args) => runtime.block_on(Box::pin(upgrade::run(&args, cli.format))),
         Benchmark::Api(args) => runtime.block_on(Box::pin(api::run(&args, cli.format))),
         Benchmark::Console(args) => runtime.block_on(Box::pin(console::run(&args, cli.format))),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures_util::future::try_join_all;
 
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 use meter::Meter;
 use report::{Report, Run};
 
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         tasks: in_turns(args, &tasks, one_service).await?,
         services: in_turns(args, &services, many_services).await?,
     };
-    figures::print(&report, format, Report::print_table)?;
+    stats::print(&report, format, Report::print_table)?;
     let faults = report.faults();
     ensure!(faults.is_empty(), "{}", faults.join("; "));
     Ok(())

@@ -17,8 +17,8 @@ use types::{
 };
 
 use crate::Format;
-use crate::figures::{self, Times};
 use crate::scheduler::{cpu_time, node, peak_rss_mib, service, task};
+use crate::stats::{self, Times};
 
 /// The fixed current time.
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000);
@@ -115,7 +115,7 @@ pub(crate) fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::R
         reconcile_cpu_ms_mean: cpu.as_secs_f64() * 1e3 / deaths,
         peak_rss_mib: peak_rss_mib()?,
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("one service of {} slots, {} deaths", r.slots, r.deaths);
         println!("first look    {:>10.3} ms", r.first_look_ms);
         println!(
@@ -164,7 +164,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
         cpu_secs: cpu_time()?.saturating_sub(cpu_before).as_secs_f64(),
         peak_rss_mib: peak_rss_mib()?,
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!(
             "{} tasks of {} services on {} nodes",
             r.tasks, r.services, r.nodes

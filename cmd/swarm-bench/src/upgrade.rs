@@ -8,8 +8,8 @@ use clap::ValueEnum;
 use integration::{Binaries, Cluster};
 use serde::Serialize;
 
-use crate::steady::SteadyWrites;
-use crate::{Format, cluster, figures};
+use crate::write_load::SteadyWrites;
+use crate::{Format, cluster, stats};
 
 const MANAGERS: usize = 3;
 
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         acknowledged: kept.acknowledged,
         lost: kept.lost,
     };
-    figures::print(&report, format, print_table)?;
+    stats::print(&report, format, print_table)?;
     ensure!(
         kept.lost == 0,
         "{} acknowledged writes were lost",

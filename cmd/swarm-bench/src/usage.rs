@@ -10,7 +10,7 @@ use integration::{Cluster, Rig, Role};
 use serde::Serialize;
 use wire::swarm::v1::{GetUsageRequest, usage_client::UsageClient};
 
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 
 const START_TIME_MAX: Duration = Duration::from_secs(600);
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ struct Report {
 /// # Errors
 /// Fails if the hosts or the containers do not start, or if no usage is reported.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    figures::print(&Box::pin(measure(args)).await?, format, |report| {
+    stats::print(&Box::pin(measure(args)).await?, format, |report| {
         println!("without tasks   {:.2} % of a core", report.empty_percent);
         let (count, percent) = (report.containers, report.loaded_percent);
         println!("{count:>4} containers {percent:.2} % of a core");

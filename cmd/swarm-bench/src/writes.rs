@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use wire::api::{self, control_client::ControlClient};
 
-use crate::figures::{self, Times};
+use crate::stats::{self, Times};
 use crate::{Format, cluster, etcd};
 
 /// The time to open connections and to warm up caches and threads.
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         report.times_etcd = Some(report.writes_per_sec / etcd.writes_per_sec);
         report.etcd = Some(etcd);
     }
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 async fn measure(args: &Args) -> anyhow::Result<Report> {

@@ -17,12 +17,12 @@
 
 mod bugs;
 mod clients;
-mod copy;
+mod cloned_manager;
 mod environment;
 mod network;
 mod nodes;
 mod run;
 
 pub use bugs::{BUGS, Bug};
-pub use copy::run_copy;
+pub use cloned_manager::run_copy;
 pub use run::{NOT_CONVERGED, Report, run};

@@ -9,10 +9,10 @@ use std::time::Duration;
 use linearizability::Outcome;
 use linearizability::models::{ObjectsInput, ObjectsOutput, Seen};
 
-use crate::calls::{Answer, Caller};
-use crate::dice::Dice;
-use crate::record::{Call, Kind};
-use crate::scene::Scene;
+use crate::api_client::{Answer, Caller};
+use crate::history::{Call, Kind};
+use crate::rng::Dice;
+use crate::workload::Scene;
 
 /// The number of config names. It is small, so that clients conflict.
 const CONFIGS: u64 = 6;

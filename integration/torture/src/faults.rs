@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::dice::Dice;
+use crate::rng::Dice;
 
 /// The maximum clock skew. A restarting node exits with an error if its clock differs from the
 /// others by half an hour.

@@ -13,15 +13,15 @@
 //!
 //! These are black-box tests: they observe only what users and the operating system can see.
 
-mod calls;
+mod api_client;
+mod checks;
 mod client;
-mod dice;
 mod disk;
 mod faults;
-mod record;
-mod scene;
-mod stage;
-mod verdict;
+mod history;
+mod rng;
+mod testbed;
+mod workload;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -33,13 +33,13 @@ use integration::{Binaries, wait_for};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use calls::{Answer, Caller};
+pub use api_client::{Answer, Caller};
 pub use client::Client;
-pub use dice::Dice;
-pub use record::{Kind, Record};
-pub use scene::{Doors, Opened, Scene};
+pub use history::{Kind, Record};
+pub use rng::Dice;
+pub use workload::{Doors, Opened, Scene};
 
-use stage::{Remedy, Stage};
+use testbed::{Remedy, Stage};
 
 /// The number of clients for each kind of object.
 const CLIENTS: [(Kind, u64); 2] = [(Kind::Config, 6), (Kind::Service, 2)];
@@ -182,7 +182,7 @@ fn play(
     let clients = start_clients(stage, scene, dice, &stopped);
     let tormented = torment(options, stage, scene, dice);
     let after = tormented.and_then(|rounds| {
-        verdict::wait_together(stage).context("after everything was healed")?;
+        checks::wait_together(stage).context("after everything was healed")?;
         wait_fresh(scene)?;
         Ok(rounds)
     });
@@ -192,8 +192,8 @@ fn play(
     }
     let rounds = after?;
     scene.record.event("the clients have stopped".to_owned());
-    verdict::read_all(stage, scene).context("read everything in the end")?;
-    verdict::wait_converged(stage, scene)?;
+    checks::read_all(stage, scene).context("read everything in the end")?;
+    checks::wait_converged(stage, scene)?;
     look(stage, scene);
     Ok(rounds)
 }
@@ -263,7 +263,7 @@ fn look(stage: &mut Stage, scene: &Scene) {
         scene.record.finding(found);
     }
     let processes = stage.cluster.task_processes(&stage.mark());
-    for found in verdict::doubled(&processes) {
+    for found in checks::doubled(&processes) {
         scene.record.finding(found);
     }
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::load::{self, HOST};
 use super::{Contender, Memory, PATIENCE, ctl};
-use crate::figures::Times;
+use crate::stats::Times;
 
 /// The number of connections for each of HTTP/2 and HTTP/1.1.
 const CONNECTIONS: usize = 50;

@@ -13,7 +13,7 @@ use wire::api;
 use super::Args;
 use super::report::{Cost, Run};
 use crate::cluster;
-use crate::figures::mib;
+use crate::stats::mib;
 
 /// The interval at which a client's memory is sampled.
 const LOOK: Duration = Duration::from_millis(5);

@@ -18,8 +18,8 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::figures::Figures;
 use crate::local::Reachable;
+use crate::metrics::Figures;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: u64 = 256 << 20;

@@ -14,12 +14,12 @@ use routes::{Route, Target};
 use tokio::time::{Instant, timeout};
 
 use crate::body::{Body, Payload, plain};
-use crate::figures::Open;
 use crate::hop::Destination;
 use crate::limits::{HEADER_BYTES_MAX, WAIT_TIMEOUT, WAKE_TIMEOUT};
+use crate::metrics::Open;
+use crate::request_record::Visit;
 use crate::state::{Member, Proxy, View};
-use crate::visit::Visit;
-use crate::{balance, headers, upstream};
+use crate::{headers, load_balancer, upstream};
 
 /// The delay before a retry after every task has refused a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -162,7 +162,7 @@ async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -
         let view = changes.borrow_and_update().clone();
         let (head, routes) = (&exchange.head, view.as_ref().map(|view| &view.routes));
         let shares = routes.map(|all| all.find_all(&exchange.host, head.uri.path()));
-        let Some(choice) = balance::choose(shares.unwrap_or_default(), &head.headers, &tried)
+        let Some(choice) = load_balancer::choose(shares.unwrap_or_default(), &head.headers, &tried)
         else {
             return not_found();
         };

@@ -10,20 +10,21 @@
 
 mod access_log;
 mod activity;
-mod balance;
 mod body;
 pub mod console;
 mod control;
 mod entry;
-pub mod figures;
 mod headers;
 mod hop;
 mod hop_server;
 mod launch;
 mod limits;
+mod load_balancer;
 mod local;
-mod occupant;
+pub mod metrics;
+mod port_owner;
 pub mod process;
+mod request_record;
 mod server;
 mod state;
 mod sticky;
@@ -34,7 +35,6 @@ mod tests;
 mod tls;
 mod unix_socket;
 mod upstream;
-mod visit;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -16,10 +16,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::access_log::AccessLog;
 use crate::body::BoxError;
-use crate::figures::{Figures, Meter};
 use crate::hop::{Link, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::Locals;
+use crate::metrics::{Figures, Meter};
 use crate::{lock, sticky, tls};
 
 /// How long a task that failed is chosen only if there is no other.

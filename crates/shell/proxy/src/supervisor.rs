@@ -18,10 +18,10 @@ use routes::{KeyedChain, Table};
 use socket2::{Domain, Socket, Type};
 
 use crate::control::{self, Call, Port, Reply};
-use crate::figures::Figures;
 use crate::launch::{PROGRAM, launch};
+use crate::metrics::Figures;
 use crate::unix_socket::at_socket;
-use crate::{occupant, tls};
+use crate::{port_owner, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
 const BACKLOG: i32 = 4_096;
@@ -253,7 +253,7 @@ impl Supervisor {
                 Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
                 Err(why) => {
                     let occupant = known.remove(&address);
-                    let occupant = occupant.unwrap_or_else(|| occupant::of(address));
+                    let occupant = occupant.unwrap_or_else(|| port_owner::of(address));
                     let why = match &occupant {
                         Some(program) => format!("{program} listens on it"),
                         None => why.to_string(),

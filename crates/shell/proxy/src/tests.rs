@@ -2,9 +2,9 @@
 
 mod early_responses;
 mod failures;
-mod heads;
 mod limits;
-mod steering;
+mod load_balancing;
+mod normalization;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

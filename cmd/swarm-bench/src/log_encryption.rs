@@ -15,7 +15,7 @@ use serde::Serialize;
 use storage::{EngineLog, EngineLogConfig, Keys, LogBatch, LogStore};
 
 use crate::Format;
-use crate::figures::{self, median};
+use crate::stats::{self, median};
 
 /// Appends of one turn.
 const APPENDS: u32 = 100;
@@ -108,7 +108,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         added_percent: median(turns.iter().map(added)),
         optimised: !cfg!(debug_assertions),
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("append in clear  {:8.1} µs of processor time", r.clear_us);
         println!(
             "append sealed    {:8.1} µs, {:+.1} %",

@@ -10,8 +10,8 @@ use store::State;
 use tokio::time::timeout;
 use types::TaskState;
 
-use crate::scene::Scene;
-use crate::stage::Stage;
+use crate::testbed::Stage;
+use crate::workload::Scene;
 
 /// The time after the last fault for all nodes to be ready and agree on a leader.
 const TOGETHER_TIME_MAX: Duration = Duration::from_secs(90);

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use wire::api;
 use wire::api::control_client::ControlClient;
 
-use crate::record::Kind;
+use crate::history::Kind;
 
 /// A call that times out has an unknown outcome. An election takes 2 s.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);

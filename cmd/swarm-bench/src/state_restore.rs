@@ -7,8 +7,8 @@ use std::time::Instant;
 use integration::Cluster;
 use serde::Serialize;
 
-use crate::figures::{self, median};
-use crate::{Format, backup, cluster};
+use crate::stats::{self, median};
+use crate::{Format, cluster, state_backup};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut testbed = cluster::with_executor("sim")?;
     cluster::populate(&mut testbed, 1, args.tasks).await?;
     let file = testbed.dir().join("backup");
-    backup::take(&testbed, 0, &file)?;
+    state_backup::take(&testbed, 0, &file)?;
     (0..testbed.nodes().len()).try_for_each(|node| testbed.kill(node))?;
     let mut turns = Vec::new();
     for _ in 0..args.turns {
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         start_from_snapshot_secs: of(2),
         ratio: median(turns.iter().map(|[start, restore, _]| restore / start)),
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("one manager, {} tasks", r.tasks);
         println!("start                 {:6.2} s", r.start_secs);
         println!(

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use wire::api::{self, control_client::ControlClient};
 
-use crate::figures::{self, median, mib};
+use crate::stats::{self, median, mib};
 use crate::{Format, cluster};
 
 const MANAGERS: usize = 3;
@@ -93,7 +93,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         cost_percent: median(turns.iter().map(cost)),
     };
     ensure!(report.writes_per_sec_without > 0.0, "nothing was written");
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 /// Takes a backup with `swarmctl`, and returns its duration.

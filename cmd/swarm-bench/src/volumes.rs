@@ -1,11 +1,14 @@
 //! Volume benchmarks and their shared setup. A task on the first worker appends timestamps to a
 //! file in its volume, so a gap in that file shows when the task was not running.
 
+pub(crate) mod backup;
+pub(crate) mod moves;
+
 use std::time::Duration;
 
 use integration::{Cluster, Rig, peak_resident_bytes};
 
-use crate::figures;
+use crate::stats;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
 
@@ -63,5 +66,5 @@ pub(crate) fn beats(cluster: &Cluster, host: usize) -> anyhow::Result<Vec<f64>> 
 
 /// Returns the peak memory of a node's daemon.
 pub(crate) fn peak_mib(cluster: &Cluster, node: usize) -> anyhow::Result<f64> {
-    peak_resident_bytes(cluster.pid(node)?).map(figures::mib)
+    peak_resident_bytes(cluster.pid(node)?).map(stats::mib)
 }

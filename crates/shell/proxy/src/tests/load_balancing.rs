@@ -9,8 +9,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{HTTP, Pair, finish, has};
-use crate::figures::Figures;
 use crate::limits::STALL_TIMEOUT;
+use crate::metrics::Figures;
 
 impl Pair {
     /// Makes the tasks `a` and `b` two services with one route.

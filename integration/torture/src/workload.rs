@@ -8,8 +8,8 @@ use anyhow::Context;
 use linearizability::models::{ObjectsInput, ObjectsOutput};
 use linearizability::{CONFIGURATIONS_MAX, Model, Outcome, check};
 
-use crate::calls::Caller;
-use crate::record::{Call, Kind, Record};
+use crate::api_client::Caller;
+use crate::history::{Call, Kind, Record};
 
 /// The number of the client that performs the final reads.
 const LAST_CLIENT: u64 = 999_999;

@@ -9,8 +9,8 @@ use anyhow::ensure;
 use integration::{Cluster, Rig, peak_resident_bytes, wait_for};
 use serde::Serialize;
 
-use crate::volume::{PATIENCE, peak_mib, sh};
-use crate::{Format, figures};
+use crate::volumes::{PATIENCE, peak_mib, sh};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     cluster.form(1, 0)?;
     let rows = args.mib.iter().map(|mib| measure(&cluster, *mib));
     let rows: Vec<Row> = rows.collect::<anyhow::Result<_>>()?;
-    figures::print(&rows, format, |rows| {
+    stats::print(&rows, format, |rows| {
         println!(" MiB  push s  save|load s  ratio  client MiB  manager MiB  second push");
         for r in rows {
             print!("{:4} {:7.2} {:12.2}", r.mib, r.push_secs, r.save_load_secs);
@@ -101,5 +101,5 @@ fn peak_of(mut command: Command) -> anyhow::Result<f64> {
         Ok(child.try_wait()?)
     })?;
     ensure!(status.success(), "the push failed: {status}");
-    Ok(figures::mib(peak))
+    Ok(stats::mib(peak))
 }

@@ -5,8 +5,8 @@ use std::time::Instant;
 use integration::Cluster;
 use serde::Serialize;
 
-use crate::volume::{self, DATA, FILE_MIB, ctl, sh};
-use crate::{Format, figures};
+use crate::volumes::{self, DATA, FILE_MIB, ctl, sh};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -33,21 +33,21 @@ struct Row {
 /// # Errors
 /// If the hosts do not come up, or a backup fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let cluster = volume::cluster(1)?;
+    let cluster = volumes::cluster(1)?;
     let store = cluster.dir().join("store");
     std::fs::create_dir(&store)?;
     let add = format!("backup target add disk {} --cron=@yearly", store.display());
     ctl(&cluster, &add)?;
     let mut rows = Vec::new();
     for files in &args.files {
-        volume::fill(&cluster, 2, *files)?;
+        volumes::fill(&cluster, 2, *files)?;
         rows.push(back_up(&cluster, files * FILE_MIB, *files)?);
     }
     let (large, small) = (args.files.last().copied().unwrap_or(0), args.small_files);
     let touch = format!("mkdir {DATA}/small; cd {DATA}/small; seq {small} | xargs -r touch");
     sh(&cluster, 2, &touch)?;
     rows.push(back_up(&cluster, large * FILE_MIB, large + small)?);
-    figures::print(&rows, format, |rows| {
+    stats::print(&rows, format, |rows| {
         println!("   MiB   files  backup s  pause s  agent's peak MiB");
         for r in rows {
             println!(
@@ -59,16 +59,16 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 fn back_up(cluster: &Cluster, mib: u32, files: u32) -> anyhow::Result<Row> {
-    let (before, began) = (volume::beats(cluster, 2)?.len(), Instant::now());
+    let (before, began) = (volumes::beats(cluster, 2)?.len(), Instant::now());
     ctl(cluster, "volume backup data")?;
     let backup_secs = began.elapsed().as_secs_f64();
-    let beats = volume::beats(cluster, 2)?;
+    let beats = volumes::beats(cluster, 2)?;
     let gaps = beats.windows(2).skip(before).map(|pair| pair[1] - pair[0]);
     Ok(Row {
         mib,
         files,
         backup_secs,
         pause_secs: gaps.fold(0.0, f64::max),
-        agent_peak_mib: volume::peak_mib(cluster, 1)?,
+        agent_peak_mib: volumes::peak_mib(cluster, 1)?,
     })
 }

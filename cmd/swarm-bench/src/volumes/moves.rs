@@ -9,8 +9,8 @@ use anyhow::Context;
 use integration::{Cluster, cpu_secs};
 use serde::Serialize;
 
-use crate::volume::{self, DATA, FILE_MIB, PATIENCE, ctl};
-use crate::{Format, figures};
+use crate::volumes::{self, DATA, FILE_MIB, PATIENCE, ctl};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -40,11 +40,11 @@ struct Report {
 /// # Errors
 /// If the hosts do not come up, or the move fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    let cluster = volume::cluster(2)?;
-    volume::fill(&cluster, 2, args.files)?;
+    let cluster = volumes::cluster(2)?;
+    volumes::fill(&cluster, 2, args.files)?;
     if args.mbit > 0 {
         let rate = format!("rate {}mbit burst 1mb latency 20ms", args.mbit);
-        volume::sh(
+        volumes::sh(
             &cluster,
             2,
             &format!("tc qdisc add dev eth0 root tbf {rate}"),
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     ctl(&cluster, "volume move data n3")?;
     let moved = began.elapsed();
     let cpu = daemon_cpu_secs(&cluster)?.into_iter().zip(cpu_before);
-    let peaks = (0..3).map(|node| volume::peak_mib(&cluster, node));
+    let peaks = (0..3).map(|node| volumes::peak_mib(&cluster, node));
     let report = Report {
         mib: args.files * FILE_MIB,
         move_secs: moved.as_secs_f64(),
@@ -65,7 +65,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         daemon_cpu_secs: cpu.map(|(after, before)| after - before).collect(),
         daemon_peak_mib: peaks.collect::<anyhow::Result<_>>()?,
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("a move of {:4} MiB {:8.2} s", r.mib, r.move_secs);
         println!(
             "plain rsync        {:8.2} s, ratio {:.2}",
@@ -84,10 +84,10 @@ fn daemon_cpu_secs(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
 
 /// Returns the time from the task's last write on the source to its first on the destination.
 fn stop_secs(cluster: &Cluster) -> anyhow::Result<f64> {
-    let copied = volume::beats(cluster, 2)?;
+    let copied = volumes::beats(cluster, 2)?;
     let last = copied.last().context("the task has written nothing")?;
     cluster.wait("the task to run again", PATIENCE, |cluster| {
-        let beats = volume::beats(cluster, 3)?;
+        let beats = volumes::beats(cluster, 3)?;
         Ok(beats.get(copied.len()).map(|first| first - last))
     })
 }

@@ -7,8 +7,8 @@ use anyhow::Context;
 use integration::{Cluster, Rig};
 use serde::Serialize;
 
-use crate::volume::{ctl, sh};
-use crate::{Format, figures};
+use crate::volumes::{ctl, sh};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -51,14 +51,14 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         let turn = ways.iter().map(|way| gbit(&cluster, way));
         turns.push(turn.collect::<anyhow::Result<Vec<_>>>()?);
     }
-    let median = |way: usize| figures::median(turns.iter().map(|turn| turn[way]));
+    let median = |way: usize| stats::median(turns.iter().map(|turn| turn[way]));
     let report = Report {
         plain_gbit: median(0),
         encrypted_gbit: median(1),
         bare_gbit: median(2),
-        ratio: figures::median(turns.iter().map(|turn| turn[1] / turn[2])),
+        ratio: stats::median(turns.iter().map(|turn| turn[1] / turn[2])),
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("plain network     {:6.2} Gbit/s", r.plain_gbit);
         println!("encrypted network {:6.2} Gbit/s", r.encrypted_gbit);
         println!(

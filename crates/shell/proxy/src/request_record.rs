@@ -9,8 +9,8 @@ use http::{HeaderValue, Request};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::figures::Meter;
 use crate::limits::LOG_FIELD_BYTES_MAX;
+use crate::metrics::Meter;
 use crate::state::Proxy;
 
 /// The status that nginx logs for a client that disconnects before the response.

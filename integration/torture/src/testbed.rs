@@ -11,12 +11,12 @@ use wire::api;
 use wire::swarm::v1::StatusRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
-use crate::calls::Caller;
-use crate::dice::Dice;
+use crate::api_client::Caller;
 use crate::disk::SmallDisk;
 use crate::faults::{Fault, Reach, Who};
-use crate::scene::{Doors, Opened};
-use crate::{Hosting, record::Record};
+use crate::rng::Dice;
+use crate::workload::{Doors, Opened};
+use crate::{Hosting, history::Record};
 
 /// The timeout of a request to a node during a fault.
 const ASK_TIME_MAX: Duration = Duration::from_secs(2);
