@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 /// The page that holds the baseline counts.
-const RECORD: &str = "design/performance.md";
+const BASELINE: &str = "design/performance.md";
 
 /// The allowed increase over the baseline, in percent, since compilers and allocators differ.
-const SLACK_PERCENT: u64 = 10;
+const TOLERANCE_PERCENT: u64 = 10;
 
 /// A program with hot paths.
 struct Program {
@@ -64,9 +64,9 @@ pub(crate) fn run() -> ExitCode {
     match count_all() {
         Ok(table) => {
             print!("{table}");
-            let dearer = compare(&table);
-            dearer.iter().for_each(|line| eprintln!("{line}"));
-            if dearer.is_empty() {
+            let regressions = compare(&table);
+            regressions.iter().for_each(|line| eprintln!("{line}"));
+            if regressions.is_empty() {
                 ExitCode::SUCCESS
             } else {
                 ExitCode::FAILURE
@@ -140,8 +140,8 @@ fn count(program: &Path, args: [&str; 3]) -> Result<String, String> {
         .map_err(|e| format!("run callgrind_annotate (it comes with valgrind): {e}"))?;
     _ = fs::remove_file(&counts);
     if !ran.status.success() || !text.status.success() {
-        let said = String::from_utf8_lossy(&ran.stderr);
-        return Err(format!("valgrind counted nothing: {said}"));
+        let stderr = String::from_utf8_lossy(&ran.stderr);
+        return Err(format!("valgrind counted nothing: {stderr}"));
     }
     Ok(String::from_utf8_lossy(&text.stdout).into_owned())
 }
@@ -157,24 +157,24 @@ fn instructions(counted: &str, path: &str) -> u64 {
 
 /// Returns a message for each regression and each missing baseline.
 fn compare(table: &str) -> Vec<String> {
-    let record = fs::read_to_string(RECORD).unwrap_or_default();
-    let mut dearer = Vec::new();
+    let baseline = fs::read_to_string(BASELINE).unwrap_or_default();
+    let mut regressions = Vec::new();
     for (shape, now) in rows(table) {
-        let Some((_, then)) = rows(&record).find(|(known, _)| *known == shape) else {
-            dearer.push(format!(
-                "{shape}: not on record in {RECORD}, add the row above"
+        let Some((_, then)) = rows(&baseline).find(|(known, _)| *known == shape) else {
+            regressions.push(format!(
+                "{shape}: not on record in {BASELINE}, add the row above"
             ));
             continue;
         };
         for ((column, now), then) in (1..).zip(now).zip(then) {
-            if now * 100 > then * (100 + SLACK_PERCENT) {
-                dearer.push(format!(
+            if now * 100 > then * (100 + TOLERANCE_PERCENT) {
+                regressions.push(format!(
                     "{shape}, column {column}: {now} thousand instructions, {then} on record"
                 ));
             }
         }
     }
-    dearer
+    regressions
 }
 
 /// Parses table rows into a scenario and its counts.

@@ -58,7 +58,7 @@ fn measure(log: Option<&String>) -> anyhow::Result<()> {
     print_leader(&files);
     print_assertions(&files);
     print_fields(&files);
-    print_namesakes(&files);
+    print_duplicate_names(&files);
     for (step, seconds) in steps(&log.unwrap_or_default()) {
         println!("{seconds:>5} s  {step}");
     }
@@ -116,7 +116,7 @@ fn print_fields(files: &Files) {
     }
 }
 
-fn print_namesakes(files: &Files) {
+fn print_duplicate_names(files: &Files) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for name in files.values().flatten().filter_map(|line| defined(line)) {
         *counts.entry(name).or_default() += 1;

@@ -119,7 +119,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         nodes: args.nodes,
         commands: args.commands,
         waiting,
-        lists: read_in_turns(&lists).await?,
+        lists: read_interleaved(&lists).await?,
     };
     fleet.stop().await;
     stats::print(&report, format, print_table)
@@ -152,11 +152,11 @@ async fn wait_at_once(
         client.wait(&id, REPLICAS).await
     };
     let (start, before) = (Instant::now(), cluster::cpu_secs(testbed)?);
-    let looks = try_join_all((0..commands).zip(sockets.iter().cycle()).map(command)).await?;
+    let polls = try_join_all((0..commands).zip(sockets.iter().cycle()).map(command)).await?;
     let (took, used) = (start.elapsed(), cluster::cpu_secs(testbed)? - before);
-    let looks = f64::from(looks.iter().sum::<u32>());
+    let polls = f64::from(polls.iter().sum::<u32>());
     Ok(Waiting {
-        looks_per_sec: looks / took.as_secs_f64(),
+        looks_per_sec: polls / took.as_secs_f64(),
         cores: used / took.as_secs_f64(),
     })
 }
@@ -192,7 +192,7 @@ async fn read(socket: &Path, path: &str) -> anyhow::Result<(f64, usize)> {
     Ok((took.as_secs_f64(), rows.len()))
 }
 
-async fn read_in_turns(lists: &[(&'static str, &Path, &str)]) -> anyhow::Result<Vec<List>> {
+async fn read_interleaved(lists: &[(&'static str, &Path, &str)]) -> anyhow::Result<Vec<List>> {
     let mut times = vec![Vec::new(); lists.len()];
     for _ in 0..TURNS {
         for ((_, socket, path), times) in lists.iter().zip(&mut times) {

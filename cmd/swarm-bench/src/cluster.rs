@@ -85,7 +85,7 @@ pub(crate) async fn leader(cluster: &Cluster, via: usize) -> anyhow::Result<usiz
 }
 
 /// Returns the spec of a service whose containers sleep.
-pub(crate) fn sleepers(name: &str, image: &str, replicas: u64) -> api::ServiceSpec {
+pub(crate) fn sleep_service(name: &str, image: &str, replicas: u64) -> api::ServiceSpec {
     let container = api::ContainerSpec {
         image: image.to_owned(),
         command: vec!["sleep".into(), "100000".into()],
@@ -157,7 +157,7 @@ pub(crate) async fn populate(
 ) -> anyhow::Result<()> {
     testbed.form_with(managers, 2, &["--availability", "drain"])?;
     let mut client = control(testbed.node(0)).await?;
-    let service = create(&mut client, sleepers("many", "pretended", tasks)).await?;
+    let service = create(&mut client, sleep_service("many", "pretended", tasks)).await?;
     until("all tasks to run", POPULATE_TIME_MAX, async || {
         Ok((running(&mut client, &service).await? == tasks).then_some(()))
     })

@@ -12,7 +12,7 @@ use integration::Cluster;
 use serde::Serialize;
 use wire::api;
 
-use crate::stats::{self, Times};
+use crate::stats::{self, Percentiles};
 use crate::{Format, cluster, fleet};
 use browser::Browser;
 
@@ -44,7 +44,7 @@ struct Page {
     who: &'static str,
     path: String,
     bytes: usize,
-    times: Times,
+    times: Percentiles,
     /// Processor time of the manager and the console for one load.
     cpu_ms: f64,
 }
@@ -110,7 +110,7 @@ async fn populate(testbed: &Cluster, services: u64) -> anyhow::Result<()> {
     let mut control = cluster::control(testbed.node(0)).await?;
     let mut ids = Vec::new();
     for number in 0..services {
-        let spec = cluster::sleepers(&format!("s{number}"), "pretended", REPLICAS);
+        let spec = cluster::sleep_service(&format!("s{number}"), "pretended", REPLICAS);
         ids.push(cluster::create(&mut control, spec).await?);
     }
     cluster::until("all tasks to run", RUNNING_TIME_MAX, async || {
@@ -158,7 +158,7 @@ async fn load(
         who,
         path: path.split('?').next().unwrap_or(path).to_owned(),
         bytes,
-        times: Times::of(times),
+        times: Percentiles::of(times),
         cpu_ms: (cpu_secs()? - before) * 1e3 / f64::from(turns),
     })
 }

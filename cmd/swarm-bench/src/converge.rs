@@ -98,7 +98,7 @@ async fn step(
     let entries = cluster::status(testbed.node(leader)).await?.commit_index;
     let cpu = cluster::cpu_secs(testbed)?;
     let start = Instant::now();
-    let service = cluster::create(client, cluster::sleepers(name, "pretended", tasks)).await?;
+    let service = cluster::create(client, cluster::sleep_service(name, "pretended", tasks)).await?;
     let created = start.elapsed();
     let what = format!("{tasks} running tasks of {name}");
     let all = cluster::until(&what, limit, async || {

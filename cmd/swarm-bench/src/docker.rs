@@ -120,12 +120,12 @@ async fn start_one(
         host_config: Some(HostConfig::default()),
         ..Default::default()
     };
-    let made = engine
+    let created = engine
         .create_container(None::<CreateContainerOptions>, body)
         .await?;
-    ids.lock().await.push(made.id.clone());
+    ids.lock().await.push(created.id.clone());
     engine
-        .start_container(&made.id, None::<StartContainerOptions>)
+        .start_container(&created.id, None::<StartContainerOptions>)
         .await?;
     Ok(())
 }
@@ -151,7 +151,11 @@ async fn service(engine: &Docker, args: &Args) -> anyhow::Result<Duration> {
     let mut client = cluster::control(testbed.node(0)).await?;
     let count = u64::from(args.containers);
     let start = Instant::now();
-    let id = cluster::create(&mut client, cluster::sleepers(SERVICE, &args.image, count)).await?;
+    let id = cluster::create(
+        &mut client,
+        cluster::sleep_service(SERVICE, &args.image, count),
+    )
+    .await?;
     let all = until("all containers to run", TIME_MAX, async || {
         Ok((cluster::running(&mut client, &id).await? == count).then_some(start.elapsed()))
     })

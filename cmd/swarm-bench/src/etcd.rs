@@ -154,9 +154,9 @@ fn etcdctl(args: &[&str]) -> anyhow::Result<String> {
         .output()
         .context("run etcdctl")?;
     let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    let complaint = String::from_utf8_lossy(&done.stderr);
+    let stderr = String::from_utf8_lossy(&done.stderr);
     if said.is_empty() {
-        bail!("etcdctl {args:?} said nothing: {complaint}");
+        bail!("etcdctl {args:?} said nothing: {stderr}");
     }
     ensure!(done.status.code() != Some(124), "etcdctl {args:?} hung");
     Ok(said)

@@ -14,7 +14,7 @@ use wire::api;
 
 use crate::cluster::until;
 use crate::stats;
-use crate::write_load::{Kept, SteadyWrites};
+use crate::write_load::{SteadyWrites, WriteCounts};
 use crate::{Format, cluster};
 
 /// Managers; all of them run tasks too.
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     };
     testbed.form(MANAGERS, 0)?;
     let mut client = cluster::control(testbed.node(0)).await?;
-    let spec = cluster::sleepers("watched", "pretended", TASKS);
+    let spec = cluster::sleep_service("watched", "pretended", TASKS);
     let service = cluster::create(&mut client, spec).await?;
     until("the tasks to run", ROUND_TIME_MAX, async || {
         Ok((cluster::running(&mut client, &service).await? == TASKS).then_some(()))
@@ -188,7 +188,7 @@ async fn tasks(via: &Node, service: &str) -> anyhow::Result<BTreeMap<String, Str
         .collect())
 }
 
-fn report(rounds: Vec<Round>, kept: Kept) -> Report {
+fn report(rounds: Vec<Round>, kept: WriteCounts) -> Report {
     let writes = spread(rounds.iter().map(|r| r.write_secs));
     // A leader that has just restarted has no tasks to reschedule.
     let moving = rounds.iter().filter(|r| r.moved_tasks > 0);

@@ -15,9 +15,9 @@ use types::Availability;
 /// The number of concurrent certificate requests.
 const JOINS_AT_ONCE: usize = 8;
 
-struct Dials(Dialer);
+struct FleetConnector(Dialer);
 
-impl Connect for Dials {
+impl Connect for FleetConnector {
     fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
         Box::pin(async move { Ok(self.0.connect(&peer.addr).await?) })
     }
@@ -54,7 +54,7 @@ async fn enroll(number: u16, token: &str, addr: &str) -> anyhow::Result<agent::C
         node,
         executor: Arc::new(executor),
         database: None,
-        connect: Arc::new(Dials(Dialer::member(Credentials::new(own)?))),
+        connect: Arc::new(FleetConnector(Dialer::member(Credentials::new(own)?))),
         managers: vec![Peer {
             node: None,
             addr: addr.to_owned(),

@@ -9,7 +9,7 @@ use anyhow::ensure;
 use integration::{Cluster, Rig, peak_resident_bytes, wait_for};
 use serde::Serialize;
 
-use crate::volumes::{PATIENCE, peak_mib, sh};
+use crate::volumes::{TIMEOUT, peak_mib, sh};
 use crate::{Format, stats};
 
 /// Arguments.
@@ -72,8 +72,8 @@ fn measure(cluster: &Cluster, mib: u32) -> anyhow::Result<Row> {
     let client_peak_mib = peak_of(push(cluster, &image)?)?;
     let push_secs = began.elapsed().as_secs_f64();
     build(&image, "date > /small")?;
-    let said = String::from_utf8(push(cluster, &image)?.output()?.stderr)?;
-    let sent = said.lines().find(|line| line.contains("layers"));
+    let output = String::from_utf8(push(cluster, &image)?.output()?.stderr)?;
+    let sent = output.lines().find(|line| line.contains("layers"));
     Ok(Row {
         mib,
         push_secs,
@@ -81,7 +81,7 @@ fn measure(cluster: &Cluster, mib: u32) -> anyhow::Result<Row> {
         ratio: push_secs / save_load_secs,
         client_peak_mib,
         manager_peak_mib: peak_mib(cluster, 0)?,
-        second_push: sent.unwrap_or(&said).to_owned(),
+        second_push: sent.unwrap_or(&output).to_owned(),
     })
 }
 
@@ -96,7 +96,7 @@ fn push(cluster: &Cluster, image: &str) -> anyhow::Result<Command> {
 fn peak_of(mut command: Command) -> anyhow::Result<f64> {
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let (pid, mut peak) = (i32::try_from(child.id())?, 0);
-    let status = wait_for("the push to end", PATIENCE, || {
+    let status = wait_for("the push to end", TIMEOUT, || {
         peak = peak_resident_bytes(pid).unwrap_or(peak);
         Ok(child.try_wait()?)
     })?;

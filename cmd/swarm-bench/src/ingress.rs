@@ -18,7 +18,7 @@ use serde::Serialize;
 use self::load::{Endpoint, HOST};
 use crate::{Format, cluster, stats};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 const HTTPS_PORT: u16 = 18_443;
 
@@ -163,7 +163,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let all: Vec<_> = ours(&cluster)?.into_iter().chain(others).collect();
     let mut rows = Vec::new();
     for one in &all {
-        cluster.wait(one.name, PATIENCE, |_| one.endpoint.send(16, 1).map(Some))?;
+        cluster.wait(one.name, TIMEOUT, |_| one.endpoint.send(16, 1).map(Some))?;
         rows.push(Row {
             name: one.name,
             micros_per_request: Vec::new(),

@@ -29,7 +29,7 @@ struct Report {
 }
 
 /// The command prefix of the iperf3 client, and the address of the server.
-struct Way {
+struct NetworkPath {
     client: String,
     server: String,
 }
@@ -41,17 +41,17 @@ struct Way {
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut cluster = Cluster::on_rig(Rig::up(2)?)?;
     cluster.form(1, 1)?;
-    let ways = [
+    let paths = [
         network(&cluster, "plain", "")?,
         network(&cluster, "safe", "--opt=encrypted ")?,
         bare_tunnel(&cluster)?,
     ];
     let mut turns = Vec::new();
     for _ in 0..args.turns {
-        let turn = ways.iter().map(|way| gbit(&cluster, way));
+        let turn = paths.iter().map(|path| gbit(&cluster, path));
         turns.push(turn.collect::<anyhow::Result<Vec<_>>>()?);
     }
-    let median = |way: usize| stats::median(turns.iter().map(|turn| turn[way]));
+    let median = |path: usize| stats::median(turns.iter().map(|turn| turn[path]));
     let report = Report {
         plain_gbit: median(0),
         encrypted_gbit: median(1),
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 /// Creates a network with a task on each host. iperf3 runs in their network namespaces.
-fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
+fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<NetworkPath> {
     ctl(cluster, &format!("network create {flags}{name}"))?;
     let create = "service create -q --no-resolve-image --mode=global";
     ctl(
@@ -88,11 +88,11 @@ fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
         .nth(3)
         .and_then(|a| a.split('/').next());
     let server = address.context("the task has no address")?.to_owned();
-    Ok(Way { client, server })
+    Ok(NetworkPath { client, server })
 }
 
 /// Creates a tunnel with the same WireGuard implementation that the nodes use.
-fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<Way> {
+fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<NetworkPath> {
     let make = "ip link add bare type wireguard || wireguard-go bare >/dev/null 2>&1; \
                 wg genkey >/run/bare; wg set bare listen-port 51820 private-key /run/bare; \
                 wg pubkey </run/bare";
@@ -104,21 +104,21 @@ fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<Way> {
         sh(cluster, own, &format!("wg set bare {peer}; {up}"))?;
     }
     sh(cluster, 2, "iperf3 -sD")?;
-    Ok(Way {
+    Ok(NetworkPath {
         client: String::new(),
         server: "198.19.0.2".to_owned(),
     })
 }
 
-fn gbit(cluster: &Cluster, Way { client, server }: &Way) -> anyhow::Result<f64> {
+fn gbit(cluster: &Cluster, NetworkPath { client, server }: &NetworkPath) -> anyhow::Result<f64> {
     cluster.wait("iperf3", Duration::from_secs(60), |cluster| {
-        let said = sh(
+        let output = sh(
             cluster,
             1,
             &format!("{client} iperf3 --json -t 2 -c {server}"),
         )?;
-        let said: serde_json::Value = serde_json::from_str(&said)?;
-        let bits = said["end"]["sum_received"]["bits_per_second"].as_f64();
+        let output: serde_json::Value = serde_json::from_str(&output)?;
+        let bits = output["end"]["sum_received"]["bits_per_second"].as_f64();
         Ok(bits.map(|bits| bits / 1e9))
     })
 }

@@ -61,18 +61,18 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
     let report = Report {
         rest_secs: args.rest,
-        tasks: in_turns(args, &tasks, one_service).await?,
-        services: in_turns(args, &services, many_services).await?,
+        tasks: run_interleaved(args, &tasks, one_service).await?,
+        services: run_interleaved(args, &services, many_services).await?,
     };
     stats::print(&report, format, Report::print_table)?;
-    let faults = report.faults();
-    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    let violations = report.violations();
+    ensure!(violations.is_empty(), "{}", violations.join("; "));
     Ok(())
 }
 
 /// Interleaves the sizes over several rounds, because small runs are short and the speed of a
 /// shared machine varies by a third.
-async fn in_turns(
+async fn run_interleaved(
     args: &Args,
     sizes: &[u64],
     measure: impl AsyncFn(&Args, u64) -> anyhow::Result<Meter>,
@@ -122,18 +122,18 @@ async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let mut meter = Meter::new(args, size).await?;
     let names: Vec<_> = (0..size).map(|number| format!("s{number}")).collect();
     // Use the API, because one process for each service would dominate the measurement.
-    let begun = meter.begin()?;
+    let baseline = meter.begin()?;
     let create = async |names: &[String]| {
         let mut client = cluster::control(meter.leader()).await?;
         for name in names {
-            cluster::create(&mut client, cluster::sleepers(name, "pretended", 1)).await?;
+            cluster::create(&mut client, cluster::sleep_service(name, "pretended", 1)).await?;
         }
         anyhow::Ok(())
     };
     try_join_all(shares(&names).map(create)).await?;
     let last = names.last().map_or("", String::as_str);
     meter.until_all_run(size).await?;
-    meter.end("create all", begun, 0).await?;
+    meter.end("create all", baseline, 0).await?;
     meter.command("service ls", "service ls").await?;
     let some: Vec<_> = names.iter().cycle().take(NAMES).cloned().collect();
     let inspect = format!("service inspect {}", some.join(" "));
@@ -153,12 +153,12 @@ async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Res
         let detach = args.detach_rm;
         format!("service rm -q --detach={detach} {}", names.join(" "))
     };
-    let begun = meter.begin()?;
+    let baseline = meter.begin()?;
     let lines: Vec<_> = shares(names).map(line).collect();
     let peaks = try_join_all(lines.iter().map(|line| meter.swarmctl(line))).await?;
     meter.until_no_task().await?;
     let peak = peaks.into_iter().max().unwrap_or(0);
-    meter.end("service rm", begun, peak).await
+    meter.end("service rm", baseline, peak).await
 }
 
 /// Splits the names among the clients.

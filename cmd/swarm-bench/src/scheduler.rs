@@ -51,8 +51,8 @@ pub(crate) struct Args {
     #[arg(long, value_enum)]
     strategy: Option<Ranking>,
     /// What services say about nodes besides.
-    #[arg(long, value_enum, default_value_t = Wish::Nothing)]
-    wish: Wish,
+    #[arg(long, value_enum, default_value_t = PlacementRule::Nothing)]
+    wish: PlacementRule,
 }
 
 /// How services rank nodes.
@@ -70,7 +70,7 @@ enum Ranking {
 /// What services say about nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Wish {
+enum PlacementRule {
     /// Nothing.
     Nothing,
     /// A soft constraint, by regular expression, that holds on half of the nodes.
@@ -101,7 +101,7 @@ struct Report {
     services: Services,
     plugin_filter: bool,
     strategy: Option<Ranking>,
-    wish: Wish,
+    wish: PlacementRule,
     index_secs: f64,
     plan_secs: f64,
     apply_secs: f64,
@@ -242,7 +242,7 @@ fn print_table(r: &Report) {
     };
     let strategy = r.strategy.map_or(String::new(), |s| format!(", {s:?}"));
     let wish = match r.wish {
-        Wish::Nothing => String::new(),
+        PlacementRule::Nothing => String::new(),
         wish => format!(", {wish:?}"),
     };
     println!(
@@ -275,7 +275,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
         let id = NodeId::random(&mut entropy);
         let has_plugin = args.plugin_filter && n % PLUGIN_EVERY == 0;
         let mut node = node(id, n, has_plugin);
-        if args.wish != Wish::Nothing {
+        if args.wish != PlacementRule::Nothing {
             let labels = &mut node.spec.annotations.labels;
             labels.insert("rack".into(), (n % 10).to_string());
         }
@@ -298,13 +298,13 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
             (Services::None, _) => None,
             (Services::One, Some(service)) => Some(Arc::clone(service)),
             _ => {
-                let mut made = service(ServiceId::random(&mut entropy), n);
-                declare(&mut made, args);
-                let made = Arc::new(made);
-                let object = Object::Service(made.clone());
+                let mut created = service(ServiceId::random(&mut entropy), n);
+                configure_placement(&mut created, args);
+                let created = Arc::new(created);
+                let object = Object::Service(created.clone());
                 image.add(ImageItem::Object(object))?;
-                shared = Some(made.clone());
-                Some(made)
+                shared = Some(created.clone());
+                Some(created)
             }
         };
         let task = task(id, n, service.as_deref(), network.as_ref());
@@ -382,7 +382,7 @@ pub(crate) fn service(id: ServiceId, n: u64) -> Service {
 }
 
 /// Applies the strategy and the placement rule from the arguments to a service.
-fn declare(service: &mut Service, args: &Args) {
+fn configure_placement(service: &mut Service, args: &Args) {
     let mut spec = ServiceSpec::clone(&service.spec);
     if let Some(ranking) = args.strategy {
         spec.options.strategy = Some(match ranking {
@@ -398,10 +398,12 @@ fn declare(service: &mut Service, args: &Args) {
     }
     let mut placement = Placement::default();
     match args.wish {
-        Wish::Nothing => return service.spec = spec.into(),
-        Wish::Constraint => placement.constraints = vec!["node.labels.rack==~/^[0-4]$/".into()],
-        Wish::Affinity => spec.options.affinities = vec!["service!=~service-0".into()],
-        Wish::Preference => {
+        PlacementRule::Nothing => return service.spec = spec.into(),
+        PlacementRule::Constraint => {
+            placement.constraints = vec!["node.labels.rack==~/^[0-4]$/".into()]
+        }
+        PlacementRule::Affinity => spec.options.affinities = vec!["service!=~service-0".into()],
+        PlacementRule::Preference => {
             placement.preferences = vec![PlacementPreference::Spread {
                 descriptor: "node.labels.rack".into(),
             }];

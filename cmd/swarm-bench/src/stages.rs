@@ -18,7 +18,7 @@ use types::{
 
 use crate::Format;
 use crate::scheduler::{cpu_time, node, peak_rss_mib, service, task};
-use crate::stats::{self, Times};
+use crate::stats::{self, Percentiles};
 
 /// The fixed current time.
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000);
@@ -53,18 +53,18 @@ pub(crate) struct LeaderArgs {
 
 /// The cost of a task failure. All times except the CPU mean are wall times.
 #[derive(Debug, Serialize)]
-struct Deaths {
+struct OrchestratorReport {
     slots: u64,
     deaths: u64,
     first_look_ms: f64,
-    reconcile: Times,
+    reconcile: Percentiles,
     reconcile_cpu_ms_mean: f64,
     peak_rss_mib: f64,
 }
 
 /// The cost of starting a leader.
 #[derive(Debug, Serialize)]
-struct Start {
+struct LeaderStartReport {
     tasks: u64,
     services: u64,
     nodes: u64,
@@ -107,11 +107,11 @@ pub(crate) fn orchestrator(args: &OrchestratorArgs, format: Format) -> anyhow::R
         ensure!(rest.steps.is_empty(), "and is dealt with in one step");
     }
     let deaths = times.len() as f64;
-    let report = Deaths {
+    let report = OrchestratorReport {
         slots: args.slots,
         deaths: args.deaths,
         first_look_ms: first_look.as_secs_f64() * 1e3,
-        reconcile: Times::of(times),
+        reconcile: Percentiles::of(times),
         reconcile_cpu_ms_mean: cpu.as_secs_f64() * 1e3 / deaths,
         peak_rss_mib: peak_rss_mib()?,
     };
@@ -141,7 +141,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
     let (mut slowest, mut slowest_time) = ("", Duration::ZERO);
     for stage in &mut stages {
         let began = Instant::now();
-        let steps = look_at_everything(stage.as_mut(), &state, &mut entropy);
+        let steps = run_first_pass(stage.as_mut(), &state, &mut entropy);
         ensure!(
             steps == 0,
             "{} wants to change a settled cluster",
@@ -152,7 +152,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
         }
     }
     let ready = began.elapsed();
-    let report = Start {
+    let report = LeaderStartReport {
         tasks: per_service * args.services,
         services: args.services,
         nodes: args.nodes,
@@ -183,7 +183,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
 }
 
 /// Runs a stage until it is done, and returns the number of steps that it planned.
-fn look_at_everything(stage: &mut dyn Stage, state: &State, entropy: &mut dyn Entropy) -> usize {
+fn run_first_pass(stage: &mut dyn Stage, state: &State, entropy: &mut dyn Entropy) -> usize {
     let mut steps = 0;
     loop {
         let plan: Plan = stage.plan(state, NOW, entropy);

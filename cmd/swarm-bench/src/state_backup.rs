@@ -110,8 +110,8 @@ async fn rewrite(
     written: Arc<AtomicU64>,
 ) -> anyhow::Result<()> {
     let spec = Some(cluster::small_config(&name));
-    let made = client.create_config(api::CreateConfigRequest { spec });
-    let mut config = made.await?.into_inner().config;
+    let created = client.create_config(api::CreateConfigRequest { spec });
+    let mut config = created.await?.into_inner().config;
     while let Some(api::Config {
         id, meta, mut spec, ..
     }) = config

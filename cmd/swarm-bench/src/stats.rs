@@ -8,13 +8,13 @@ use crate::Format;
 
 /// Percentiles of durations, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub(crate) struct Times {
+pub(crate) struct Percentiles {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) max_ms: f64,
 }
 
-impl Times {
+impl Percentiles {
     /// Computes the percentiles, which are zero if `times` is empty.
     pub(crate) fn of(mut times: Vec<Duration>) -> Self {
         times.sort_unstable();
@@ -62,16 +62,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_of_a_hundred_times_are_the_middle_and_the_last() {
-        let times = Times::of((1..=100).rev().map(Duration::from_millis).collect());
+    fn computes_percentiles() {
+        let times = Percentiles::of((1..=100).rev().map(Duration::from_millis).collect());
         assert_eq!(
             times,
-            Times {
+            Percentiles {
                 p50_ms: 51.0,
                 p99_ms: 100.0,
                 max_ms: 100.0
             }
         );
-        assert_eq!(Times::of(Vec::new()), Times::default());
+        assert_eq!(Percentiles::of(Vec::new()), Percentiles::default());
     }
 }

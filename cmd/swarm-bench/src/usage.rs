@@ -52,7 +52,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
     let worker = testbed.join(0, Role::Worker, &[])?;
     let empty_percent = percent(&testbed, worker, args.secs).await?;
     let mut control = cluster::control(testbed.node(0)).await?;
-    let spec = cluster::sleepers("idle", "busybox:latest", args.containers.into());
+    let spec = cluster::sleep_service("idle", "busybox:latest", args.containers.into());
     let request = GetUsageRequest {
         service_id: cluster::create(&mut control, spec).await?,
         tasks_max: args.containers,

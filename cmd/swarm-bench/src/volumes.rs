@@ -10,7 +10,7 @@ use integration::{Cluster, Rig, peak_resident_bytes};
 
 use crate::stats;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The volume's files on a host.
 pub(crate) const DATA: &str = "/var/lib/docker/volumes/data/_data";
@@ -58,7 +58,7 @@ pub(crate) fn fill(cluster: &Cluster, host: usize, files: u32) -> anyhow::Result
 }
 
 /// The times that the task has written to the volume on a host, in seconds.
-pub(crate) fn beats(cluster: &Cluster, host: usize) -> anyhow::Result<Vec<f64>> {
+pub(crate) fn timestamps(cluster: &Cluster, host: usize) -> anyhow::Result<Vec<f64>> {
     let written = sh(cluster, host, &format!("cat {DATA}/beats"))?;
     let time = |line: &str| line.split(' ').next()?.parse().ok();
     Ok(written.lines().filter_map(time).collect())

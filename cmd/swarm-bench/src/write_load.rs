@@ -36,7 +36,7 @@ type Journal = Arc<Mutex<Vec<Acknowledged>>>;
 
 /// The numbers of acknowledged and lost writes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Kept {
+pub(crate) struct WriteCounts {
     pub(crate) acknowledged: usize,
     /// Acknowledged writes that are missing at the end.
     pub(crate) lost: usize,
@@ -60,10 +60,10 @@ impl SteadyWrites {
     }
 
     /// Returns the earliest acknowledgement of a write that was sent after `time`.
-    pub(crate) fn first_answer_after(&self, moment: Instant) -> Option<Instant> {
+    pub(crate) fn first_answer_after(&self, time: Instant) -> Option<Instant> {
         let journal = lock(&self.journal);
-        let recent = journal.iter().rev().take_while(|a| a.answered > moment);
-        recent.filter(|a| a.sent > moment).map(|a| a.answered).min()
+        let recent = journal.iter().rev().take_while(|a| a.answered > time);
+        recent.filter(|a| a.sent > time).map(|a| a.answered).min()
     }
 
     /// The longest time without an acknowledgement between `since` and now.
@@ -73,7 +73,7 @@ impl SteadyWrites {
     }
 
     /// Stops writing, and checks which acknowledged writes are stored.
-    pub(crate) async fn finish(mut self, via: &Node) -> anyhow::Result<Kept> {
+    pub(crate) async fn finish(mut self, via: &Node) -> anyhow::Result<WriteCounts> {
         self.writers.shutdown().await;
         let stored = until("the list of all writes", LIST_TIME_MAX, async || {
             let mut client = cluster::control(via).await?;
@@ -84,18 +84,18 @@ impl SteadyWrites {
         })
         .await?;
         let journal = lock(&self.journal);
-        Ok(Kept {
+        Ok(WriteCounts {
             acknowledged: journal.len(),
             lost: journal.iter().filter(|a| !stored.contains(&a.name)).count(),
         })
     }
 }
 
-fn longest_gap(since: Instant, mut moments: Vec<Instant>, until: Instant) -> Duration {
-    moments.retain(|moment| (since..until).contains(moment));
-    moments.extend([since, until]);
-    moments.sort_unstable();
-    let gaps = moments.windows(2).map(|pair| pair[1] - pair[0]);
+fn longest_gap(since: Instant, mut times: Vec<Instant>, until: Instant) -> Duration {
+    times.retain(|time| (since..until).contains(time));
+    times.extend([since, until]);
+    times.sort_unstable();
+    let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
     gaps.max().unwrap_or_default()
 }
 

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use wire::api::{self, control_client::ControlClient};
 
-use crate::stats::{self, Times};
+use crate::stats::{self, Percentiles};
 use crate::{Format, cluster, etcd};
 
 /// The time to open connections and to warm up caches and threads.
@@ -64,7 +64,7 @@ struct Report {
     failed: u64,
     writes_per_sec: f64,
     #[serde(flatten)]
-    times: Times,
+    times: Percentiles,
     leader_rss_mib: f64,
     /// Processor time for each write, in microseconds: of all managers, and the leader's part.
     managers_cpu_us: f64,
@@ -146,7 +146,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
         writes_per_sec: times.len() as f64 / took.as_secs_f64(),
         managers_cpu_us: (cpu_after.0 - cpu_before.0) * 1e6 / times.len() as f64,
         leader_cpu_us: (cpu_after.1 - cpu_before.1) * 1e6 / times.len() as f64,
-        times: Times::of(times),
+        times: Percentiles::of(times),
         leader_rss_mib: leader_rss as f64 / f64::from(1 << 20),
         log_entries: after.saturating_sub(before),
         etcd: None,

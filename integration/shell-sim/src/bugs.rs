@@ -56,7 +56,7 @@ pub const BUGS: [Bug; 6] = [
 ];
 
 /// Phrases in an error message that indicate an unknown outcome.
-const DOUBTS: [&str; 2] = ["may or may not", "may still take effect"];
+const UNKNOWN_OUTCOME_PHRASES: [&str; 2] = ["may or may not", "may still take effect"];
 /// Every nth status report is dropped.
 const SWALLOWED: usize = 3;
 /// The response to every nth write is lost.
@@ -73,18 +73,18 @@ fn is_write(method: &str) -> bool {
 
 /// A layer that injects a bug before or after a manager's authorization layer.
 #[derive(Clone)]
-pub(crate) struct Spoil {
+pub(crate) struct BugLayer {
     bug: Option<Bug>,
-    trusting: ControlServer<ControlApi>,
+    stale_api: ControlServer<ControlApi>,
     passed: Arc<AtomicUsize>,
 }
 
-impl Spoil {
+impl BugLayer {
     pub(crate) fn new(bug: Option<Bug>, manager: &Manager) -> Self {
-        let trusting = Arc::new(Trusting(manager.quorum().clone()));
+        let stale_api = Arc::new(NoReadBarrier(manager.quorum().clone()));
         Self {
             bug,
-            trusting: ControlServer::new(ControlApi::new(manager.ledger().clone(), trusting)),
+            stale_api: ControlServer::new(ControlApi::new(manager.ledger().clone(), stale_api)),
             passed: Arc::default(),
         }
     }
@@ -122,23 +122,23 @@ impl Spoil {
     }
 }
 
-impl<S> Layer<S> for Spoil {
-    type Service = Spoiled<S>;
+impl<S> Layer<S> for BugLayer {
+    type Service = BugService<S>;
 
-    fn layer(&self, inner: S) -> Spoiled<S> {
-        let spoil = self.clone();
-        Spoiled { inner, spoil }
+    fn layer(&self, inner: S) -> BugService<S> {
+        let layer = self.clone();
+        BugService { inner, layer }
     }
 }
 
 /// A service with a bug.
 #[derive(Clone)]
-pub(crate) struct Spoiled<S> {
+pub(crate) struct BugService<S> {
     inner: S,
-    spoil: Spoil,
+    layer: BugLayer,
 }
 
-impl<S> Service<Request<Body>> for Spoiled<S>
+impl<S> Service<Request<Body>> for BugService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
@@ -157,30 +157,30 @@ where
         let mut inner = std::mem::replace(&mut self.inner, fresh);
         let path = request.uri().path().to_owned();
         let method = path.rsplit('/').next().unwrap_or_default().to_owned();
-        let Some(bug) = self.spoil.bug else {
+        let Some(bug) = self.layer.bug else {
             return Box::pin(inner.call(request));
         };
         match (bug, method.as_str()) {
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
-                let mut trusting = self.spoil.trusting.clone();
+                let mut stale_api = self.layer.stale_api.clone();
                 // This call bypasses the authorization layer, which normally sets the caller.
                 Box::pin(transport::as_manager(async move {
-                    trusting.call(request).await
+                    stale_api.call(request).await
                 }))
             }
             (Bug::BelieveCopy, "Identify") => {
                 Box::pin(async { Ok(Status::unimplemented("").into_http()) })
             }
-            (Bug::EmptyReconnect, "Assignments") if self.spoil.count() > 0 => {
+            (Bug::EmptyReconnect, "Assignments") if self.layer.count() > 0 => {
                 Box::pin(async move { Ok(inner.call(request).await?.map(without_content)) })
             }
             (Bug::SwallowReports, "UpdateTaskStatus")
-                if self.spoil.count().is_multiple_of(SWALLOWED) =>
+                if self.layer.count().is_multiple_of(SWALLOWED) =>
             {
                 Box::pin(async move { inner.call(without_reports(request).await).await })
             }
             (Bug::RepeatWrites, method)
-                if is_write(method) && self.spoil.count().is_multiple_of(LOST) =>
+                if is_write(method) && self.layer.count().is_multiple_of(LOST) =>
             {
                 Box::pin(async move {
                     let (first, again) = twice(request).await;
@@ -190,7 +190,7 @@ where
             }
             (Bug::UnknownIsRefused, method) if is_write(method) => Box::pin(async move {
                 let answer = inner.call(request).await?;
-                Ok(match is_doubtful(&answer) {
+                Ok(match has_unknown_outcome(&answer) {
                     true => refusal(&path).into_http(),
                     false => answer,
                 })
@@ -201,9 +201,13 @@ where
 }
 
 /// Returns whether a response reports an unknown outcome.
-fn is_doubtful(answer: &Response<Body>) -> bool {
+fn has_unknown_outcome(answer: &Response<Body>) -> bool {
     let status = Status::from_header_map(answer.headers());
-    status.is_some_and(|s| DOUBTS.iter().any(|doubt| s.message().contains(doubt)))
+    status.is_some_and(|s| {
+        UNKNOWN_OUTCOME_PHRASES
+            .iter()
+            .any(|phrase| s.message().contains(phrase))
+    })
 }
 
 /// Returns an error that claims that the call had no effect.
@@ -273,9 +277,9 @@ fn emptied(messages: &Bytes) -> Bytes {
 }
 
 /// A quorum whose read barrier always succeeds at once.
-struct Trusting(Arc<dyn Quorum>);
+struct NoReadBarrier(Arc<dyn Quorum>);
 
-impl Quorum for Trusting {
+impl Quorum for NoReadBarrier {
     fn members(&self) -> Vec<Member> {
         self.0.members()
     }
@@ -307,12 +311,12 @@ impl Quorum for Trusting {
 
 /// A manager's cluster view. With [`Bug::KeepFirstLeader`], its leader never changes.
 #[derive(Clone)]
-pub(crate) struct Shown {
+pub(crate) struct BugView {
     view: Arc<View>,
     leader: watch::Receiver<Leader>,
 }
 
-impl Shown {
+impl BugView {
     pub(crate) fn new(bug: Option<Bug>, manager: &Manager) -> Self {
         let (view, leader) = (manager.view(), manager.leader());
         if bug != Some(Bug::KeepFirstLeader) {
@@ -330,7 +334,7 @@ impl Shown {
     }
 }
 
-impl ClusterView for Shown {
+impl ClusterView for BugView {
     fn cluster_id(&self) -> ClusterId {
         self.view.cluster_id()
     }

@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use torture::Dice;
+use torture::Rng;
 use turmoil::Sim;
 
 use crate::bugs::Bug;
-use crate::nodes::{self, Stage};
+use crate::nodes::{self, Testbed};
 use crate::run::{MANAGERS, simulation};
 
 /// The host of the copy comes after those of the managers.
@@ -24,30 +24,30 @@ const WATCHED: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// Returns the check that failed.
-pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
+pub fn run_cloned_manager(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     let disks = tempfile::tempdir()?;
-    let stage = Arc::new(Stage::new((MANAGERS + 1, 0), disks.path().into(), bug)?);
+    let testbed = Arc::new(Testbed::new((MANAGERS + 1, 0), disks.path().into(), bug)?);
     let mut sim = simulation(seed);
-    for (number, host) in stage.hosts[..MANAGERS].iter().enumerate() {
-        let stage = stage.clone();
+    for (number, host) in testbed.hosts[..MANAGERS].iter().enumerate() {
+        let testbed = testbed.clone();
         sim.host(host.name.as_str(), move || {
-            nodes::manager(stage.clone(), number)
+            nodes::manager(testbed.clone(), number)
         });
     }
     step_until(&mut sim, FORMED)?;
-    ensure!(stage.addresses().len() == MANAGERS, "no cluster formed");
+    ensure!(testbed.addresses().len() == MANAGERS, "no cluster formed");
 
-    let original = &stage.hosts[Dice::new(seed).index(MANAGERS)];
-    let copy = &stage.hosts[COPY];
+    let original = &testbed.hosts[Rng::new(seed).index(MANAGERS)];
+    let copy = &testbed.hosts[COPY];
     copy.take_identity_of(original);
     let [from, to] = [original, copy].map(|host| disks.path().join(&host.name));
     copy_dir(&from, &to).context("copy the disk")?;
     let end = Arc::new(OnceLock::new());
-    let shared = (stage.clone(), end.clone());
+    let shared = (testbed.clone(), end.clone());
     sim.host(copy.name.as_str(), move || {
-        let (stage, end) = shared.clone();
+        let (testbed, end) = shared.clone();
         async move {
-            if let Err(why) = nodes::manager(stage, COPY).await {
+            if let Err(why) = nodes::manager(testbed, COPY).await {
                 end.get_or_init(|| why.to_string());
             }
             Ok(())
@@ -55,7 +55,7 @@ pub fn run_copy(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
     });
     step_until(&mut sim, FORMED + WATCHED)?;
 
-    let is_believed = stage.addresses().contains(&copy.address());
+    let is_believed = testbed.addresses().contains(&copy.address());
     ensure!(!is_believed, "the copy has taken the original's address");
     let end = end.get().context("the copy runs on")?;
     ensure!(

@@ -24,5 +24,5 @@ mod nodes;
 mod run;
 
 pub use bugs::{BUGS, Bug};
-pub use cloned_manager::run_copy;
-pub use run::{NOT_CONVERGED, Report, run};
+pub use cloned_manager::run_cloned_manager;
+pub use run::{NOT_CONVERGED, RunSummary, run};

@@ -28,7 +28,7 @@ use types::NodeRole;
 use types::cluster::JoinTokens;
 use types::node::Availability;
 
-use crate::bugs::{Bug, Shown, Spoil};
+use crate::bugs::{Bug, BugLayer, BugView};
 use crate::network::Simulated;
 
 /// The port on which managers listen.
@@ -43,14 +43,14 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) role: NodeRole,
     /// The node's certificate and key, once issued.
-    papers: OnceLock<NodeCredentials>,
+    node_credentials: OnceLock<NodeCredentials>,
     /// The number of shutdown requests.
     pub(crate) stops: watch::Sender<u64>,
     pub(crate) executor: Arc<SimExecutor>,
 }
 
 /// The state that all hosts share.
-pub(crate) struct Stage {
+pub(crate) struct Testbed {
     /// All hosts of nodes, managers first.
     pub(crate) hosts: Vec<Host>,
     disks: PathBuf,
@@ -66,7 +66,7 @@ pub(crate) struct Stage {
 }
 
 /// The result of a host's main future.
-pub(crate) type Ended = Result<(), Box<dyn std::error::Error>>;
+pub(crate) type HostResult = Result<(), Box<dyn std::error::Error>>;
 
 fn network() -> Option<Arc<dyn Network>> {
     Some(Arc::new(Simulated))
@@ -87,7 +87,7 @@ impl Host {
         Self {
             name,
             role,
-            papers: OnceLock::new(),
+            node_credentials: OnceLock::new(),
             stops: watch::Sender::new(0),
             executor: Arc::new(SimExecutor::new(config)),
         }
@@ -95,8 +95,9 @@ impl Host {
 
     /// Copies the credentials of another host, which must have joined.
     pub(crate) fn take_identity_of(&self, other: &Self) {
-        if let Some(papers) = other.papers.get() {
-            self.papers.get_or_init(|| papers.clone());
+        if let Some(node_credentials) = other.node_credentials.get() {
+            self.node_credentials
+                .get_or_init(|| node_credentials.clone());
         }
     }
 
@@ -106,7 +107,7 @@ impl Host {
     }
 }
 
-impl Stage {
+impl Testbed {
     /// Creates the hosts, and initializes a cluster on the first one.
     pub(crate) fn new(
         (managers, workers): (usize, usize),
@@ -118,12 +119,12 @@ impl Stage {
         let hosts: Vec<Host> = managers.chain(workers).collect();
         let first = hosts.first().context("a cluster has a manager")?;
         let dir = StateDir::open(&disks.join("founder"))?;
-        let founded = node::found(&dir, Availability::Active)?;
-        first.papers.get_or_init(|| founded.node);
+        let created = node::found(&dir, Availability::Active)?;
+        first.node_credentials.get_or_init(|| created.node);
         Ok(Self {
             hosts,
             disks,
-            seed: founded.seed,
+            seed: created.seed,
             tokens: watch::Sender::new(None),
             leader: AtomicUsize::new(0),
             addresses: Mutex::default(),
@@ -146,11 +147,14 @@ impl Stage {
 
     /// Returns a node's credentials. A new node first requests them with its join token.
     pub(crate) async fn credentials(&self, number: usize) -> anyhow::Result<Arc<Credentials>> {
-        let papers = match self.hosts[number].papers.get() {
-            Some(papers) => papers,
+        let node_credentials = match self.hosts[number].node_credentials.get() {
+            Some(node_credentials) => node_credentials,
             None => self.enroll(&self.hosts[number]).await?,
         };
-        Ok(Credentials::simulated(Arc::new(Simulated), papers.clone())?)
+        Ok(Credentials::simulated(
+            Arc::new(Simulated),
+            node_credentials.clone(),
+        )?)
     }
 
     async fn enroll<'a>(&self, host: &'a Host) -> anyhow::Result<&'a NodeCredentials> {
@@ -164,7 +168,9 @@ impl Stage {
         loop {
             let via = self.hosts[0].address();
             match node::enroll(&via, &token, Availability::Active, network()).await {
-                Ok(papers) => return Ok(host.papers.get_or_init(|| papers)),
+                Ok(node_credentials) => {
+                    return Ok(host.node_credentials.get_or_init(|| node_credentials));
+                }
                 Err(_) => tokio::time::sleep(RETRY_PERIOD).await,
             }
         }
@@ -172,25 +178,25 @@ impl Stage {
 }
 
 /// Runs a manager until it is asked to stop. Any other exit is an error.
-pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
-    let host = &stage.hosts[number];
+pub(crate) async fn manager(testbed: Arc<Testbed>, number: usize) -> HostResult {
+    let host = &testbed.hosts[number];
     let mut stop = host.stops.subscribe();
-    let credentials = stage.credentials(number).await?;
-    let manager = start(&stage, number, &credentials).await?;
+    let credentials = testbed.credentials(number).await?;
+    let manager = start(&testbed, number, &credentials).await?;
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT));
     let incoming = Listener::bind(any, credentials.clone()).await?.incoming();
     let closer = incoming.closer();
-    let spoil = Spoil::new(stage.bug, &manager);
-    let gate = GateLayer::new(credentials, Shown::new(stage.bug, &manager));
+    let layer = BugLayer::new(testbed.bug, &manager);
+    let gate = GateLayer::new(credentials, BugView::new(testbed.bug, &manager));
     let server = server_builder()
-        .layer(spoil.outside())
+        .layer(layer.outside())
         .layer(gate)
-        .layer(spoil.inside());
+        .layer(layer.inside());
     let routes = manager.routes();
-    let tokens = tell_tokens(stage.clone(), manager.ledger().clone());
-    let leader = tell_leader(stage.clone(), number, manager.leader());
-    let addresses = tell_addresses(stage.clone(), manager.quorum().clone());
-    let telling = [
+    let tokens = publish_tokens(testbed.clone(), manager.ledger().clone());
+    let leader = track_leader(testbed.clone(), number, manager.leader());
+    let addresses = track_addresses(testbed.clone(), manager.quorum().clone());
+    let watchers = [
         tokio::spawn(tokens),
         tokio::spawn(leader),
         tokio::spawn(addresses),
@@ -205,7 +211,7 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
         }
         asked = stop.changed() => asked?,
     }
-    telling.iter().for_each(JoinHandle::abort);
+    watchers.iter().for_each(JoinHandle::abort);
     manager.stop(STOP_TIME_MAX).await;
     closer.close();
     Ok(())
@@ -213,21 +219,21 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
 
 /// Starts a manager from its disk. A new manager retries until it has joined.
 async fn start(
-    stage: &Stage,
+    testbed: &Testbed,
     number: usize,
     credentials: &Arc<Credentials>,
 ) -> anyhow::Result<Manager> {
-    let host = &stage.hosts[number];
-    let raft_dir = stage.disks.join(&host.name);
+    let host = &testbed.hosts[number];
+    let raft_dir = testbed.disks.join(&host.name);
     std::fs::create_dir_all(&raft_dir)?;
     let identity = credentials.identity();
     loop {
         let known = raft_dir.join("member").exists();
-        let seed = (number == 0).then(|| stage.seed.clone());
+        let seed = (number == 0).then(|| testbed.seed.clone());
         let origin = match (known, seed) {
             (true, seed) => Origin::Resume(seed),
             (false, Some(seed)) => Origin::Found(seed),
-            (false, None) => Origin::Join(vec![stage.hosts[0].address()]),
+            (false, None) => Origin::Join(vec![testbed.hosts[0].address()]),
         };
         let joins = matches!(origin, Origin::Join(_));
         let started = Manager::start(ManagerConfig {
@@ -241,7 +247,7 @@ async fn start(
             // tested in both directions.
             vault: storage::Vault::open(&raft_dir)?,
             origin,
-            root_pem: stage.seed.root_cert.clone(),
+            root_pem: testbed.seed.root_cert.clone(),
             environment: crate::environment::simulated(),
         });
         match started.await {
@@ -253,12 +259,12 @@ async fn start(
 }
 
 /// Publishes the join tokens to the other hosts as soon as they exist.
-async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
+async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<Ledger>) {
     let (mut state, mut cursor) = ledger.subscribe();
     loop {
         if let Some(cluster) = state.cluster() {
             let tokens = cluster.root_ca.join_tokens.clone();
-            stage.tokens.send_replace(Some(tokens));
+            testbed.tokens.send_replace(Some(tokens));
             return;
         }
         let Some(FeedItem::Commits(_, newest) | FeedItem::Afresh(newest)) = cursor.next().await
@@ -270,18 +276,20 @@ async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
 }
 
 /// Records the raft member addresses that this manager knows.
-async fn tell_addresses(stage: Arc<Stage>, quorum: Arc<dyn Quorum>) {
+async fn track_addresses(testbed: Arc<Testbed>, quorum: Arc<dyn Quorum>) {
     loop {
         let members = quorum.members().into_iter();
-        stage.addresses().extend(members.map(|member| member.addr));
+        testbed
+            .addresses()
+            .extend(members.map(|member| member.addr));
         tokio::time::sleep(RETRY_PERIOD).await;
     }
 }
 
 /// Records each time that this manager becomes the leader.
-async fn tell_leader(stage: Arc<Stage>, number: usize, mut leader: watch::Receiver<Leader>) {
+async fn track_leader(testbed: Arc<Testbed>, number: usize, mut leader: watch::Receiver<Leader>) {
     while leader.wait_for(|l| *l == Leader::Here).await.is_ok() {
-        stage.leader.store(number, Ordering::Relaxed);
+        testbed.leader.store(number, Ordering::Relaxed);
         if leader.wait_for(|l| *l != Leader::Here).await.is_err() {
             return;
         }
@@ -312,9 +320,9 @@ impl Connect for SimulatedConnect {
 }
 
 /// Runs an agent until the simulation ends.
-pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
-    let host = &stage.hosts[number];
-    let credentials = stage.credentials(number).await?;
+pub(crate) async fn worker(testbed: Arc<Testbed>, number: usize) -> HostResult {
+    let host = &testbed.hosts[number];
+    let credentials = testbed.credentials(number).await?;
     let peer = |host: &Host| Peer {
         node: None,
         addr: host.address(),
@@ -324,7 +332,7 @@ pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
         executor: host.executor.clone(),
         database: None,
         connect: Arc::new(SimulatedConnect(Dialer::member(credentials))),
-        managers: stage.managers().map(peer).collect(),
+        managers: testbed.managers().map(peer).collect(),
         amend: Arc::new(|_| {}),
         examiner: None,
         networks: None,

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use torture::{Client, Dice, Kind, Record, Scene};
+use torture::{Client, History, ObjectKind, Rng, Workload};
 use turmoil::Sim;
 
 use crate::bugs::Bug;
-use crate::clients::{self, SimulatedDoors};
-use crate::nodes::{self, Stage};
+use crate::clients::{self, SimulatedEndpoints};
+use crate::nodes::{self, Testbed};
 
 /// The prefix of the error for a cluster that does not converge.
 pub const NOT_CONVERGED: &str = "not everything was as desired";
@@ -27,11 +27,11 @@ const TICK: Duration = Duration::from_millis(10);
 /// A message takes at most this long in a healthy network.
 const LATENCY_MAX: Duration = Duration::from_millis(30);
 /// When faults begin. The cluster forms before this.
-const CALM: Duration = Duration::from_secs(8);
+const FAULTS_START: Duration = Duration::from_secs(8);
 /// When all faults are healed.
-const HEALED: Duration = Duration::from_secs(50);
+const FAULTS_END: Duration = Duration::from_secs(50);
 /// When the clients stop starting calls.
-const QUIET: Duration = Duration::from_secs(65);
+const CLIENTS_END: Duration = Duration::from_secs(65);
 /// The deadline for convergence.
 const END: Duration = Duration::from_secs(240);
 
@@ -45,7 +45,7 @@ enum Fault {
     /// Partitions a manager from all other hosts.
     Isolate(usize),
     /// Partitions a manager from the other managers. Clients and agents still reach it.
-    Seclude(usize),
+    IsolateFromManagers(usize),
     /// Messages between two hosts wait until the end of the fault.
     Hold(usize, usize),
     /// A manager dies and starts again at the end of the fault.
@@ -56,7 +56,7 @@ enum Fault {
 
 /// The summary of a successful run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct RunSummary {
     /// The seed of the run.
     pub seed: u64,
     /// The number of injected faults.
@@ -69,7 +69,7 @@ pub struct Report {
     pub took: Duration,
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             seed,
@@ -89,12 +89,12 @@ impl fmt::Display for Report {
 /// The simulation and its faults.
 struct Run<'a> {
     sim: Sim<'a>,
-    stage: Arc<Stage>,
+    testbed: Arc<Testbed>,
     hosts: Vec<String>,
     clients: u64,
-    dice: Dice,
+    rng: Rng,
     /// The active fault and its end time.
-    present: Option<(Fault, Duration)>,
+    active_fault: Option<(Fault, Duration)>,
     faults: usize,
 }
 
@@ -102,40 +102,40 @@ struct Run<'a> {
 ///
 /// # Errors
 /// Returns the findings, and the command that repeats the run.
-pub fn run(seed: u64, bug: Option<Bug>) -> anyhow::Result<Report> {
+pub fn run(seed: u64, bug: Option<Bug>) -> anyhow::Result<RunSummary> {
     run_seed(seed, bug)
         .with_context(|| format!("SHELL_SEED={seed} SHELL_SEEDS=1 cargo test -p shell-sim"))
 }
 
-fn run_seed(seed: u64, bug: Option<Bug>) -> anyhow::Result<Report> {
+fn run_seed(seed: u64, bug: Option<Bug>) -> anyhow::Result<RunSummary> {
     let disks = tempfile::tempdir()?;
     let size = (MANAGERS, WORKERS);
-    let stage = Arc::new(Stage::new(size, disks.path().to_owned(), bug)?);
-    let scene = Arc::new(Scene {
-        record: Record::new(clients::elapsed),
-        doors: Box::new(SimulatedDoors(stage.clone())),
+    let testbed = Arc::new(Testbed::new(size, disks.path().to_owned(), bug)?);
+    let workload = Arc::new(Workload {
+        history: History::new(clients::elapsed),
+        endpoints: Box::new(SimulatedEndpoints(testbed.clone())),
     });
     let mut run = Run {
         sim: simulation(seed),
         hosts: Vec::new(),
         clients: 0,
-        dice: Dice::new(seed),
-        present: None,
+        rng: Rng::new(seed),
+        active_fault: None,
         faults: 0,
-        stage,
+        testbed,
     };
-    run.people(&scene);
-    let played = run.play();
-    scene.judge();
-    let findings = scene.record.findings();
+    run.add_hosts(&workload);
+    let result = run.execute();
+    workload.check_linearizability();
+    let findings = workload.history.findings();
     ensure!(findings.is_empty(), "{}", findings.join("\n\n"));
-    let (calls, answered) = scene.record.counts();
-    Ok(Report {
+    let (calls, answered) = workload.history.counts();
+    Ok(RunSummary {
         seed,
         faults: run.faults,
         calls,
         answered,
-        took: played?,
+        took: result?,
     })
 }
 
@@ -152,34 +152,41 @@ pub(crate) fn simulation<'a>(seed: u64) -> Sim<'a> {
 
 impl Run<'_> {
     /// Adds the managers, agents and clients to the simulation.
-    fn people(&mut self, scene: &Arc<Scene>) {
-        let hosts = self.stage.hosts.iter();
+    fn add_hosts(&mut self, workload: &Arc<Workload>) {
+        let hosts = self.testbed.hosts.iter();
         let names: Vec<String> = hosts.map(|host| host.name.clone()).collect();
         for (number, name) in names.iter().enumerate() {
-            let stage = self.stage.clone();
+            let testbed = self.testbed.clone();
             if number < MANAGERS {
-                self.sim
-                    .host(name.as_str(), move || nodes::manager(stage.clone(), number));
+                self.sim.host(name.as_str(), move || {
+                    nodes::manager(testbed.clone(), number)
+                });
             } else {
-                self.sim
-                    .host(name.as_str(), move || nodes::worker(stage.clone(), number));
+                self.sim.host(name.as_str(), move || {
+                    nodes::worker(testbed.clone(), number)
+                });
             }
         }
         self.hosts = names;
         for name in CLIENT_HOSTS {
-            let clients = [(Kind::Config, 5..=80), (Kind::Service, 300..=2_000)].map(|work| {
+            let clients = [
+                (ObjectKind::Config, 5..=80),
+                (ObjectKind::Service, 300..=2_000),
+            ]
+            .map(|work| {
                 self.clients += 1;
-                Client::new((self.clients, self.dice.fork()), work, scene.clone())
+                Client::new((self.clients, self.rng.fork()), work, workload.clone())
             });
-            self.sim.client(name, clients::run_all(clients, QUIET));
+            self.sim
+                .client(name, clients::run_all(clients, CLIENTS_END));
             self.hosts.push(name.to_owned());
         }
-        let last = clients::last(self.stage.clone(), scene.clone(), QUIET);
+        let last = clients::last(self.testbed.clone(), workload.clone(), CLIENTS_END);
         self.sim.client("last", last);
     }
 
     /// Steps until all clients are done.
-    fn play(&mut self) -> anyhow::Result<Duration> {
+    fn execute(&mut self) -> anyhow::Result<Duration> {
         loop {
             let now = self.sim.elapsed();
             if now >= END {
@@ -193,26 +200,26 @@ impl Run<'_> {
     }
 
     fn change_faults(&mut self, now: Duration) -> anyhow::Result<()> {
-        if let Some((fault, until)) = self.present {
-            if now < until && now < HEALED {
+        if let Some((fault, until)) = self.active_fault {
+            if now < until && now < FAULTS_END {
                 return Ok(());
             }
             self.undo(fault);
-            let rest = Duration::from_millis(self.dice.between(200, 2_000));
-            self.present = None;
-            if now + rest >= HEALED {
+            let rest = Duration::from_millis(self.rng.between(200, 2_000));
+            self.active_fault = None;
+            if now + rest >= FAULTS_END {
                 return Ok(());
             }
         }
         // Faults are one simulated second apart on average.
-        let due = self.dice.below(1_000) < u64::try_from(TICK.as_millis())?;
-        if now >= CALM && now < HEALED && due {
+        let due = self.rng.below(1_000) < u64::try_from(TICK.as_millis())?;
+        if now >= FAULTS_START && now < FAULTS_END && due {
             let fault = self.choose();
             self.apply(fault);
             self.faults += 1;
-            self.present = Some((
+            self.active_fault = Some((
                 fault,
-                now + Duration::from_millis(self.dice.between(500, 6_000)),
+                now + Duration::from_millis(self.rng.between(500, 6_000)),
             ));
         }
         Ok(())
@@ -220,21 +227,21 @@ impl Run<'_> {
 
     fn choose(&mut self) -> Fault {
         // Half of the faults hit the leader.
-        let manager = match self.dice.below(2) {
-            0 => self.stage.leader.load(Ordering::Relaxed),
-            _ => self.dice.index(MANAGERS),
+        let manager = match self.rng.below(2) {
+            0 => self.testbed.leader.load(Ordering::Relaxed),
+            _ => self.rng.index(MANAGERS),
         };
-        let a = self.dice.index(self.hosts.len());
-        let b = (a + 1 + self.dice.index(self.hosts.len() - 1)) % self.hosts.len();
-        let other = (manager + 1 + self.dice.index(MANAGERS - 1)) % MANAGERS;
-        match self.dice.below(9) {
+        let a = self.rng.index(self.hosts.len());
+        let b = (a + 1 + self.rng.index(self.hosts.len() - 1)) % self.hosts.len();
+        let other = (manager + 1 + self.rng.index(MANAGERS - 1)) % MANAGERS;
+        match self.rng.below(9) {
             0 => Fault::Cut(a, b),
             1 => Fault::Cut(manager, other),
             2 => Fault::CutOneWay(manager, other),
             3 | 4 => Fault::Isolate(manager),
             5 => Fault::Hold(manager, b),
             6 => Fault::Crash(manager),
-            7 => Fault::Seclude(manager),
+            7 => Fault::IsolateFromManagers(manager),
             _ => Fault::Stop(manager),
         }
     }
@@ -258,7 +265,7 @@ impl Run<'_> {
                     self.sim.partition(self.name(manager), other);
                 }
             }
-            Fault::Seclude(manager) => {
+            Fault::IsolateFromManagers(manager) => {
                 for other in self.others(manager).take(MANAGERS - 1) {
                     self.sim.partition(self.name(manager), other);
                 }
@@ -269,7 +276,7 @@ impl Run<'_> {
                 let name = self.hosts[manager].clone();
                 self.sim.crash(name.as_str());
             }
-            Fault::Stop(manager) => self.stage.hosts[manager]
+            Fault::Stop(manager) => self.testbed.hosts[manager]
                 .stops
                 .send_modify(|count| *count += 1),
         }
@@ -279,7 +286,7 @@ impl Run<'_> {
         match fault {
             Fault::Cut(a, b) => self.sim.repair(self.name(a), self.name(b)),
             Fault::CutOneWay(a, b) => self.sim.repair_oneway(self.name(a), self.name(b)),
-            Fault::Isolate(manager) | Fault::Seclude(manager) => {
+            Fault::Isolate(manager) | Fault::IsolateFromManagers(manager) => {
                 for other in self.others(manager) {
                     self.sim.repair(self.name(manager), other);
                 }

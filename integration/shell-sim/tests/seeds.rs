@@ -55,13 +55,13 @@ fn run_seeds(count: u64) -> anyhow::Result<()> {
 }
 
 #[test]
-fn clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+fn simulated_clusters_stay_consistent() -> anyhow::Result<()> {
     run_seeds(SEEDS_QUICK)
 }
 
 #[test]
 #[ignore = "soak: takes minutes of processor time"]
-fn twenty_clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+fn twenty_simulated_clusters_stay_consistent() -> anyhow::Result<()> {
     run_seeds(SEEDS)
 }
 
@@ -98,9 +98,9 @@ fn bugs_planted_around_the_shell_are_found() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_copy_of_a_manager_ends_and_is_seen_where_it_is_believed() -> anyhow::Result<()> {
-    each(1..=4, |seed| shell_sim::run_copy(seed, None))?;
-    let seen = shell_sim::run_copy(1, Some(Bug::BelieveCopy));
+fn cloned_manager_exits_and_an_accepted_clone_is_detected() -> anyhow::Result<()> {
+    each(1..=4, |seed| shell_sim::run_cloned_manager(seed, None))?;
+    let seen = shell_sim::run_cloned_manager(1, Some(Bug::BelieveCopy));
     let is_seen = |why: &anyhow::Error| why.to_string().contains(symptom(Bug::BelieveCopy));
     ensure!(seen.as_ref().is_err_and(is_seen), "{seen:?}");
     Ok(())

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use wire::api;
 use wire::api::control_client::ControlClient;
 
-use crate::history::Kind;
+use crate::history::ObjectKind;
 
 /// A call that times out has an unknown outcome. An election takes 2 s.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const VALUE: &str = "value";
 
 /// The outcome of a call.
 #[derive(Debug)]
-pub enum Answer {
+pub enum CallOutcome {
     /// The call returned this result.
     Known(ObjectsOutput),
     /// The call may or may not have taken effect.
@@ -29,13 +29,13 @@ pub enum Answer {
 }
 
 /// A client of one manager.
-pub struct Caller {
+pub struct ApiClient {
     control: ControlClient<Channel>,
     /// Marks the processes of this cluster's tasks.
     mark: String,
 }
 
-impl Caller {
+impl ApiClient {
     /// Connects to a manager's control socket. Returns `None` if that fails.
     pub async fn connect(socket: &Path, mark: &str) -> Option<Self> {
         let channel = timeout(CALL_TIME_MAX, transport::connect_local(socket)).await;
@@ -50,25 +50,29 @@ impl Caller {
     }
 
     /// Performs an operation and returns its outcome.
-    pub async fn call(&mut self, kind: Kind, input: &ObjectsInput) -> Answer {
+    pub async fn call(&mut self, kind: ObjectKind, input: &ObjectsInput) -> CallOutcome {
         let done = timeout(CALL_TIME_MAX, self.send(kind, input)).await;
         match done {
-            Err(_) => Answer::Unknown("no answer in time".to_owned()),
-            Ok(Ok(output)) => Answer::Known(output),
-            Ok(Err(status)) => meaning(&status),
+            Err(_) => CallOutcome::Unknown("no answer in time".to_owned()),
+            Ok(Ok(output)) => CallOutcome::Known(output),
+            Ok(Err(status)) => classify_error(&status),
         }
     }
 
-    async fn send(&mut self, kind: Kind, input: &ObjectsInput) -> Result<ObjectsOutput, Status> {
+    async fn send(
+        &mut self,
+        kind: ObjectKind,
+        input: &ObjectsInput,
+    ) -> Result<ObjectsOutput, Status> {
         match (kind, input) {
-            (Kind::Config, ObjectsInput::Create { name, value }) => {
+            (ObjectKind::Config, ObjectsInput::Create { name, value }) => {
                 let spec = Some(config(name, value));
                 let answer = self
                     .control
                     .create_config(api::CreateConfigRequest { spec });
                 stored(answer.await?.into_inner().config.map(|c| (c.id, c.meta)))
             }
-            (Kind::Service, ObjectsInput::Create { name, value }) => {
+            (ObjectKind::Service, ObjectsInput::Create { name, value }) => {
                 let spec = Some(self.service(name, value));
                 let answer = self
                     .control
@@ -84,13 +88,13 @@ impl Caller {
                     value,
                 },
             ) => self.update(kind, (name, value), (id, *expected)).await,
-            (Kind::Config, ObjectsInput::Remove { id, .. }) => {
+            (ObjectKind::Config, ObjectsInput::Remove { id, .. }) => {
                 let config_id = id.clone();
                 let request = api::RemoveConfigRequest { config_id };
                 self.control.remove_config(request).await?;
                 Ok(ObjectsOutput::Removed)
             }
-            (Kind::Service, ObjectsInput::Remove { id, .. }) => {
+            (ObjectKind::Service, ObjectsInput::Remove { id, .. }) => {
                 let service_id = id.clone();
                 let request = api::RemoveServiceRequest { service_id };
                 self.control.remove_service(request).await?;
@@ -110,13 +114,13 @@ impl Caller {
 
     async fn update(
         &mut self,
-        kind: Kind,
+        kind: ObjectKind,
         (name, value): (&str, &str),
         (id, expected): (&str, u64),
     ) -> Result<ObjectsOutput, Status> {
         let version = Some(api::Version { index: expected });
         match kind {
-            Kind::Config => {
+            ObjectKind::Config => {
                 let request = api::UpdateConfigRequest {
                     config_id: id.to_owned(),
                     config_version: version,
@@ -125,7 +129,7 @@ impl Caller {
                 let answer = self.control.update_config(request).await?.into_inner();
                 stored(answer.config.map(|c| (c.id, c.meta)))
             }
-            Kind::Service => {
+            ObjectKind::Service => {
                 let request = api::UpdateServiceRequest {
                     service_id: id.to_owned(),
                     service_version: version,
@@ -142,13 +146,17 @@ impl Caller {
     ///
     /// # Errors
     /// Returns the manager's error.
-    pub async fn list(&mut self, kind: Kind, name: &str) -> Result<Vec<(String, Seen)>, Status> {
+    pub async fn list(
+        &mut self,
+        kind: ObjectKind,
+        name: &str,
+    ) -> Result<Vec<(String, Seen)>, Status> {
         let names: Vec<_> = [name.to_owned()]
             .into_iter()
             .filter(|n| !n.is_empty())
             .collect();
         match kind {
-            Kind::Config => {
+            ObjectKind::Config => {
                 let filters = Some(api::list_configs_request::Filters {
                     names,
                     ..Default::default()
@@ -158,7 +166,7 @@ impl Caller {
                 let seen = |c: api::Config| seen(c.id, c.meta, c.spec.and_then(|s| s.annotations));
                 Ok(answer.configs.into_iter().map(seen).collect())
             }
-            Kind::Service => {
+            ObjectKind::Service => {
                 let filters = Some(api::list_services_request::Filters {
                     names,
                     ..Default::default()
@@ -209,7 +217,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if a call fails or returns an invalid object.
-    pub async fn tables(&mut self) -> anyhow::Result<State> {
+    pub async fn cluster_state(&mut self) -> anyhow::Result<State> {
         let control = &mut self.control;
         let request = api::ListNodesRequest::default();
         let nodes = control.list_nodes(request).await?.into_inner().nodes;
@@ -279,14 +287,14 @@ fn seen(
 
 /// Classifies an error. Only an error about the object proves that nothing changed. An error about
 /// the cluster may occur after the write was proposed.
-fn meaning(status: &Status) -> Answer {
+fn classify_error(status: &Status) -> CallOutcome {
     let text = status.message();
     match status.code() {
-        Code::AlreadyExists => Answer::Known(ObjectsOutput::Taken),
-        Code::NotFound => Answer::Known(ObjectsOutput::Missing),
+        Code::AlreadyExists => CallOutcome::Known(ObjectsOutput::Taken),
+        Code::NotFound => CallOutcome::Known(ObjectsOutput::Missing),
         Code::FailedPrecondition if text.contains("out of sequence") => {
-            Answer::Known(ObjectsOutput::Stale)
+            CallOutcome::Known(ObjectsOutput::Stale)
         }
-        code => Answer::Unknown(format!("{code:?}: {text}")),
+        code => CallOutcome::Unknown(format!("{code:?}: {text}")),
     }
 }

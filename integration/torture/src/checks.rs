@@ -10,24 +10,24 @@ use store::State;
 use tokio::time::timeout;
 use types::TaskState;
 
-use crate::testbed::Stage;
-use crate::workload::Scene;
+use crate::testbed::Testbed;
+use crate::workload::Workload;
 
 /// The time after the last fault for all nodes to be ready and agree on a leader.
-const TOGETHER_TIME_MAX: Duration = Duration::from_secs(90);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time for all services to converge, including the grace periods for tasks of lost nodes.
 const CONVERGED_TIME_MAX: Duration = Duration::from_secs(180);
 /// The timeout for fetching the cluster state.
-const ASK_TIME_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until all nodes are ready and all managers name the same leader.
-pub(crate) fn wait_together(stage: &Stage) -> anyhow::Result<()> {
-    let managers = stage.reach.managers;
-    let all = managers + stage.reach.workers;
-    stage
+pub(crate) fn wait_rejoined(testbed: &Testbed) -> anyhow::Result<()> {
+    let managers = testbed.capabilities.managers;
+    let all = managers + testbed.capabilities.workers;
+    testbed
         .cluster
-        .wait("all nodes to be together", TOGETHER_TIME_MAX, |cluster| {
-            let leaders: BTreeSet<_> = (0..managers).map(|m| stage.leader_by(m)).collect();
+        .wait("all nodes to be together", REJOIN_TIMEOUT, |cluster| {
+            let leaders: BTreeSet<_> = (0..managers).map(|m| testbed.leader_by(m)).collect();
             ensure!(
                 leaders.len() == 1 && !leaders.contains(&None),
                 "leaders: {leaders:?}"
@@ -42,34 +42,34 @@ pub(crate) fn wait_together(stage: &Stage) -> anyhow::Result<()> {
 }
 
 /// Waits until every service has converged, both in the cluster state and in its processes.
-pub(crate) fn wait_converged(stage: &Stage, scene: &Scene) -> anyhow::Result<State> {
-    stage.cluster.wait(
+pub(crate) fn wait_converged(testbed: &Testbed, workload: &Workload) -> anyhow::Result<State> {
+    testbed.cluster.wait(
         "everything to be as desired",
         CONVERGED_TIME_MAX,
         |cluster| {
-            let state = state(stage, scene, 0)?;
+            let state = state(testbed, workload, 0)?;
             as_desired(&state)?;
             history_is_bounded(&state)?;
-            truthful(&state, &cluster.task_processes(&stage.mark()))?;
+            check_processes(&state, &cluster.task_processes(&testbed.mark()))?;
             Ok(Some(state))
         },
     )
 }
 
 /// Fetches the cluster state from a manager.
-fn state(stage: &Stage, scene: &Scene, via: usize) -> anyhow::Result<State> {
+fn state(testbed: &Testbed, workload: &Workload, via: usize) -> anyhow::Result<State> {
     let asked = async {
-        let caller = scene.doors.open(via).await;
-        caller.context("nobody answers")?.tables().await
+        let api_client = workload.endpoints.open(via).await;
+        api_client.context("nobody answers")?.cluster_state().await
     };
-    let asked = stage
+    let asked = testbed
         .runtime()
-        .block_on(async { timeout(ASK_TIME_MAX, asked).await });
+        .block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
     asked.context("no answer in time")?
 }
 
 /// Checks that running tasks and processes correspond one to one.
-fn truthful(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
+fn check_processes(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
     let running = state
         .tasks()
         .iter()
@@ -94,7 +94,7 @@ fn truthful(state: &State, processes: &[TaskProcess]) -> anyhow::Result<()> {
 }
 
 /// Returns a message for each task with more than one process, which must never happen.
-pub(crate) fn doubled(processes: &[TaskProcess]) -> Vec<String> {
+pub(crate) fn duplicate_processes(processes: &[TaskProcess]) -> Vec<String> {
     let mut by_task: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for process in processes {
         if let Some(task) = process.variable("TASK") {
@@ -108,10 +108,10 @@ pub(crate) fn doubled(processes: &[TaskProcess]) -> Vec<String> {
 }
 
 /// Reads everything through every manager.
-pub(crate) fn read_all(stage: &Stage, scene: &Scene) -> anyhow::Result<()> {
-    (0..stage.reach.managers).try_for_each(|via| {
-        let read = scene.read_all(via);
-        stage
+pub(crate) fn read_all(testbed: &Testbed, workload: &Workload) -> anyhow::Result<()> {
+    (0..testbed.capabilities.managers).try_for_each(|via| {
+        let read = workload.read_all(via);
+        testbed
             .runtime()
             .block_on(async { timeout(CONVERGED_TIME_MAX, read).await })
             .context("no answer in time")?

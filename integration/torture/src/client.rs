@@ -9,10 +9,10 @@ use std::time::Duration;
 use linearizability::Outcome;
 use linearizability::models::{ObjectsInput, ObjectsOutput, Seen};
 
-use crate::api_client::{Answer, Caller};
-use crate::history::{Call, Kind};
-use crate::rng::Dice;
-use crate::workload::Scene;
+use crate::api_client::{ApiClient, CallOutcome};
+use crate::history::{Call, ObjectKind};
+use crate::rng::Rng;
+use crate::workload::Workload;
 
 /// The number of config names. It is small, so that clients conflict.
 const CONFIGS: u64 = 6;
@@ -25,12 +25,12 @@ const CLIENTS_MAX: u64 = 1_000;
 /// A client that performs random operations.
 pub struct Client {
     number: u64,
-    dice: Dice,
-    scene: Arc<Scene>,
-    kind: Kind,
+    rng: Rng,
+    workload: Arc<Workload>,
+    kind: ObjectKind,
     /// The delay between two calls, in milliseconds.
     pause_ms: RangeInclusive<u64>,
-    callers: BTreeMap<usize, Caller>,
+    api_clients: BTreeMap<usize, ApiClient>,
     last_seen: BTreeMap<String, Seen>,
     values: u64,
     /// The number of configs that this client created and never removes.
@@ -41,17 +41,17 @@ impl Client {
     /// Creates a client that works on one kind of object and waits `pause_ms` between calls. Its
     /// number must be unique and below 1,000.
     pub fn new(
-        (number, dice): (u64, Dice),
-        (kind, pause_ms): (Kind, RangeInclusive<u64>),
-        scene: Arc<Scene>,
+        (number, rng): (u64, Rng),
+        (kind, pause_ms): (ObjectKind, RangeInclusive<u64>),
+        workload: Arc<Workload>,
     ) -> Self {
         Self {
             number,
-            dice,
-            scene,
+            rng,
+            workload,
             kind,
             pause_ms,
-            callers: BTreeMap::new(),
+            api_clients: BTreeMap::new(),
             last_seen: BTreeMap::new(),
             values: 0,
             kept: 0,
@@ -62,9 +62,9 @@ impl Client {
     pub async fn run(mut self, is_over: impl Fn() -> bool) {
         while !is_over() {
             let input = self.choose();
-            self.one(input).await;
+            self.perform(input).await;
             let pause_ms = self
-                .dice
+                .rng
                 .between(*self.pause_ms.start(), *self.pause_ms.end());
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         }
@@ -72,12 +72,12 @@ impl Client {
 
     fn choose(&mut self) -> ObjectsInput {
         let name = match self.kind {
-            Kind::Config => format!("c{}", self.dice.below(CONFIGS)),
-            Kind::Service => format!("s{}", self.dice.below(SERVICES)),
+            ObjectKind::Config => format!("c{}", self.rng.below(CONFIGS)),
+            ObjectKind::Service => format!("s{}", self.rng.below(SERVICES)),
         };
         let known = self.last_seen.get(&name).cloned();
-        match (self.dice.below(20), known) {
-            (0, _) if self.kind == Kind::Config => {
+        match (self.rng.below(20), known) {
+            (0, _) if self.kind == ObjectKind::Config => {
                 self.kept += 1;
                 let name = format!("kept-{}-{}", self.number, self.kept);
                 let value = self.value();
@@ -101,28 +101,28 @@ impl Client {
     /// Returns a unique value. Its last two parts set a service's replicas and generation.
     fn value(&mut self) -> String {
         self.values += 1;
-        let (replicas, generation) = (self.dice.below(4), self.dice.below(2));
+        let (replicas, generation) = (self.rng.below(4), self.rng.below(2));
         format!("{}.{}-{replicas}-{generation}", self.number, self.values)
     }
 
     /// Makes one call and records it.
-    async fn one(&mut self, input: ObjectsInput) {
-        let via = self.dice.index(self.scene.doors.count());
-        let Some(mut caller) = self.caller(via).await else {
+    async fn perform(&mut self, input: ObjectsInput) {
+        let via = self.rng.index(self.workload.endpoints.count());
+        let Some(mut api_client) = self.api_client(via).await else {
             return;
         };
-        let invoked = self.scene.record.now();
-        let answer = caller.call(self.kind, &input).await;
-        let at = self.scene.record.now();
+        let invoked = self.workload.history.now();
+        let answer = api_client.call(self.kind, &input).await;
+        let at = self.workload.history.now();
         let client = self.number;
         let outcome = match answer {
-            Answer::Known(output) => {
-                self.callers.insert(via, caller);
+            CallOutcome::Known(output) => {
+                self.api_clients.insert(via, api_client);
                 self.learn(&input, &output);
                 Outcome::Returned { at, output }
             }
-            Answer::Unknown(why) => {
-                self.note_odd(&input, &why);
+            CallOutcome::Unknown(why) => {
+                self.report_unexpected_error(&input, &why);
                 // Drop the connection and take a new identity.
                 self.number += CLIENTS_MAX;
                 Outcome::Unknown
@@ -138,22 +138,22 @@ impl Client {
             input,
             outcome,
         };
-        self.scene.record.call(self.kind, call);
+        self.workload.history.call(self.kind, call);
     }
 
-    async fn caller(&mut self, via: usize) -> Option<Caller> {
-        match self.callers.remove(&via) {
-            Some(caller) => Some(caller),
-            None => self.scene.doors.open(via).await,
+    async fn api_client(&mut self, via: usize) -> Option<ApiClient> {
+        match self.api_clients.remove(&via) {
+            Some(api_client) => Some(api_client),
+            None => self.workload.endpoints.open(via).await,
         }
     }
 
     /// Records a finding for an error that no injected fault explains.
-    fn note_odd(&self, input: &ObjectsInput, why: &str) {
+    fn report_unexpected_error(&self, input: &ObjectsInput, why: &str) {
         let odd = ["Internal", "DataLoss", "InvalidArgument", "OutOfRange"];
         if odd.iter().any(|code| why.starts_with(code)) {
             let finding = format!("client {}: {input:?}: {why}", self.number);
-            self.scene.record.finding(finding);
+            self.workload.history.finding(finding);
         }
     }
 
@@ -177,10 +177,10 @@ impl Client {
                 self.last_seen.insert(name.clone(), seen.clone());
             }
             // Keep a stale version for a while, to test that outdated updates are rejected.
-            ObjectsOutput::Stale if self.dice.below(2) == 0 => {}
+            ObjectsOutput::Stale if self.rng.below(2) == 0 => {}
             ObjectsOutput::Taken => {}
             _ => {
-                if self.dice.below(4) > 0 {
+                if self.rng.below(4) > 0 {
                     self.last_seen.remove(name);
                 }
             }

@@ -14,7 +14,7 @@ pub(crate) type Call = Operation<ObjectsInput, ObjectsOutput>;
 
 /// The kind of object that a call operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ObjectKind {
     /// Configs: only clients change them.
     Config,
     /// Services: the cluster writes the progress of updates into them.
@@ -22,14 +22,14 @@ pub enum Kind {
 }
 
 /// The history of a run. Times are in microseconds since its start.
-pub struct Record {
+pub struct History {
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
-    calls: Mutex<Vec<(Kind, Call)>>,
+    calls: Mutex<Vec<(ObjectKind, Call)>>,
     events: Mutex<Vec<(u64, String)>>,
     findings: Mutex<Vec<String>>,
 }
 
-impl Kind {
+impl ObjectKind {
     /// Returns the linearizability model for this kind of object.
     pub fn model(self) -> Objects {
         let touch = match self {
@@ -54,7 +54,7 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-impl Record {
+impl History {
     /// Creates an empty history. `clock` returns the time since the start of the run.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
@@ -69,7 +69,7 @@ impl Record {
         u64::try_from((self.clock)().as_micros()).unwrap_or(u64::MAX)
     }
 
-    pub(crate) fn call(&self, kind: Kind, call: Call) {
+    pub(crate) fn call(&self, kind: ObjectKind, call: Call) {
         locked(&self.calls).push((kind, call));
     }
 
@@ -92,7 +92,7 @@ impl Record {
     }
 
     /// Returns the calls on one kind of object.
-    pub(crate) fn of(&self, kind: Kind) -> Vec<Call> {
+    pub(crate) fn of(&self, kind: ObjectKind) -> Vec<Call> {
         let calls = locked(&self.calls);
         let of_kind = calls.iter().filter(|(k, _)| *k == kind);
         of_kind.map(|(_, call)| call.clone()).collect()
@@ -110,8 +110,12 @@ impl Record {
         let mut lines: Vec<(u64, String)> = locked(&self.events).clone();
         for (kind, call) in locked(&self.calls).iter() {
             let until = call.returned().map_or("-".to_owned(), |at| at.to_string());
-            let said = kind.model().describe(call);
-            let text = format!("{until} client {} {} {said}", call.client, kind.word());
+            let description = kind.model().describe(call);
+            let text = format!(
+                "{until} client {} {} {description}",
+                call.client,
+                kind.word()
+            );
             lines.push((call.invoked, text));
         }
         lines.sort();

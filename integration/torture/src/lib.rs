@@ -33,20 +33,20 @@ use integration::{Binaries, wait_for};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use api_client::{Answer, Caller};
+pub use api_client::{ApiClient, CallOutcome};
 pub use client::Client;
-pub use history::{Kind, Record};
-pub use rng::Dice;
-pub use workload::{Doors, Opened, Scene};
+pub use history::{History, ObjectKind};
+pub use rng::Rng;
+pub use workload::{ConnectFuture, Endpoints, Workload};
 
-use testbed::{Remedy, Stage};
+use testbed::{Repair, Testbed};
 
 /// The number of clients for each kind of object.
-const CLIENTS: [(Kind, u64); 2] = [(Kind::Config, 6), (Kind::Service, 2)];
+const CLIENTS: [(ObjectKind, u64); 2] = [(ObjectKind::Config, 6), (ObjectKind::Service, 2)];
 /// The number of calls that must complete after healing, before the clients stop.
-const FRESH_ANSWERS: usize = 100;
+const RECOVERY_RESPONSES: usize = 100;
 /// The timeout for those calls.
-const FRESH_TIME_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where the nodes run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct Options {
 
 /// The summary of a successful run.
 #[derive(Debug, Clone)]
-pub struct Report {
+pub struct RunSummary {
     options: Options,
     managers: usize,
     rounds: usize,
@@ -100,7 +100,7 @@ impl std::str::FromStr for Hosting {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Options { seed, ground, .. } = &self.options;
         write!(
@@ -133,18 +133,19 @@ impl Options {
 ///
 /// # Errors
 /// Returns the findings, the command that repeats the run, and the location of the history.
-pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
-    let mut dice = Dice::new(options.seed);
+pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<RunSummary> {
+    let mut rng = Rng::new(options.seed);
     let begin = Instant::now();
-    let mut stage = Stage::form(options.ground, binaries, &mut dice).context("form a cluster")?;
-    let scene = Arc::new(Scene {
-        record: Record::new(move || begin.elapsed()),
-        doors: Box::new(stage.sockets()),
+    let mut testbed =
+        Testbed::form(options.ground, binaries, &mut rng).context("form a cluster")?;
+    let workload = Arc::new(Workload {
+        history: History::new(move || begin.elapsed()),
+        endpoints: Box::new(testbed.sockets()),
     });
-    let played = play(options, &mut stage, &scene, &mut dice);
-    scene.judge();
-    let mut findings = scene.record.findings();
-    let rounds = match played {
+    let result = execute(options, &mut testbed, &workload, &mut rng);
+    workload.check_linearizability();
+    let mut findings = workload.history.findings();
+    let rounds = match result {
         Ok(rounds) => rounds,
         Err(why) => {
             findings.push(format!("{why:#}"));
@@ -152,7 +153,7 @@ pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
         }
     };
     if !findings.is_empty() {
-        let kept = keep(options, &stage, &scene.record)?;
+        let kept = save_artifacts(options, &testbed, &workload.history)?;
         bail!(
             "{}\n\nagain: {}\nseen: {}",
             findings.join("\n\n"),
@@ -160,10 +161,10 @@ pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
             kept.display()
         );
     }
-    let (calls, answered) = scene.record.counts();
-    Ok(Report {
+    let (calls, answered) = workload.history.counts();
+    Ok(RunSummary {
         options: options.clone(),
-        managers: stage.reach.managers,
+        managers: testbed.capabilities.managers,
         rounds,
         calls,
         answered,
@@ -172,85 +173,90 @@ pub fn run(options: &Options, binaries: Binaries) -> anyhow::Result<Report> {
 }
 
 /// Injects faults, heals them and checks the recovery. Returns the number of rounds.
-fn play(
+fn execute(
     options: &Options,
-    stage: &mut Stage,
-    scene: &Arc<Scene>,
-    dice: &mut Dice,
+    testbed: &mut Testbed,
+    workload: &Arc<Workload>,
+    rng: &mut Rng,
 ) -> anyhow::Result<usize> {
     let (stop, stopped) = watch::channel(false);
-    let clients = start_clients(stage, scene, dice, &stopped);
-    let tormented = torment(options, stage, scene, dice);
-    let after = tormented.and_then(|rounds| {
-        checks::wait_together(stage).context("after everything was healed")?;
-        wait_fresh(scene)?;
+    let clients = start_clients(testbed, workload, rng, &stopped);
+    let injected = inject_faults(options, testbed, workload, rng);
+    let after = injected.and_then(|rounds| {
+        checks::wait_rejoined(testbed).context("after everything was healed")?;
+        wait_for_responses(workload)?;
         Ok(rounds)
     });
     stop.send_replace(true);
     for client in clients {
-        stage.runtime().block_on(client).context("a client ended")?;
+        testbed
+            .runtime()
+            .block_on(client)
+            .context("a client ended")?;
     }
     let rounds = after?;
-    scene.record.event("the clients have stopped".to_owned());
-    checks::read_all(stage, scene).context("read everything in the end")?;
-    checks::wait_converged(stage, scene)?;
-    look(stage, scene);
+    workload
+        .history
+        .event("the clients have stopped".to_owned());
+    checks::read_all(testbed, workload).context("read everything in the end")?;
+    checks::wait_converged(testbed, workload)?;
+    check_invariants(testbed, workload);
     Ok(rounds)
 }
 
 fn start_clients(
-    stage: &Stage,
-    scene: &Arc<Scene>,
-    dice: &mut Dice,
+    testbed: &Testbed,
+    workload: &Arc<Workload>,
+    rng: &mut Rng,
     stopped: &watch::Receiver<bool>,
 ) -> Vec<JoinHandle<()>> {
     let kinds = CLIENTS.into_iter();
     let kinds = kinds.flat_map(|(kind, count)| (0..count).map(move |_| kind));
     let start = |(number, kind)| {
         let pause_ms = match kind {
-            Kind::Config => 1..=60,
-            Kind::Service => 100..=1_500,
+            ObjectKind::Config => 1..=60,
+            ObjectKind::Service => 100..=1_500,
         };
-        let client = Client::new((number, dice.fork()), (kind, pause_ms), scene.clone());
+        let client = Client::new((number, rng.fork()), (kind, pause_ms), workload.clone());
         let stopped = stopped.clone();
         let run = client.run(move || *stopped.borrow());
-        stage.runtime().spawn(run)
+        testbed.runtime().spawn(run)
     };
     (0..).zip(kinds).map(start).collect()
 }
 
 /// Injects faults until the time is up, and heals them all.
-fn torment(
+fn inject_faults(
     options: &Options,
-    stage: &mut Stage,
-    scene: &Scene,
-    dice: &mut Dice,
+    testbed: &mut Testbed,
+    workload: &Workload,
+    rng: &mut Rng,
 ) -> anyhow::Result<usize> {
-    let record = &scene.record;
+    let history = &workload.history;
     let end = Instant::now() + options.faults;
     let mut rounds = 0;
-    while Instant::now() < end && record.findings().is_empty() {
-        let round = stage.reach.round(dice);
-        let mut remedies: Vec<Remedy> = Vec::new();
+    while Instant::now() < end && history.findings().is_empty() {
+        let round = testbed.capabilities.round(rng);
+        let mut repairs: Vec<Repair> = Vec::new();
         for fault in round.faults {
-            remedies.extend(stage.apply(fault, record)?);
+            repairs.extend(testbed.apply(fault, history)?);
         }
-        let_pass(Duration::from_millis(round.hold_ms));
-        look(stage, scene);
-        for remedy in remedies.into_iter().rev() {
-            stage.undo(remedy, record)?;
+        pause_for(Duration::from_millis(round.hold_ms));
+        check_invariants(testbed, workload);
+        for repair in repairs.into_iter().rev() {
+            testbed.undo(repair, history)?;
         }
-        let_pass(Duration::from_millis(round.rest_ms));
-        look(stage, scene);
+        pause_for(Duration::from_millis(round.rest_ms));
+        check_invariants(testbed, workload);
         rounds += 1;
     }
-    stage.bring_back(record)?;
-    record.event("everything is healed".to_owned());
+    testbed.restart_stopped(history)?;
+    history.event("everything is healed".to_owned());
     Ok(rounds)
 }
 
 /// Sleeps for the duration of a fault or a recovery period. Do not use it to await a condition.
-pub(crate) fn let_pass(time: Duration) {
+pub(crate) fn pause_for(time: Duration) {
     let end = Instant::now() + time;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
         std::thread::park_timeout(left);
@@ -258,27 +264,31 @@ pub(crate) fn let_pass(time: Duration) {
 }
 
 /// Checks the invariants that must hold at all times.
-fn look(stage: &mut Stage, scene: &Scene) {
-    for found in stage.unexpected_ends() {
-        scene.record.finding(found);
+fn check_invariants(testbed: &mut Testbed, workload: &Workload) {
+    for found in testbed.unexpected_exits() {
+        workload.history.finding(found);
     }
-    let processes = stage.cluster.task_processes(&stage.mark());
-    for found in checks::doubled(&processes) {
-        scene.record.finding(found);
+    let processes = testbed.cluster.task_processes(&testbed.mark());
+    for found in checks::duplicate_processes(&processes) {
+        workload.history.finding(found);
     }
 }
 
 /// Waits until the clients' calls complete again.
-fn wait_fresh(scene: &Scene) -> anyhow::Result<()> {
-    let (_, before) = scene.record.counts();
-    wait_for("clients to be answered again", FRESH_TIME_MAX, || {
-        let (_, now) = scene.record.counts();
-        Ok((now >= before + FRESH_ANSWERS).then_some(()))
+fn wait_for_responses(workload: &Workload) -> anyhow::Result<()> {
+    let (_, before) = workload.history.counts();
+    wait_for("clients to be answered again", RECOVERY_TIMEOUT, || {
+        let (_, now) = workload.history.counts();
+        Ok((now >= before + RECOVERY_RESPONSES).then_some(()))
     })
 }
 
 /// Saves the history and the nodes' logs, and returns their directory.
-fn keep(options: &Options, stage: &Stage, record: &Record) -> anyhow::Result<PathBuf> {
+fn save_artifacts(
+    options: &Options,
+    testbed: &Testbed,
+    history: &History,
+) -> anyhow::Result<PathBuf> {
     let Options { seed, ground, .. } = options;
     let target = std::env::current_exe()?;
     let target = target
@@ -287,13 +297,13 @@ fn keep(options: &Options, stage: &Stage, record: &Record) -> anyhow::Result<Pat
         .unwrap_or(Path::new("/tmp"));
     let dir = target.join(format!("torture/{ground}-{seed}"));
     std::fs::create_dir_all(&dir)?;
-    for node in stage.cluster.nodes() {
+    for node in testbed.cluster.nodes() {
         // A node that never started has no log.
         drop(std::fs::copy(
             &node.log,
             dir.join(format!("{}.log", node.name)),
         ));
     }
-    record.write(&dir.join("history.txt"))?;
+    history.write(&dir.join("history.txt"))?;
     Ok(dir)
 }

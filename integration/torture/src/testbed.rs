@@ -11,15 +11,15 @@ use wire::api;
 use wire::swarm::v1::StatusRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
-use crate::api_client::Caller;
+use crate::api_client::ApiClient;
 use crate::disk::SmallDisk;
-use crate::faults::{Fault, Reach, Who};
-use crate::rng::Dice;
-use crate::workload::{Doors, Opened};
-use crate::{Hosting, history::Record};
+use crate::faults::{Capabilities, Fault, Target};
+use crate::rng::Rng;
+use crate::workload::{ConnectFuture, Endpoints};
+use crate::{Hosting, history::History};
 
 /// The timeout of a request to a node during a fault.
-const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of kills in a restart storm.
 const STORM_DEATHS: usize = 3;
 /// The time between those kills: long enough to open the log, but not to become ready.
@@ -32,11 +32,11 @@ const SLOW_STOPPED: Duration = Duration::from_millis(90);
 const SLOW_AT_WORK: Duration = Duration::from_millis(10);
 
 /// A cluster and the resources that it needs.
-pub(crate) struct Stage {
+pub(crate) struct Testbed {
     /// Dropped before the cluster, whose directory cannot be removed while it contains a mount.
     disk: Option<SmallDisk>,
     pub(crate) cluster: Cluster,
-    pub(crate) reach: Reach,
+    pub(crate) capabilities: Capabilities,
     runtime: Runtime,
     /// Nodes that are expected to run.
     running: Vec<bool>,
@@ -48,19 +48,19 @@ pub(crate) struct Sockets {
     mark: String,
 }
 
-impl Doors for Sockets {
+impl Endpoints for Sockets {
     fn count(&self) -> usize {
         self.paths.len()
     }
 
-    fn open(&self, via: usize) -> Opened<'_> {
-        Box::pin(Caller::connect(&self.paths[via], &self.mark))
+    fn open(&self, via: usize) -> ConnectFuture<'_> {
+        Box::pin(ApiClient::connect(&self.paths[via], &self.mark))
     }
 }
 
 /// The action that heals a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Remedy {
+pub(crate) enum Repair {
     Start(usize),
     PowerOn(usize),
     StartAll,
@@ -73,14 +73,10 @@ pub(crate) enum Remedy {
 
 // === impl Testbed: setup ===
 
-impl Stage {
+impl Testbed {
     /// Creates a cluster of a random size.
-    pub(crate) fn form(
-        ground: Hosting,
-        binaries: Binaries,
-        dice: &mut Dice,
-    ) -> anyhow::Result<Self> {
-        let managers = [3, 3, 5][dice.index(3)];
+    pub(crate) fn form(ground: Hosting, binaries: Binaries, rng: &mut Rng) -> anyhow::Result<Self> {
+        let managers = [3, 3, 5][rng.index(3)];
         let workers = 2;
         let on_hosts = ground == Hosting::Hosts;
         // Mount first, because hosts see only the mounts that exist when they are created.
@@ -95,10 +91,10 @@ impl Stage {
             Cluster::loopback_with(binaries, "process")?
         };
         let clocks = Faketime::find();
-        let small_disk = disk.is_some().then(|| dice.index(managers));
-        let mut stage = Self {
+        let small_disk = disk.is_some().then(|| rng.index(managers));
+        let mut testbed = Self {
             cluster,
-            reach: Reach {
+            capabilities: Capabilities {
                 managers,
                 workers,
                 has_links: on_hosts,
@@ -112,8 +108,8 @@ impl Stage {
             disk,
             running: vec![true; managers + workers],
         };
-        stage.start_all(managers, workers, clocks.as_ref())?;
-        Ok(stage)
+        testbed.start_all(managers, workers, clocks.as_ref())?;
+        Ok(testbed)
     }
 
     fn start_all(
@@ -126,7 +122,7 @@ impl Stage {
         for number in 0..managers + workers {
             let node = self.cluster.add(&[]);
             if let Some(disk) = &self.disk
-                && self.reach.small_disk == Some(node)
+                && self.capabilities.small_disk == Some(node)
             {
                 self.cluster.node_mut(node).state_dir = disk.dir().join("state");
             }
@@ -160,7 +156,7 @@ impl Stage {
 
     /// The managers' control sockets.
     pub(crate) fn sockets(&self) -> Sockets {
-        let managers = 0..self.reach.managers;
+        let managers = 0..self.capabilities.managers;
         Sockets {
             paths: managers
                 .map(|m| self.cluster.node(m).socket.clone())
@@ -177,10 +173,10 @@ impl Stage {
 
 // === impl Testbed: queries ===
 
-impl Stage {
+impl Testbed {
     /// Returns the leader according to the first manager that knows one.
     pub(crate) fn leader(&self) -> Option<usize> {
-        (0..self.reach.managers).find_map(|manager| self.leader_by(manager))
+        (0..self.capabilities.managers).find_map(|manager| self.leader_by(manager))
     }
 
     /// Returns the leader according to the given manager.
@@ -195,12 +191,12 @@ impl Stage {
         };
         let answer = self
             .runtime
-            .block_on(async { timeout(ASK_TIME_MAX, asked).await });
+            .block_on(async { timeout(REQUEST_TIMEOUT, asked).await });
         answer.ok()?.ok()
     }
 
     /// Returns a message with the log tail of each node that exited unexpectedly.
-    pub(crate) fn unexpected_ends(&mut self) -> Vec<String> {
+    pub(crate) fn unexpected_exits(&mut self) -> Vec<String> {
         let mut found = Vec::new();
         for node in 0..self.running.len() {
             if !self.running[node] {
@@ -219,89 +215,89 @@ impl Stage {
 
 // === impl Testbed: faults ===
 
-impl Stage {
+impl Testbed {
     /// Resolves a target to a node.
-    fn find(&self, who: Who) -> usize {
-        match who {
-            Who::Node(node) => node,
-            Who::Leader => self.leader().unwrap_or(0),
+    fn find(&self, target: Target) -> usize {
+        match target {
+            Target::Node(node) => node,
+            Target::Leader => self.leader().unwrap_or(0),
         }
     }
 
     /// Injects a fault. Returns the actions that heal it, or none if it is not applicable now.
-    pub(crate) fn apply(&mut self, fault: Fault, record: &Record) -> anyhow::Result<Vec<Remedy>> {
-        record.event(fault.to_string());
-        let remedies = match fault {
-            Fault::Kill(who) => self.end(who, Remedy::Start, Cluster::kill)?,
-            Fault::Stop(who) => self.end(who, Remedy::Start, |cluster, node| {
+    pub(crate) fn apply(&mut self, fault: Fault, history: &History) -> anyhow::Result<Vec<Repair>> {
+        history.event(fault.to_string());
+        let repairs = match fault {
+            Fault::Kill(target) => self.end(target, Repair::Start, Cluster::kill)?,
+            Fault::Stop(target) => self.end(target, Repair::Start, |cluster, node| {
                 cluster.stop(node).map(drop)
             })?,
-            Fault::CutPower(who) => self.end(who, Remedy::PowerOn, Cluster::cut_power)?,
-            Fault::RestartStorm(who) => self.storm(who)?,
+            Fault::CutPower(target) => self.end(target, Repair::PowerOn, Cluster::cut_power)?,
+            Fault::RestartStorm(target) => self.storm(target)?,
             Fault::KillAll => {
                 for node in 0..self.running.len() {
-                    self.end(Who::Node(node), Remedy::Start, Cluster::kill)?;
+                    self.end(Target::Node(node), Repair::Start, Cluster::kill)?;
                 }
-                vec![Remedy::StartAll]
+                vec![Repair::StartAll]
             }
-            Fault::Pause(who) => {
-                let node = self.find(who);
+            Fault::Pause(target) => {
+                let node = self.find(target);
                 if !self.running[node] {
                     return Ok(Vec::new());
                 }
                 self.cluster.freeze(node, true)?;
-                vec![Remedy::GoOn(node)]
+                vec![Repair::GoOn(node)]
             }
             Fault::FillDisk(_) => {
                 self.disk
                     .as_ref()
                     .context("there is no small disk")?
                     .fill()?;
-                vec![Remedy::FreeDisk]
+                vec![Repair::FreeDisk]
             }
-            Fault::TurnClock(who, secs) => {
-                let node = self.find(who);
+            Fault::SkewClock(target, secs) => {
+                let node = self.find(target);
                 self.cluster.turn_clock(node, &format!("{secs:+}"))?;
-                vec![Remedy::SetClock(node)]
+                vec![Repair::SetClock(node)]
             }
-            Fault::Slow(who) => self.slow(who)?,
+            Fault::Slow(target) => self.slow(target)?,
             Fault::Promote(node) => {
-                self.set_role(node, api::NodeRole::Manager, record);
-                vec![Remedy::Demote(node)]
+                self.set_role(node, api::NodeRole::Manager, history);
+                vec![Repair::Demote(node)]
             }
-            Fault::Isolate(who) => {
-                self.cluster.rig()?.isolate(self.find(who) + 1)?;
-                vec![Remedy::HealLinks]
+            Fault::Isolate(target) => {
+                self.cluster.rig()?.isolate(self.find(target) + 1)?;
+                vec![Repair::HealLinks]
             }
             Fault::Cut(a, b) => {
                 self.cluster.rig()?.cut(a + 1, b + 1)?;
-                vec![Remedy::HealLinks]
+                vec![Repair::HealLinks]
             }
             Fault::CutOneWay(a, b) => {
                 self.cluster.rig()?.cut_one_way(a + 1, b + 1)?;
-                vec![Remedy::HealLinks]
+                vec![Repair::HealLinks]
             }
-            Fault::Lose(who, percent) => {
-                self.lose(self.find(who), percent)?;
-                vec![Remedy::HealLinks]
+            Fault::Lose(target, percent) => {
+                self.lose(self.find(target), percent)?;
+                vec![Repair::HealLinks]
             }
-            Fault::Delay(who, ms) => {
+            Fault::Delay(target, ms) => {
                 let rig = self.cluster.rig()?;
-                rig.delay(self.find(who) + 1, ms, ms / 2)?;
-                vec![Remedy::HealLinks]
+                rig.delay(self.find(target) + 1, ms, ms / 2)?;
+                vec![Repair::HealLinks]
             }
         };
-        Ok(remedies)
+        Ok(repairs)
     }
 
     /// Terminates a process if it is running.
     fn end(
         &mut self,
-        who: Who,
-        remedy: fn(usize) -> Remedy,
+        target: Target,
+        repair: fn(usize) -> Repair,
         how: impl Fn(&mut Cluster, usize) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Vec<Remedy>> {
-        let node = self.find(who);
+    ) -> anyhow::Result<Vec<Repair>> {
+        let node = self.find(target);
         if !self.running[node] {
             return Ok(Vec::new());
         }
@@ -309,39 +305,39 @@ impl Stage {
         self.cluster.freeze(node, false)?;
         self.running[node] = false;
         how(&mut self.cluster, node)?;
-        Ok(vec![remedy(node)])
+        Ok(vec![repair(node)])
     }
 
-    fn storm(&mut self, who: Who) -> anyhow::Result<Vec<Remedy>> {
-        let node = self.find(who);
+    fn storm(&mut self, target: Target) -> anyhow::Result<Vec<Repair>> {
+        let node = self.find(target);
         for death in 0..STORM_DEATHS {
             if self
-                .end(Who::Node(node), Remedy::Start, Cluster::kill)?
+                .end(Target::Node(node), Repair::Start, Cluster::kill)?
                 .is_empty()
             {
                 return Ok(Vec::new());
             }
             if death + 1 < STORM_DEATHS {
                 self.start(node)?;
-                crate::let_pass(STORM_PERIOD);
+                crate::pause_for(STORM_PERIOD);
             }
         }
-        Ok(vec![Remedy::Start(node)])
+        Ok(vec![Repair::Start(node)])
     }
 
     /// Throttles a process to a tenth of its time for a while.
-    fn slow(&mut self, who: Who) -> anyhow::Result<Vec<Remedy>> {
-        let node = self.find(who);
+    fn slow(&mut self, target: Target) -> anyhow::Result<Vec<Repair>> {
+        let node = self.find(target);
         if !self.running[node] {
             return Ok(Vec::new());
         }
         for _ in 0..SLOW_TURNS {
             self.cluster.freeze(node, true)?;
-            crate::let_pass(SLOW_STOPPED);
+            crate::pause_for(SLOW_STOPPED);
             self.cluster.freeze(node, false)?;
-            crate::let_pass(SLOW_AT_WORK);
+            crate::pause_for(SLOW_AT_WORK);
         }
-        Ok(vec![Remedy::GoOn(node)])
+        Ok(vec![Repair::GoOn(node)])
     }
 
     fn lose(&self, node: usize, percent: u64) -> anyhow::Result<()> {
@@ -364,53 +360,58 @@ impl Stage {
     }
 
     /// Undoes a fault.
-    pub(crate) fn undo(&mut self, remedy: Remedy, record: &Record) -> anyhow::Result<()> {
-        record.event(format!("{remedy:?}"));
-        match remedy {
-            Remedy::Start(node) => self.start(node),
-            Remedy::PowerOn(node) => {
-                if self.reach.has_links {
+    pub(crate) fn undo(&mut self, repair: Repair, history: &History) -> anyhow::Result<()> {
+        history.event(format!("{repair:?}"));
+        match repair {
+            Repair::Start(node) => self.start(node),
+            Repair::PowerOn(node) => {
+                if self.capabilities.has_links {
                     self.cluster.rig()?.boot(node + 1)?;
                 }
                 self.start(node)
             }
-            Remedy::StartAll => (0..self.running.len()).try_for_each(|node| self.start(node)),
-            Remedy::GoOn(node) if self.running[node] => self.cluster.freeze(node, false),
-            Remedy::GoOn(_) => Ok(()),
-            Remedy::FreeDisk => self.disk.as_ref().context("there is no small disk")?.free(),
-            Remedy::SetClock(node) => self.cluster.turn_clock(node, "+0"),
-            Remedy::Demote(node) => {
-                self.set_role(node, api::NodeRole::Worker, record);
+            Repair::StartAll => (0..self.running.len()).try_for_each(|node| self.start(node)),
+            Repair::GoOn(node) if self.running[node] => self.cluster.freeze(node, false),
+            Repair::GoOn(_) => Ok(()),
+            Repair::FreeDisk => self.disk.as_ref().context("there is no small disk")?.free(),
+            Repair::SetClock(node) => self.cluster.turn_clock(node, "+0"),
+            Repair::Demote(node) => {
+                self.set_role(node, api::NodeRole::Worker, history);
                 Ok(())
             }
-            Remedy::HealLinks => self.cluster.rig()?.heal(),
+            Repair::HealLinks => self.cluster.rig()?.heal(),
         }
     }
 
     /// Tries each manager to set a node's role. A degraded cluster may refuse.
-    fn set_role(&self, node: usize, role: api::NodeRole, record: &Record) {
+    fn set_role(&self, node: usize, role: api::NodeRole, history: &History) {
         let asked = |via| {
-            let asked = self.ask_role(via, node, role);
+            let asked = self.request_role(via, node, role);
             self.runtime
-                .block_on(async { timeout(ASK_TIME_MAX, asked).await })
+                .block_on(async { timeout(REQUEST_TIMEOUT, asked).await })
         };
         let mut last = String::new();
-        for via in 0..self.reach.managers {
+        for via in 0..self.capabilities.managers {
             match asked(via) {
                 Ok(Ok(())) => return,
                 Ok(Err(why)) => last = why.to_string(),
                 Err(_) => last = "no answer in time".to_owned(),
             }
         }
-        record.event(format!("the role of n{} was not set: {last}", node + 1));
+        history.event(format!("the role of n{} was not set: {last}", node + 1));
     }
 
-    async fn ask_role(&self, via: usize, node: usize, role: api::NodeRole) -> anyhow::Result<()> {
+    async fn request_role(
+        &self,
+        via: usize,
+        node: usize,
+        role: api::NodeRole,
+    ) -> anyhow::Result<()> {
         let socket = &self.cluster.node(via).socket;
-        let caller = Caller::connect(socket, "").await;
-        let mut caller = caller.context("nobody answers")?;
+        let api_client = ApiClient::connect(socket, "").await;
+        let mut api_client = api_client.context("nobody answers")?;
         let request = api::ListNodesRequest::default();
-        let nodes = caller
+        let nodes = api_client
             .control()
             .list_nodes(request)
             .await?
@@ -431,15 +432,15 @@ impl Stage {
             node_version: found.meta.and_then(|m| m.version),
             spec: Some(spec),
         };
-        caller.control().update_node(request).await?;
+        api_client.control().update_node(request).await?;
         Ok(())
     }
 
     /// Restarts every node that is down.
-    pub(crate) fn bring_back(&mut self, record: &Record) -> anyhow::Result<()> {
+    pub(crate) fn restart_stopped(&mut self, history: &History) -> anyhow::Result<()> {
         for node in 0..self.running.len() {
             if !self.running[node] {
-                self.undo(Remedy::PowerOn(node), record)?;
+                self.undo(Repair::PowerOn(node), history)?;
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ fn options(ground: Hosting) -> Options {
 
 #[test]
 #[ignore = "soak: takes three minutes of real time and needs an idle machine"]
-fn tormented_clusters_do_what_they_promise() -> anyhow::Result<()> {
+fn clusters_stay_consistent_under_faults() -> anyhow::Result<()> {
     let report = torture::run(&options(Hosting::Loopback), Binaries::built()?)?;
     eprintln!("{report}");
     match Rig::missing() {

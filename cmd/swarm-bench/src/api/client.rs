@@ -53,7 +53,7 @@ impl Client {
     }
 
     /// Discards the response body, to save the CPU time that the managers share with this client.
-    async fn skim(&mut self, path: &str) -> anyhow::Result<()> {
+    async fn get_and_discard(&mut self, path: &str) -> anyhow::Result<()> {
         let mut body = self.send(Method::GET, path, String::new()).await?;
         while body.frame().await.transpose()?.is_some() {}
         Ok(())
@@ -66,9 +66,11 @@ impl Client {
             "TaskTemplate": {"ContainerSpec": {"Image": "pretended", "Args": ["sleep", "100000"]}},
             "Mode": {"Replicated": {"Replicas": replicas}},
         });
-        let made = self.send(Method::POST, "/services/create", spec.to_string());
-        let made: Value = serde_json::from_slice(&made.await?.collect().await?.to_bytes())?;
-        let id = made["ID"].as_str().context("read the new service's id")?;
+        let created = self.send(Method::POST, "/services/create", spec.to_string());
+        let created: Value = serde_json::from_slice(&created.await?.collect().await?.to_bytes())?;
+        let id = created["ID"]
+            .as_str()
+            .context("read the new service's id")?;
         Ok(id.to_owned())
     }
 
@@ -76,21 +78,21 @@ impl Client {
     pub(super) async fn wait(&mut self, id: &str, replicas: usize) -> anyhow::Result<u32> {
         let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}}).to_string();
         let escaped: String = filters.bytes().map(|b| format!("%{b:02X}")).collect();
-        let (start, mut converged, mut looks) = (Instant::now(), None::<Instant>, 0);
+        let (start, mut converged, mut polls) = (Instant::now(), None::<Instant>, 0);
         while converged.is_none_or(|since| since.elapsed() < MONITOR) {
             ensure!(start.elapsed() < WAIT_MAX, "the tasks of {id} do not run");
-            self.skim(&format!("/services/{id}?insertDefaults=false"))
+            self.get_and_discard(&format!("/services/{id}?insertDefaults=false"))
                 .await?;
             let tasks = self.get(&format!("/tasks?filters={escaped}")).await?;
-            self.skim("/nodes").await?;
+            self.get_and_discard("/nodes").await?;
             let tasks: Vec<Value> = serde_json::from_slice(&tasks)?;
             let running = tasks.iter().filter(|t| t["Status"]["State"] == "running");
             if running.count() == replicas {
                 converged.get_or_insert_with(Instant::now);
             }
-            looks += 1;
+            polls += 1;
             tokio::time::sleep(POLL_PERIOD).await;
         }
-        Ok(looks)
+        Ok(polls)
     }
 }

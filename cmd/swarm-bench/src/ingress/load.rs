@@ -30,17 +30,17 @@ pub(super) struct Endpoint(pub(super) SocketAddrV4);
 
 /// Waits for `h2load`, and returns the numbers of successful (2xx or 3xx) and failed requests.
 pub(super) fn outcomes(mut h2load: Running) -> anyhow::Result<(u64, u64)> {
-    let mut said = String::new();
+    let mut text = String::new();
     let mut output = h2load.0.stdout.take().context("read h2load's output")?;
-    output.read_to_string(&mut said)?;
-    let line = said.lines().find(|line| line.starts_with("requests:"));
+    output.read_to_string(&mut text)?;
+    let line = text.lines().find(|line| line.starts_with("requests:"));
     let count = |word: &str| {
         line?
             .split(", ")
             .find_map(|n| n.strip_suffix(word)?.parse().ok())
     };
     let counts = count(" succeeded").zip(count(" failed"));
-    counts.with_context(|| format!("h2load said: {said}"))
+    counts.with_context(|| format!("h2load said: {text}"))
 }
 
 impl Endpoint {

@@ -8,8 +8,8 @@ use integration::Cluster;
 use serde::Serialize;
 
 use super::load::{self, HOST};
-use super::{Contender, Memory, PATIENCE, ctl};
-use crate::stats::Times;
+use super::{Contender, Memory, TIMEOUT, ctl};
+use crate::stats::Percentiles;
 
 /// The number of connections for each of HTTP/2 and HTTP/1.1.
 const CONNECTIONS: usize = 50;
@@ -27,7 +27,7 @@ pub(super) struct Report {
     memory: Memory,
     changes: usize,
     /// From the start of the command until a client sees the change.
-    times: Times,
+    times: Percentiles,
     dropped_connections: usize,
     succeeded_requests: u64,
     failed_requests: u64,
@@ -61,7 +61,7 @@ fn populate(cluster: &Cluster, hundreds: u8) -> anyhow::Result<()> {
         let create = format!("service create -d --name s{service} --replicas 0 {routes} none true");
         ctl(cluster, &create)?;
     }
-    cluster.wait("all certificates", PATIENCE, |cluster| {
+    cluster.wait("all certificates", TIMEOUT, |cluster| {
         std::thread::park_timeout(Duration::from_secs(1));
         let issued = ctl(cluster, "route ls")?.matches("local CA").count();
         ensure!(issued >= 100 * usize::from(hundreds), "{issued} are issued");
@@ -110,7 +110,7 @@ pub(super) fn measure(
         setup_secs,
         memory: Memory::of(proxy.pids[0])?,
         changes: times.len(),
-        times: Times::of(times),
+        times: Percentiles::of(times),
         dropped_connections,
         succeeded_requests: h2.0 + h1.0,
         failed_requests: h2.1 + h1.1,

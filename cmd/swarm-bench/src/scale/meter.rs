@@ -16,14 +16,14 @@ use crate::cluster;
 use crate::stats::mib;
 
 /// The interval at which a client's memory is sampled.
-const LOOK: Duration = Duration::from_millis(5);
+const SAMPLE_PERIOD: Duration = Duration::from_millis(5);
 
 /// The interval at which the leader is polled. Polling adds to its CPU time.
-const ASK: Duration = Duration::from_millis(250);
+const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// The leader counts as idle once it is busy for less than a tenth of this window.
-const REST: Duration = Duration::from_millis(200);
-const REST_TRIES: usize = 50;
+const IDLE_WINDOW: Duration = Duration::from_millis(200);
+const IDLE_ATTEMPTS: usize = 50;
 
 /// A cluster that is being measured.
 pub(super) struct Meter {
@@ -36,7 +36,7 @@ pub(super) struct Meter {
 }
 
 /// The counters at the start of a command.
-pub(super) struct Begun {
+pub(super) struct Baseline {
     at: Instant,
     clients_cpu_secs: f64,
     leader_cpu_secs: f64,
@@ -69,17 +69,17 @@ impl Meter {
 
     /// Measures one command.
     pub(super) async fn command(&mut self, name: &'static str, line: &str) -> anyhow::Result<()> {
-        let begun = self.begin()?;
+        let baseline = self.begin()?;
         let peak = self.swarmctl(line).await?;
-        self.end(name, begun, peak).await
+        self.end(name, baseline, peak).await
     }
 
     /// Starts a measurement.
-    pub(super) fn begin(&self) -> anyhow::Result<Begun> {
+    pub(super) fn begin(&self) -> anyhow::Result<Baseline> {
         // This counts only children that have exited, so it excludes the nodes.
         let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
         let micros = (usage.user_time() + usage.system_time()).num_microseconds();
-        Ok(Begun {
+        Ok(Baseline {
             at: Instant::now(),
             clients_cpu_secs: micros as f64 / 1e6,
             leader_cpu_secs: cpu_secs(self.testbed.pid(self.leader)?)?,
@@ -91,29 +91,29 @@ impl Meter {
     pub(super) async fn end(
         &mut self,
         command: &'static str,
-        begun: Begun,
+        baseline: Baseline,
         client_bytes: u64,
     ) -> anyhow::Result<()> {
         let now = self.begin()?;
-        let leader_cpu_secs = self.until_leader_rests(now.leader_cpu_secs).await?;
+        let leader_cpu_secs = self.until_leader_is_idle(now.leader_cpu_secs).await?;
         self.run.costs.push(Cost {
             command,
-            secs: (now.at - begun.at).as_secs_f64(),
-            client_cpu_secs: now.clients_cpu_secs - begun.clients_cpu_secs,
+            secs: (now.at - baseline.at).as_secs_f64(),
+            client_cpu_secs: now.clients_cpu_secs - baseline.clients_cpu_secs,
             client_mib: mib(client_bytes),
-            leader_cpu_secs: leader_cpu_secs - begun.leader_cpu_secs,
+            leader_cpu_secs: leader_cpu_secs - baseline.leader_cpu_secs,
             leader_mib: mib(resident_bytes(self.testbed.pid(self.leader)?)?),
         });
         Ok(())
     }
 
     /// Waits until the leader is idle, and returns its total CPU time.
-    async fn until_leader_rests(&self, mut cpu_secs_now: f64) -> anyhow::Result<f64> {
-        for _ in 0..REST_TRIES {
-            tokio::time::sleep(REST).await;
+    async fn until_leader_is_idle(&self, mut cpu_secs_now: f64) -> anyhow::Result<f64> {
+        for _ in 0..IDLE_ATTEMPTS {
+            tokio::time::sleep(IDLE_WINDOW).await;
             let before = cpu_secs_now;
             cpu_secs_now = cpu_secs(self.testbed.pid(self.leader)?)?;
-            if cpu_secs_now - before < REST.as_secs_f64() / 10.0 {
+            if cpu_secs_now - before < IDLE_WINDOW.as_secs_f64() / 10.0 {
                 break;
             }
         }
@@ -124,26 +124,26 @@ impl Meter {
     pub(super) async fn swarmctl(&self, line: &str) -> anyhow::Result<u64> {
         let words: Vec<_> = line.split_whitespace().collect();
         let shown = words[..words.len().min(2)].join(" ");
-        let mut said = tempfile::tempfile()?;
+        let mut output = tempfile::tempfile()?;
         let command = self.testbed.ctl_command(self.leader, &words);
         let mut child = tokio::process::Command::from(command)
             .stdout(Stdio::null())
-            .stderr(said.try_clone()?)
+            .stderr(output.try_clone()?)
             .kill_on_drop(true)
             .spawn()?;
         let pid = i32::try_from(child.id().unwrap_or_default())?;
         let (began, mut peak) = (Instant::now(), 0);
         let status = loop {
             peak = peak.max(resident_bytes(pid).unwrap_or(0));
-            match tokio::time::timeout(LOOK, child.wait()).await {
+            match tokio::time::timeout(SAMPLE_PERIOD, child.wait()).await {
                 Ok(status) => break status?,
                 Err(_) if began.elapsed() < self.limit => {}
                 Err(_) => bail!("not within {} s: {shown}", self.limit.as_secs()),
             }
         };
         let mut why = String::new();
-        said.rewind()?;
-        said.take(2_000).read_to_string(&mut why)?;
+        output.rewind()?;
+        output.take(2_000).read_to_string(&mut why)?;
         ensure!(status.success(), "{shown}: {}", why.trim());
         Ok(peak)
     }
@@ -151,7 +151,7 @@ impl Meter {
     /// Waits until `count` tasks are running.
     pub(super) async fn until_all_run(&self, count: u64) -> anyhow::Result<()> {
         let mut client = cluster::control(self.leader()).await?;
-        let all = cluster::until_paced("all tasks run", self.limit, ASK, async || {
+        let all = cluster::until_paced("all tasks run", self.limit, POLL_PERIOD, async || {
             let listed = client.list_tasks(api::ListTasksRequest::default()).await?;
             let states = listed.get_ref().tasks.iter().flat_map(|task| &task.status);
             let running = states.filter(|status| status.state() == api::TaskState::Running);
@@ -162,10 +162,11 @@ impl Meter {
 
     /// Waits until the cluster state has no tasks.
     pub(super) async fn until_no_task(&self) -> anyhow::Result<()> {
-        let none = cluster::until_paced("all tasks are gone", self.limit, ASK, async || {
-            let counts = cluster::status(self.leader()).await?.counts;
-            Ok(counts.filter(|counts| counts.tasks == 0).map(drop))
-        });
+        let none =
+            cluster::until_paced("all tasks are gone", self.limit, POLL_PERIOD, async || {
+                let counts = cluster::status(self.leader()).await?.counts;
+                Ok(counts.filter(|counts| counts.tasks == 0).map(drop))
+            });
         none.await
     }
 

@@ -104,32 +104,34 @@ impl Report {
     }
 
     /// Returns a message for each violated limit.
-    pub(super) fn faults(&self) -> Vec<String> {
-        let mut faults = Vec::new();
+    pub(super) fn violations(&self) -> Vec<String> {
+        let mut violations = Vec::new();
         for (unit, runs) in self.series() {
             for (at, run) in runs.iter().enumerate() {
                 let size = run.size;
                 if run.elections > 0 {
-                    faults.push(format!("the leader was unseated at {size} {unit}"));
+                    violations.push(format!("the leader was unseated at {size} {unit}"));
                 }
                 let memory = run.managers_after_mib.iter().zip(&run.managers_before_mib);
                 let kept = memory
                     .map(|(after, before)| after / before)
                     .fold(0.0, f64::max);
                 if kept > MEMORY_AFTER_MAX && self.rest_secs >= REST_SECS {
-                    faults.push(format!(
+                    violations.push(format!(
                         "a manager keeps {kept:.2} times its memory after {size} {unit}"
                     ));
                 }
                 for (index, Cost { command, .. }) in run.costs.iter().enumerate() {
                     let grown = growth(runs, at, index).into_iter().flatten();
-                    faults.extend(grown.filter(|(_, by)| *by > GROWTH_MAX).map(|(what, by)| {
-                        format!("{command}: the {what} grows by {by:.1} towards {size} {unit}")
-                    }));
+                    violations.extend(grown.filter(|(_, by)| *by > GROWTH_MAX).map(
+                        |(what, by)| {
+                            format!("{command}: the {what} grows by {by:.1} towards {size} {unit}")
+                        },
+                    ));
                 }
             }
         }
-        faults
+        violations
     }
 
     /// Prints a table for each cluster.
@@ -166,7 +168,7 @@ impl Report {
 mod tests {
     use super::*;
 
-    fn faults(runs: &[(u64, f64)], elections: u64) -> Vec<String> {
+    fn violations(runs: &[(u64, f64)], elections: u64) -> Vec<String> {
         let run = |&(size, client_cpu_secs): &(u64, f64)| Run {
             size,
             costs: vec![Cost {
@@ -181,21 +183,21 @@ mod tests {
             tasks: runs.iter().map(run).collect(),
             ..Report::default()
         };
-        report.faults()
+        report.violations()
     }
 
     #[test]
-    fn growth_is_judged_for_a_tenfold_whatever_the_sizes_are() {
-        assert_eq!(faults(&[(100, 1.0), (1_000, 11.9)], 0), [""; 0]);
-        assert_eq!(faults(&[(100, 1.0), (10_000, 140.0)], 0), [""; 0]);
+    fn growth_is_scaled_to_a_tenfold_size() {
+        assert_eq!(violations(&[(100, 1.0), (1_000, 11.9)], 0), [""; 0]);
+        assert_eq!(violations(&[(100, 1.0), (10_000, 140.0)], 0), [""; 0]);
         assert_eq!(
-            faults(&[(100, 1.0), (200, 2.0), (400, 8.0)], 0),
+            violations(&[(100, 1.0), (200, 2.0), (400, 8.0)], 0),
             ["service rm: the client's CPU grows by 100.0 towards 400 tasks"]
         );
     }
 
     #[test]
-    fn of_several_turns_the_middle_cost_counts_and_every_election() {
+    fn merged_runs_have_median_cost_and_total_elections() {
         let run = |(leader_cpu_secs, elections)| Run {
             costs: vec![Cost {
                 leader_cpu_secs,
@@ -212,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_stays_fails_once_the_managers_have_rested() {
-        let faults = |rest_secs, after| {
+    fn retained_memory_fails_after_the_idle_period() {
+        let violations = |rest_secs, after| {
             let run = Run {
                 size: 100,
                 managers_before_mib: vec![30.0, 20.0],
@@ -226,18 +228,18 @@ mod tests {
                 tasks,
                 services,
             };
-            report.faults()
+            report.violations()
         };
         let kept = "a manager keeps 2.00 times its memory after 100 tasks";
-        assert_eq!(faults(60, 40.0), [kept]);
-        assert!(faults(60, 30.0).is_empty() && faults(5, 40.0).is_empty());
+        assert_eq!(violations(60, 40.0), [kept]);
+        assert!(violations(60, 30.0).is_empty() && violations(5, 40.0).is_empty());
     }
 
     #[test]
-    fn what_is_too_little_to_measure_does_not_fail_and_an_election_does() {
-        assert_eq!(faults(&[(100, 0.0), (1_000, 0.5)], 0), [""; 0]);
+    fn ignores_tiny_costs_but_reports_elections() {
+        assert_eq!(violations(&[(100, 0.0), (1_000, 0.5)], 0), [""; 0]);
         assert_eq!(
-            faults(&[(100, 1.0)], 1),
+            violations(&[(100, 1.0)], 1),
             ["the leader was unseated at 100 tasks"]
         );
     }

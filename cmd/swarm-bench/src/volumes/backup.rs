@@ -59,11 +59,14 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
 }
 
 fn back_up(cluster: &Cluster, mib: u32, files: u32) -> anyhow::Result<Row> {
-    let (before, began) = (volumes::beats(cluster, 2)?.len(), Instant::now());
+    let (before, began) = (volumes::timestamps(cluster, 2)?.len(), Instant::now());
     ctl(cluster, "volume backup data")?;
     let backup_secs = began.elapsed().as_secs_f64();
-    let beats = volumes::beats(cluster, 2)?;
-    let gaps = beats.windows(2).skip(before).map(|pair| pair[1] - pair[0]);
+    let timestamps = volumes::timestamps(cluster, 2)?;
+    let gaps = timestamps
+        .windows(2)
+        .skip(before)
+        .map(|pair| pair[1] - pair[0]);
     Ok(Row {
         mib,
         files,

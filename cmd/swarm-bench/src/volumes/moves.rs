@@ -9,7 +9,7 @@ use anyhow::Context;
 use integration::{Cluster, cpu_secs};
 use serde::Serialize;
 
-use crate::volumes::{self, DATA, FILE_MIB, PATIENCE, ctl};
+use crate::volumes::{self, DATA, FILE_MIB, TIMEOUT, ctl};
 use crate::{Format, stats};
 
 /// Arguments.
@@ -84,11 +84,11 @@ fn daemon_cpu_secs(cluster: &Cluster) -> anyhow::Result<Vec<f64>> {
 
 /// Returns the time from the task's last write on the source to its first on the destination.
 fn stop_secs(cluster: &Cluster) -> anyhow::Result<f64> {
-    let copied = volumes::beats(cluster, 2)?;
+    let copied = volumes::timestamps(cluster, 2)?;
     let last = copied.last().context("the task has written nothing")?;
-    cluster.wait("the task to run again", PATIENCE, |cluster| {
-        let beats = volumes::beats(cluster, 3)?;
-        Ok(beats.get(copied.len()).map(|first| first - last))
+    cluster.wait("the task to run again", TIMEOUT, |cluster| {
+        let timestamps = volumes::timestamps(cluster, 3)?;
+        Ok(timestamps.get(copied.len()).map(|first| first - last))
     })
 }
 
@@ -101,7 +101,7 @@ fn plain_rsync(cluster: &Cluster) -> anyhow::Result<Duration> {
     );
     rig.on(3, &["sh", "-ec", &serve])?;
     let target = format!("{address}::v");
-    cluster.wait("rsync", PATIENCE, |_| {
+    cluster.wait("rsync", TIMEOUT, |_| {
         rig.on(2, &["rsync", &target]).map(Some)
     })?;
     let began = Instant::now();

@@ -35,13 +35,13 @@ struct Times {
 
 /// The kind of timeout that closes a connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Overdue {
+pub(crate) enum TimeoutKind {
     Idle,
     Slow,
 }
 
 /// Marks a request as open until it is dropped.
-pub(crate) struct Busy {
+pub(crate) struct ActiveRequest {
     activity: Arc<Activity>,
     is_offered: bool,
 }
@@ -60,18 +60,18 @@ impl Activity {
         })))
     }
 
-    pub(crate) fn begin(self: &Arc<Self>) -> Busy {
+    pub(crate) fn begin(self: &Arc<Self>) -> ActiveRequest {
         let mut times = lock(&self.0);
         times.open += 1;
         times.head_since = None;
-        Busy {
+        ActiveRequest {
             activity: self.clone(),
             is_offered: false,
         }
     }
 
     /// Returns the timeout that expires first if the connection stays inactive.
-    fn deadline(&self, is_h2: bool) -> Option<(Instant, Overdue)> {
+    fn deadline(&self, is_h2: bool) -> Option<(Instant, TimeoutKind)> {
         let times = lock(&self.0);
         // In HTTP/2, bytes between requests are normal, so they do not start the header timeout.
         let head_since = times.head_since.filter(|_| !is_h2);
@@ -81,10 +81,10 @@ impl Activity {
         let held_up_since = is_held_up.then_some(times.sent_at);
         let idle_since = is_idle.then_some(times.idle_since);
         let limits = [
-            (head_since, HEADER_TIMEOUT, Overdue::Slow),
-            (times.blocked_since, STALL_TIMEOUT, Overdue::Slow),
-            (held_up_since, STALL_TIMEOUT, Overdue::Slow),
-            (idle_since, IDLE_TIMEOUT, Overdue::Idle),
+            (head_since, HEADER_TIMEOUT, TimeoutKind::Slow),
+            (times.blocked_since, STALL_TIMEOUT, TimeoutKind::Slow),
+            (held_up_since, STALL_TIMEOUT, TimeoutKind::Slow),
+            (idle_since, IDLE_TIMEOUT, TimeoutKind::Idle),
         ];
         let running = limits.into_iter();
         let running = running.filter_map(|(since, limit, why)| Some((since? + limit, why)));
@@ -92,13 +92,13 @@ impl Activity {
     }
 
     /// Waits until one of the connection's timeouts expires.
-    pub(crate) async fn overdue(&self, is_h2: bool) -> Overdue {
+    pub(crate) async fn timed_out(&self, is_h2: bool) -> TimeoutKind {
         loop {
             let now = Instant::now();
             // A timeout that starts later cannot expire before this.
             let recheck = now + HEADER_TIMEOUT;
             match self.deadline(is_h2) {
-                Some((at, overdue)) if at <= now => return overdue,
+                Some((at, timed_out)) if at <= now => return timed_out,
                 Some((at, _)) => sleep_until(at.min(recheck)).await,
                 None => sleep_until(recheck).await,
             }
@@ -123,7 +123,7 @@ impl Activity {
     }
 }
 
-impl Busy {
+impl ActiveRequest {
     /// Makes the connection linger if it is closed after this request.
     pub(crate) fn set_uploading(&self, may_be_uploading: bool) {
         lock(&self.activity.0).may_be_uploading = may_be_uploading;
@@ -142,7 +142,7 @@ impl Busy {
     }
 }
 
-impl Drop for Busy {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         let mut times = lock(&self.activity.0);
         times.open -= 1;
@@ -152,7 +152,7 @@ impl Drop for Busy {
 }
 
 /// An accepted connection. It counts as open for as long as it exists, also as a tunnel.
-pub(crate) struct Watched {
+pub(crate) struct MonitoredStream {
     pub(crate) stream: TcpStream,
     pub(crate) activity: Arc<Activity>,
     pub(crate) _counted: (OwnedSemaphorePermit, TaskTrackerToken),
@@ -160,7 +160,7 @@ pub(crate) struct Watched {
     pub(crate) linger: Option<Pin<Box<Sleep>>>,
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for MonitoredStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -175,7 +175,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for MonitoredStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -231,20 +231,23 @@ mod tests {
 
     use super::*;
 
-    fn passed(activity: &Activity, time: Duration, is_h2: bool) -> Option<Overdue> {
-        let (at, overdue) = activity.deadline(is_h2)?;
-        (at <= Instant::now() + time).then_some(overdue)
+    fn passed(activity: &Activity, time: Duration, is_h2: bool) -> Option<TimeoutKind> {
+        let (at, timed_out) = activity.deadline(is_h2)?;
+        (at <= Instant::now() + time).then_some(timed_out)
     }
 
     #[test]
-    fn a_response_that_is_held_up_ends_its_connection_unless_another_request_needs_that() {
+    fn stalled_response_closes_connection_unless_another_request_is_active() {
         let activity = Activity::new();
         let (mut download, long_poll) = (activity.begin(), activity.begin());
         download.set_offered(true);
         assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
         drop(long_poll);
         assert_eq!(passed(&activity, STALL_TIMEOUT / 2, true), None);
-        assert_eq!(passed(&activity, STALL_TIMEOUT, true), Some(Overdue::Slow));
+        assert_eq!(
+            passed(&activity, STALL_TIMEOUT, true),
+            Some(TimeoutKind::Slow)
+        );
         download.set_offered(false);
         assert_eq!(passed(&activity, 2 * STALL_TIMEOUT, true), None);
     }
@@ -253,17 +256,17 @@ mod tests {
     fn a_slow_head_an_idle_connection_and_a_client_that_does_not_read_each_have_a_limit() {
         let activity = Activity::new();
         let after = |time| passed(&activity, time, false);
-        assert_eq!(after(HEADER_TIMEOUT), Some(Overdue::Slow));
+        assert_eq!(after(HEADER_TIMEOUT), Some(TimeoutKind::Slow));
         let busy = activity.begin();
         activity.received();
         assert_eq!(after(IDLE_TIMEOUT * 100), None);
         assert!(activity.wrote(Poll::<()>::Pending).is_pending());
-        assert_eq!(after(STALL_TIMEOUT), Some(Overdue::Slow));
+        assert_eq!(after(STALL_TIMEOUT), Some(TimeoutKind::Slow));
         assert!(activity.wrote(Poll::Ready(())).is_ready());
         drop(busy);
         assert_eq!(after(HEADER_TIMEOUT), None);
-        assert_eq!(after(IDLE_TIMEOUT), Some(Overdue::Idle));
+        assert_eq!(after(IDLE_TIMEOUT), Some(TimeoutKind::Idle));
         activity.received();
-        assert_eq!(after(HEADER_TIMEOUT), Some(Overdue::Slow));
+        assert_eq!(after(HEADER_TIMEOUT), Some(TimeoutKind::Slow));
     }
 }

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::activity::Busy;
+use crate::activity::ActiveRequest;
 use crate::limits::{REPLAY_BYTES_MAX, STALL_TIMEOUT};
 use crate::lock;
 
@@ -36,7 +36,7 @@ pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Body
 }
 
 /// Keeps `guard` until the body has been sent or abandoned.
-pub(crate) fn holding<B>(body: B, guard: impl Send + 'static) -> Body
+pub(crate) fn with_guard<B>(body: B, guard: impl Send + 'static) -> Body
 where
     B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
@@ -48,12 +48,12 @@ where
 }
 
 /// A response body that records whether it is waiting for the client or for the task.
-pub(crate) struct Offered {
+pub(crate) struct MonitoredBody {
     pub(crate) body: Body,
-    pub(crate) busy: Busy,
+    pub(crate) busy: ActiveRequest,
 }
 
-impl HttpBody for Offered {
+impl HttpBody for MonitoredBody {
     type Data = Bytes;
     type Error = io::Error;
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use routes::retry::Failure;
 use tokio::net::UnixStream;
 
-use crate::unix_socket::at_socket;
+use crate::unix_socket::with_socket_path;
 
 const NAME: &str = "console";
 const SOCKET: &str = "console.sock";
@@ -33,7 +33,7 @@ pub(crate) fn working_directory(dir: &Path) -> io::Result<PathBuf> {
 pub fn listen(dir: &Path) -> io::Result<tokio::net::UnixListener> {
     let inner = working_directory(dir)?;
     let _of_an_earlier_daemon = fs::remove_file(inner.join(SOCKET));
-    let listener = at_socket(&inner, NAME, UnixListener::bind)?;
+    let listener = with_socket_path(&inner, NAME, UnixListener::bind)?;
     fs::set_permissions(inner.join(SOCKET), Permissions::from_mode(0o666))?;
     listener.set_nonblocking(true)?;
     tokio::net::UnixListener::from_std(listener)

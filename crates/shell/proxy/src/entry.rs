@@ -16,9 +16,9 @@ use tokio::time::{Instant, timeout};
 use crate::body::{Body, Payload, plain};
 use crate::hop::Destination;
 use crate::limits::{HEADER_BYTES_MAX, WAIT_TIMEOUT, WAKE_TIMEOUT};
-use crate::metrics::Open;
-use crate::request_record::Visit;
-use crate::state::{Member, Proxy, View};
+use crate::metrics::MeterGuard;
+use crate::request_record::RequestRecord;
+use crate::state::{Endpoint, Proxy, View};
 use crate::{headers, load_balancer, upstream};
 
 /// The delay before a retry after every task has refused a request.
@@ -51,9 +51,9 @@ pub(crate) async fn serve(
     client: Client,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let mut visit = Visit::begin(&proxy, client.address, &request);
-    let response = answer(&proxy, client, request, &mut visit).await;
-    visit.status = response.status().as_u16();
+    let mut record = RequestRecord::begin(&proxy, client.address, &request);
+    let response = answer(&proxy, client, request, &mut record).await;
+    record.status = response.status().as_u16();
     response
 }
 
@@ -61,7 +61,7 @@ async fn answer(
     proxy: &Proxy,
     client: Client,
     mut request: Request<Incoming>,
-    visit: &mut Visit<'_>,
+    record: &mut RequestRecord<'_>,
 ) -> Response<Body> {
     let has_upgrade = request.headers().contains_key(UPGRADE);
     let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
@@ -79,7 +79,7 @@ async fn answer(
     };
     let own = proxy
         .view()
-        .map(|view| screen(&view, client, &host, &mut head, visit));
+        .map(|view| respond_or_prepare(&view, client, &host, &mut head, record));
     if let Some(response) = own.unwrap_or_else(|| Some(not_found())) {
         return response;
     }
@@ -94,16 +94,16 @@ async fn answer(
         head,
         payload,
     };
-    forward(proxy, exchange, visit).await
+    forward(proxy, exchange, record).await
 }
 
 /// Returns the proxy's own response, or prepares the request for a task.
-fn screen(
+fn respond_or_prepare(
     view: &View,
     client: Client,
     host: &str,
     head: &mut Parts,
-    visit: &mut Visit<'_>,
+    record: &mut RequestRecord<'_>,
 ) -> Option<Response<Body>> {
     let Some(entry) = view.entry() else {
         return Some(not_found());
@@ -118,7 +118,7 @@ fn screen(
     let Some((route, pool)) = view.routes.find(host, head.uri.path()) else {
         return Some(not_found());
     };
-    visit.meter = Some(pool.meter.clone());
+    record.meter = Some(pool.meter.clone());
     let is_trusted = entry.trusts(client.address);
     let claimed = head.headers.get(headers::FORWARDED_PROTO);
     let is_secure = client.has_tls || (is_trusted && claimed.is_some_and(|p| p == "https"));
@@ -154,44 +154,51 @@ fn stripped(route: &Route, head: &Parts) -> Option<String> {
     })
 }
 
-async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -> Response<Body> {
+async fn forward(
+    proxy: &Proxy,
+    mut exchange: Exchange,
+    record: &mut RequestRecord<'_>,
+) -> Response<Body> {
     let unavailable = || plain(StatusCode::SERVICE_UNAVAILABLE, "no task is available\n");
     let (mut attempts, mut tried) = (Attempts::default(), Vec::new());
     let (mut changes, mut deadline) = (proxy.changes(), None);
     loop {
         let view = changes.borrow_and_update().clone();
         let (head, routes) = (&exchange.head, view.as_ref().map(|view| &view.routes));
-        let shares = routes.map(|all| all.find_all(&exchange.host, head.uri.path()));
-        let Some(choice) = load_balancer::choose(shares.unwrap_or_default(), &head.headers, &tried)
+        let services = routes.map(|all| all.find_all(&exchange.host, head.uri.path()));
+        let Some(choice) =
+            load_balancer::choose(services.unwrap_or_default(), &head.headers, &tried)
         else {
             return not_found();
         };
-        let (route, pool) = choice.share;
-        visit.meter = Some(pool.meter.clone());
+        let (route, pool) = choice.service;
+        record.meter = Some(pool.meter.clone());
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return unavailable();
         }
         let open = pool.meter.open();
-        let Some(member) = choice.member else {
-            let Ok(_place) = pool.waiting.try_acquire() else {
+        let Some(endpoint) = choice.endpoint else {
+            let Ok(_permit) = pool.waiting.try_acquire() else {
                 return unavailable();
             };
-            let patience = if route.owner.may_sleep {
+            let wait_timeout = if route.owner.may_sleep {
                 WAKE_TIMEOUT
             } else {
                 WAIT_TIMEOUT
             };
-            deadline.get_or_insert_with(|| Instant::now() + patience);
+            deadline.get_or_insert_with(|| Instant::now() + wait_timeout);
             let _either_way = timeout(RETRY_PAUSE, changes.changed()).await;
             tried.clear();
             continue;
         };
-        visit.task.clone_from(&member.task);
-        let failure = match attempt(proxy, route, (member, open), &mut exchange).await {
+        record.task.clone_from(&endpoint.task);
+        let failure = match attempt(proxy, route, (endpoint, open), &mut exchange).await {
             Ok(mut response) => {
-                member.load.answer(response.status().is_server_error());
-                if route.owner.is_sticky && !choice.is_known {
-                    stick(&mut response, member);
+                endpoint
+                    .load
+                    .record_response(response.status().is_server_error());
+                if route.owner.is_sticky && !choice.has_cookie {
+                    set_sticky_cookie(&mut response, endpoint);
                 }
                 return response;
             }
@@ -199,13 +206,13 @@ async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -
         };
         // A broken request may be the client's fault, which must not count against the task.
         match failure {
-            Failure::Unsent => member.load.fail(),
+            Failure::Unsent => endpoint.load.fail(),
             Failure::Broken if matches!(exchange.payload, Payload::Whole(_)) => {
-                member.load.answer(true)
+                endpoint.load.record_response(true)
             }
             Failure::Broken => {}
         }
-        tried.push(member.task.clone());
+        tried.push(endpoint.task.clone());
         let (method, payload) = (exchange.head.method.as_str(), exchange.payload.reclaim());
         let may_retry = attempts.may_retry(failure, method, payload.is_some());
         match payload.filter(|_| may_retry) {
@@ -216,8 +223,11 @@ async fn forward(proxy: &Proxy, mut exchange: Exchange, visit: &mut Visit<'_>) -
 }
 
 /// Sets the cookie that sends the client's next requests to the same task.
-fn stick(response: &mut Response<Body>, member: &Member) {
-    let cookie = format!("{}; Path=/; Secure; HttpOnly; SameSite=Lax", member.cookie);
+fn set_sticky_cookie(response: &mut Response<Body>, endpoint: &Endpoint) {
+    let cookie = format!(
+        "{}; Path=/; Secure; HttpOnly; SameSite=Lax",
+        endpoint.cookie
+    );
     if let Ok(value) = cookie.try_into() {
         response.headers_mut().append(SET_COOKIE, value);
     }
@@ -226,7 +236,7 @@ fn stick(response: &mut Response<Body>, member: &Member) {
 async fn attempt(
     proxy: &Proxy,
     route: &Route,
-    (member, open): (&Member, Open),
+    (endpoint, open): (&Endpoint, MeterGuard),
     exchange: &mut Exchange,
 ) -> Result<Response<Body>, Failure> {
     let Target::Tasks { port, h2c, .. } = route.target else {
@@ -237,14 +247,14 @@ async fn attempt(
         head.uri = uri;
         headers::set(&mut head.headers, "x-forwarded-prefix", &route.path);
     }
-    let (task, counted) = (member.task.as_str(), member.load.count());
-    let (response, lease) = match &member.link {
+    let (task, counted) = (endpoint.task.as_str(), endpoint.load.count());
+    let (response, lease) = match &endpoint.link {
         Some(link) => {
             let to = Destination { task, port, h2c };
             (link.send(to, head, &exchange.payload).await?, None)
         }
         None => {
-            let admission = proxy.locals.admit(task, port, h2c).await?;
+            let admission = proxy.local_tasks.admit(task, port, h2c).await?;
             let (response, lease) = admission.send(head, exchange.payload.body()).await?;
             (response, Some(lease))
         }

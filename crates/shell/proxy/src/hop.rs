@@ -24,7 +24,7 @@ use tokio_rustls::client::TlsStream;
 use crate::body::{self, Payload};
 use crate::limits::CONNECT_TIMEOUT;
 use crate::local::Admission;
-use crate::upstream::{self, Sender, Shared};
+use crate::upstream::{self, Sender, SharedConnection};
 use crate::{headers, lock, tls};
 
 /// `TASK PORT PROTOCOL`.
@@ -49,20 +49,20 @@ pub(crate) struct Destination<'a> {
 }
 
 /// A client for another node's proxy.
-pub(crate) struct Link {
+pub(crate) struct HopClient {
     address: SocketAddr,
     fingerprint: String,
     identity: KeyedChain,
-    shared: Shared,
+    shared: SharedConnection,
 }
 
-impl Link {
+impl HopClient {
     pub(crate) fn new(peer: &routes::Peer, identity: &KeyedChain) -> Self {
         Self {
             address: peer.address,
             fingerprint: peer.fingerprint.clone(),
             identity: identity.clone(),
-            shared: Shared::default(),
+            shared: SharedConnection::default(),
         }
     }
 

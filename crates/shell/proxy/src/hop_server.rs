@@ -52,7 +52,7 @@ async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Respon
         Some(admission) => admission,
         None => {
             let to = destination(&head.headers).ok_or(Failure::Unsent)?;
-            proxy.locals.admit(to.task, to.port, to.h2c).await?
+            proxy.local_tasks.admit(to.task, to.port, to.h2c).await?
         }
     };
     if head.headers.contains_key(RESERVE) {

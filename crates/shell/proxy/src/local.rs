@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::body::Body;
 use crate::lock;
-use crate::upstream::{self, Sender, Shared};
+use crate::upstream::{self, Sender, SharedConnection};
 
 /// How long an idle connection is reused. A server that closes one just as a request is sent breaks
 /// that request, and common servers close theirs after two seconds or more.
@@ -28,7 +28,7 @@ pub(crate) type Reachable = BTreeMap<String, (IpAddr, BTreeSet<u16>)>;
 
 /// The tasks of this node.
 #[derive(Default)]
-pub(crate) struct Locals(Mutex<HashMap<String, Task>>);
+pub(crate) struct LocalTasks(Mutex<HashMap<String, Task>>);
 
 #[derive(Default)]
 struct Task {
@@ -41,7 +41,7 @@ struct Task {
 struct Port {
     address: SocketAddr,
     idle: Mutex<Vec<(http1::SendRequest<Body>, Instant)>>,
-    h2c: Shared,
+    h2c: SharedConnection,
 }
 
 /// An open request, for which a drain waits.
@@ -62,7 +62,7 @@ impl Task {
     }
 }
 
-impl Locals {
+impl LocalTasks {
     /// Sets the tasks that take new requests.
     pub(crate) fn set(&self, reachable: &Reachable) {
         let mut tasks = lock(&self.0);
@@ -80,7 +80,7 @@ impl Locals {
                     Arc::new(Port {
                         address: SocketAddr::new(*ip, number),
                         idle: Mutex::default(),
-                        h2c: Shared::default(),
+                        h2c: SharedConnection::default(),
                     })
                 });
             }

@@ -16,9 +16,10 @@ pub const BUCKET_MILLIS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500
 /// The metrics of a proxy since the last collection.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+// RENAME: ProxyMetrics
 pub struct Figures {
     /// The routes that had traffic.
-    pub routes: Vec<RouteFigures>,
+    pub routes: Vec<RouteMetrics>,
     /// The ID, response count and error count of each task that responded.
     pub tasks: Vec<(String, u64, u64)>,
     /// Lines for the access log.
@@ -30,7 +31,7 @@ pub struct Figures {
 /// The traffic of one route of one service.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RouteFigures {
+pub struct RouteMetrics {
     /// Host and path; empty for the requests that no route matches.
     pub route: String,
     /// The ID of the service.
@@ -46,6 +47,7 @@ pub struct RouteFigures {
 /// Counts of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+// RENAME: RequestCounts
 pub struct Counts {
     /// Requests that needed a task.
     pub begun: u64,
@@ -92,10 +94,10 @@ impl Counts {
 pub(crate) struct Meter {
     pub(crate) route: String,
     pub(crate) owner: routes::Owner,
-    reading: Arc<Mutex<Reading>>,
+    reading: Arc<Mutex<MeterState>>,
 }
 
-struct Reading {
+struct MeterState {
     counts: Counts,
     open: u64,
     /// When `counts.open_micros` was last updated.
@@ -104,14 +106,14 @@ struct Reading {
 }
 
 /// Counts a request as open on its route until it is dropped.
-pub(crate) struct Open(Arc<Mutex<Reading>>);
+pub(crate) struct MeterGuard(Arc<Mutex<MeterState>>);
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-impl Reading {
-    fn sum_up(&mut self) -> Instant {
+impl MeterState {
+    fn accumulate(&mut self) -> Instant {
         let now = Instant::now();
         let before = std::mem::replace(&mut self.summed_at, now);
         self.counts.open_micros += self.open * micros(now - before);
@@ -123,7 +125,7 @@ impl Meter {
     /// Creates a meter. It shares the counters of `before`, which open requests still update.
     pub(crate) fn new(route: String, owner: routes::Owner, before: Option<&Self>) -> Arc<Self> {
         let fresh = || {
-            Arc::new(Mutex::new(Reading {
+            Arc::new(Mutex::new(MeterState {
                 counts: Counts::default(),
                 open: 0,
                 summed_at: Instant::now(),
@@ -138,15 +140,15 @@ impl Meter {
         })
     }
 
-    pub(crate) fn open(&self) -> Open {
+    pub(crate) fn open(&self) -> MeterGuard {
         let mut reading = lock(&self.reading);
-        reading.sum_up();
+        reading.accumulate();
         reading.open += 1;
         reading.counts.begun += 1;
-        Open(self.reading.clone())
+        MeterGuard(self.reading.clone())
     }
 
-    pub(crate) fn answer(&self, status: u16, wait: Duration) {
+    pub(crate) fn record_response(&self, status: u16, wait: Duration) {
         let (counts, wait) = (&mut lock(&self.reading).counts, micros(wait));
         counts.classes[usize::from(status / 100).clamp(1, 5) - 1] += 1;
         counts.wait_micros += wait;
@@ -156,12 +158,12 @@ impl Meter {
     }
 
     /// Returns and resets the metrics. Returns `None` if there was no traffic.
-    pub(crate) fn take(&self) -> Option<RouteFigures> {
+    pub(crate) fn take(&self) -> Option<RouteMetrics> {
         let mut reading = lock(&self.reading);
-        let now = reading.sum_up();
+        let now = reading.accumulate();
         let since = std::mem::replace(&mut reading.taken_at, now);
         let counts = std::mem::take(&mut reading.counts);
-        (counts != Counts::default()).then(|| RouteFigures {
+        (counts != Counts::default()).then(|| RouteMetrics {
             route: self.route.clone(),
             service: self.owner.id.clone(),
             counts,
@@ -171,10 +173,10 @@ impl Meter {
     }
 }
 
-impl Drop for Open {
+impl Drop for MeterGuard {
     fn drop(&mut self) {
         let mut reading = lock(&self.0);
-        reading.sum_up();
+        reading.accumulate();
         reading.open -= 1;
     }
 }

@@ -71,7 +71,7 @@ pub(crate) async fn run(control: UnixListener, pid_file: File) {
     let upkeep = async {
         loop {
             sleep(UPKEEP_PERIOD).await;
-            proxy.locals.sweep();
+            proxy.local_tasks.sweep();
             proxy.reservations.sweep();
             if pid_file.metadata().is_ok_and(|file| file.nlink() == 0) {
                 proxy.retired.cancel();
@@ -125,7 +125,7 @@ impl Controller {
                 reachable,
                 identity,
             } => {
-                self.proxy.locals.set(&reachable);
+                self.proxy.local_tasks.set(&reachable);
                 let configured = self.proxy.configure(*table, identity);
                 reply.problems = configured.map_err(io::Error::other)?;
             }
@@ -135,8 +135,8 @@ impl Controller {
                     self.listen(port, socket)?;
                 }
             }
-            Call::Drain(task) => reply.open = self.proxy.locals.drain(&task),
-            Call::TakeFigures => reply.figures = self.proxy.take_figures(),
+            Call::Drain(task) => reply.open = self.proxy.local_tasks.drain(&task),
+            Call::TakeFigures => reply.figures = self.proxy.take_metrics(),
         }
         let shared: Vec<_> = shared.iter().map(|fd| fd.as_fd()).collect();
         control::send(stream, &reply, &shared)

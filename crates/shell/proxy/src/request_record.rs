@@ -17,10 +17,10 @@ use crate::state::Proxy;
 const STATUS_ABANDONED: u16 = 499;
 
 /// Records a request on drop, so that it also counts if the client disconnects.
-pub(crate) struct Visit<'a> {
+pub(crate) struct RequestRecord<'a> {
     proxy: &'a Proxy,
     since: Instant,
-    asked: Option<Asked>,
+    fields: Option<RequestFields>,
     pub(crate) status: u16,
     /// The meter of the matched route.
     pub(crate) meter: Option<Arc<Meter>>,
@@ -30,7 +30,7 @@ pub(crate) struct Visit<'a> {
 
 /// The request's fields in the access log. The query is omitted, since it often holds tokens.
 #[derive(Serialize)]
-struct Asked {
+struct RequestFields {
     time: f64,
     client: IpAddr,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -45,7 +45,7 @@ struct Asked {
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
-    asked: &'a Asked,
+    fields: &'a RequestFields,
     status: u16,
     duration_ms: f64,
     route: &'a str,
@@ -53,7 +53,7 @@ struct Line<'a> {
     task: &'a str,
 }
 
-impl Asked {
+impl RequestFields {
     fn new<B>(client: IpAddr, is_trusted: bool, request: &Request<B>) -> Self {
         let text = |bytes: &[u8]| {
             String::from_utf8_lossy(&bytes[..bytes.len().min(LOG_FIELD_BYTES_MAX)]).into_owned()
@@ -79,7 +79,7 @@ impl Asked {
     }
 }
 
-impl<'a> Visit<'a> {
+impl<'a> RequestRecord<'a> {
     pub(crate) fn begin<B>(proxy: &'a Proxy, client: IpAddr, request: &Request<B>) -> Self {
         let view = proxy.view();
         let entry = view.as_ref().and_then(|view| view.entry());
@@ -87,7 +87,7 @@ impl<'a> Visit<'a> {
         Self {
             proxy,
             since: Instant::now(),
-            asked: entry.map(|entry| Asked::new(client, entry.trusts(client), request)),
+            fields: entry.map(|entry| RequestFields::new(client, entry.trusts(client), request)),
             status: STATUS_ABANDONED,
             meter: None,
             task: String::new(),
@@ -95,14 +95,14 @@ impl<'a> Visit<'a> {
     }
 }
 
-impl Drop for Visit<'_> {
+impl Drop for RequestRecord<'_> {
     fn drop(&mut self) {
         let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
         let wait = self.since.elapsed();
-        meter.answer(self.status, wait);
-        let Some(asked) = &self.asked else { return };
+        meter.record_response(self.status, wait);
+        let Some(fields) = &self.fields else { return };
         let line = Line {
-            asked,
+            fields,
             status: self.status,
             duration_ms: wait.as_micros() as f64 / 1_000.0,
             route: &meter.route,

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::activity::{Activity, Overdue, Watched};
+use crate::activity::{Activity, MonitoredStream, TimeoutKind};
 use crate::body::{self, Body};
 use crate::control::Port;
 use crate::entry::{self, Client};
@@ -57,18 +57,18 @@ struct Handler {
 
 /// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
 pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let _listening = proxy.connections.token();
     let accept = async {
-        while let Ok(place) = places.clone().acquire_owned().await {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let watched = Watched {
+            let watched = MonitoredStream {
                 stream,
                 activity: Activity::new(),
-                _counted: (place, proxy.connections.token()),
+                _counted: (permit, proxy.connections.token()),
                 linger: None,
             };
             let from = from.ip().to_canonical();
@@ -80,7 +80,7 @@ pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener)
 
 /// Returns the client IP address. If the PROXY protocol is enabled, a trusted load balancer must
 /// send its header, and no other peer may.
-async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<IpAddr> {
+async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io::Result<IpAddr> {
     let speaks = |entry: &routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
     if !proxy
         .view()
@@ -105,7 +105,7 @@ async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<
 async fn connection(
     proxy: Arc<Proxy>,
     port: Port,
-    mut io: Watched,
+    mut io: MonitoredStream,
     peer: IpAddr,
 ) -> io::Result<()> {
     let address = match port {
@@ -147,7 +147,11 @@ async fn connection(
     Ok(())
 }
 
-async fn handshake(proxy: &Proxy, port: Port, io: Watched) -> io::Result<Box<TlsStream<Watched>>> {
+async fn handshake(
+    proxy: &Proxy,
+    port: Port,
+    io: MonitoredStream,
+) -> io::Result<Box<TlsStream<MonitoredStream>>> {
     let local = io.stream.local_addr()?.ip().to_canonical();
     let begun = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
     let config = proxy.view().and_then(|view| match port {
@@ -170,7 +174,7 @@ async fn serve_http1(io: impl Io, handler: Handler) {
     let connection = builder.serve_connection(TokioIo::new(io), handler);
     tokio::select! {
         _ = connection.with_upgrades() => {}
-        _ = activity.overdue(false) => {}
+        _ = activity.timed_out(false) => {}
     }
 }
 
@@ -196,13 +200,13 @@ async fn serve_http2(io: impl Io, handler: Handler) {
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler));
     tokio::select! {
         _ = connection.as_mut() => return,
-        overdue = activity.overdue(true) => if overdue == Overdue::Slow { return },
+        timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
         () = proxy.retired.cancelled() => {}
     }
     connection.as_mut().graceful_shutdown();
     let given_up = async {
         sleep(HEADER_TIMEOUT).await;
-        activity.overdue(true).await
+        activity.timed_out(true).await
     };
     tokio::select! {
         _ = connection => {}
@@ -237,8 +241,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| match is_shared {
                 // The entry proxy watches the client that holds up a response.
-                true => body::holding(body, busy),
-                false => Body::new(body::Offered { body, busy }),
+                true => body::with_guard(body, busy),
+                false => Body::new(body::MonitoredBody { body, busy }),
             }))
         })
     }

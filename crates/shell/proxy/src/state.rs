@@ -16,20 +16,20 @@ use tokio_util::task::TaskTracker;
 
 use crate::access_log::AccessLog;
 use crate::body::BoxError;
-use crate::hop::{Link, Reservations};
+use crate::hop::{HopClient, Reservations};
 use crate::limits::WAITING_MAX;
-use crate::local::Locals;
+use crate::local::LocalTasks;
 use crate::metrics::{Figures, Meter};
 use crate::{lock, sticky, tls};
 
 /// How long a task that failed is chosen only if there is no other.
-const SUSPICION_TIME: Duration = Duration::from_secs(10);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The state of a proxy process.
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
     sessions: Arc<ServerSessionMemoryCache>,
-    pub(crate) locals: Locals,
+    pub(crate) local_tasks: LocalTasks,
     pub(crate) reservations: Reservations,
     /// Cancelled when the proxy must finish its requests and exit.
     pub(crate) retired: CancellationToken,
@@ -45,24 +45,24 @@ pub(crate) struct View {
     pub(crate) identity: KeyedChain,
     pub(crate) routes: Matcher<Pool>,
     pub(crate) hop: Arc<ServerConfig>,
-    links: HashMap<String, Arc<Link>>,
+    links: HashMap<String, Arc<HopClient>>,
     loads: HashMap<String, Arc<Load>>,
     certificates: HashMap<String, Arc<ServerConfig>>,
 }
 
 /// The tasks of a route.
 pub(crate) struct Pool {
-    pub(crate) members: Vec<Member>,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) meter: Arc<Meter>,
 }
 
 /// A task, as an entry proxy sees it.
-pub(crate) struct Member {
+pub(crate) struct Endpoint {
     pub(crate) task: String,
     /// `None` for a task of this node.
-    pub(crate) link: Option<Arc<Link>>,
+    pub(crate) link: Option<Arc<HopClient>>,
     pub(crate) load: Arc<Load>,
     /// `NAME=VALUE` for a sticky route, else empty.
     pub(crate) cookie: String,
@@ -78,19 +78,19 @@ pub(crate) struct Load {
 }
 
 /// Counts a request as open on its task until it is dropped.
-pub(crate) struct Counted(Arc<Load>);
+pub(crate) struct LoadGuard(Arc<Load>);
 
 impl Load {
-    pub(crate) fn count(self: &Arc<Self>) -> Counted {
+    pub(crate) fn count(self: &Arc<Self>) -> LoadGuard {
         self.open.fetch_add(1, Ordering::Relaxed);
-        Counted(self.clone())
+        LoadGuard(self.clone())
     }
 
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn answer(&self, is_error: bool) {
+    pub(crate) fn record_response(&self, is_error: bool) {
         let (responses, errors) = &mut *lock(&self.outcomes);
         *responses += 1;
         *errors += u64::from(is_error);
@@ -100,12 +100,12 @@ impl Load {
         *lock(&self.failed_at) = Some(Instant::now());
     }
 
-    pub(crate) fn is_suspect(&self) -> bool {
-        lock(&self.failed_at).is_some_and(|at| at.elapsed() < SUSPICION_TIME)
+    pub(crate) fn failed_recently(&self) -> bool {
+        lock(&self.failed_at).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN)
     }
 }
 
-impl Drop for Counted {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -116,7 +116,7 @@ impl Proxy {
         Arc::new(Self {
             view: watch::Sender::new(None),
             sessions: tls::sessions(),
-            locals: Locals::default(),
+            local_tasks: LocalTasks::default(),
             reservations: Reservations::default(),
             retired: CancellationToken::new(),
             connections: TaskTracker::new(),
@@ -133,7 +133,7 @@ impl Proxy {
         self.view.subscribe()
     }
 
-    pub(crate) fn take_figures(&self) -> Figures {
+    pub(crate) fn take_metrics(&self) -> Figures {
         let (view, (log, log_dropped)) = (self.view(), self.log.take());
         let pools = view.iter().flat_map(|view| view.routes.iter());
         let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
@@ -163,7 +163,7 @@ impl Proxy {
         for (node, peer) in &table.peers {
             let known = old.and_then(|old| old.links.get(node));
             let known = known.filter(|link| link.leads_to(peer)).cloned();
-            let link = known.unwrap_or_else(|| Arc::new(Link::new(peer, &identity)));
+            let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
             links.insert(node.clone(), link);
         }
         let mut loads = HashMap::new();
@@ -209,7 +209,7 @@ impl Proxy {
 fn pool(
     route: &routes::Route,
     own: &str,
-    links: &HashMap<String, Arc<Link>>,
+    links: &HashMap<String, Arc<HopClient>>,
     loads: &mut HashMap<String, Arc<Load>>,
     old: Option<&View>,
 ) -> Pool {
@@ -217,7 +217,7 @@ fn pool(
         Target::Tasks { backends, .. } => backends.as_slice(),
         Target::Redirect(_) => &[],
     };
-    let members = backends.iter().filter_map(|backend| {
+    let endpoints = backends.iter().filter_map(|backend| {
         let link = match backend.node == own {
             true => None,
             false => Some(links.get(&backend.node)?.clone()),
@@ -229,7 +229,7 @@ fn pool(
             .or_insert(known.unwrap_or_default())
             .clone();
         let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
-        Some(Member {
+        Some(Endpoint {
             task,
             link,
             load,
@@ -245,7 +245,7 @@ fn pool(
     let meter = before.map(|(_, pool)| &*pool.meter);
     let waiting = before.map(|(_, pool)| pool.waiting.clone());
     Pool {
-        members: members.collect(),
+        endpoints: endpoints.collect(),
         meter: Meter::new(route.address(), route.owner.clone(), meter),
         waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
     }

@@ -20,7 +20,7 @@ use socket2::{Domain, Socket, Type};
 use crate::control::{self, Call, Port, Reply};
 use crate::launch::{PROGRAM, launch};
 use crate::metrics::Figures;
-use crate::unix_socket::at_socket;
+use crate::unix_socket::with_socket_path;
 use crate::{port_owner, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
@@ -37,6 +37,7 @@ pub struct Addresses {
 
 /// The desired configuration of a node's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ProxyConfig
 pub struct Wanted {
     /// The leader's table.
     pub table: Arc<Table>,
@@ -46,6 +47,7 @@ pub struct Wanted {
 
 /// The status of a proxy, which the node reports to the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: ProxyStatus
 pub struct Report {
     /// The fingerprint of its certificate for the hop.
     pub fingerprint: String,
@@ -64,9 +66,9 @@ pub struct Supervisor {
     /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
     listeners: BTreeMap<Port, TcpListener>,
     /// Caches the processes that occupy needed ports, because finding one scans all processes.
-    occupants: BTreeMap<SocketAddr, Option<String>>,
+    port_owners: BTreeMap<SocketAddr, Option<String>>,
     /// The current proxy's name, the configuration that it last received, and its errors.
-    told: Option<(String, Wanted, Vec<String>)>,
+    applied: Option<(String, Wanted, Vec<String>)>,
 }
 
 fn call(
@@ -75,7 +77,7 @@ fn call(
     call: &Call,
     sockets: &[BorrowedFd<'_>],
 ) -> io::Result<(Reply, Vec<OwnedFd>)> {
-    let stream = at_socket(dir, name, UnixStream::connect)?;
+    let stream = with_socket_path(dir, name, UnixStream::connect)?;
     control::send(&stream, call, sockets)?;
     control::receive(&stream)
 }
@@ -91,6 +93,7 @@ fn pid_file(dir: &Path, name: &str) -> PathBuf {
 }
 
 /// Tells all proxies in `dir` to close their ports, finish their requests and exit.
+// RENAME: retire_all
 pub fn dismiss(dir: &Path) {
     for name in names(dir) {
         let _already_retired = fs::remove_file(pid_file(dir, &name));
@@ -99,6 +102,7 @@ pub fn dismiss(dir: &Path) {
 
 /// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
 /// ones. A running proxy that does not respond counts as one request.
+// RENAME: drain_task
 pub fn open_requests(dir: &Path, task: &str) -> usize {
     let drain = Call::Drain(task.to_owned());
     let open = |name: &String| match call(dir, name, &drain, &[]) {
@@ -109,6 +113,7 @@ pub fn open_requests(dir: &Path, task: &str) -> usize {
 }
 
 /// Collects and resets the metrics of all proxies in `dir` that respond.
+// RENAME: take_metrics
 pub fn take_figures(dir: &Path) -> Vec<Figures> {
     let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
     names(dir).iter().filter_map(take).collect()
@@ -133,8 +138,8 @@ impl Supervisor {
             launch,
             identity: None,
             listeners: BTreeMap::new(),
-            occupants: BTreeMap::new(),
-            told: None,
+            port_owners: BTreeMap::new(),
+            applied: None,
         }
     }
 
@@ -142,17 +147,17 @@ impl Supervisor {
     pub fn stop(&mut self) {
         dismiss(&self.dir);
         self.listeners.clear();
-        self.told = None;
+        self.applied = None;
     }
 
     /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
     /// have exited. Returns the names of the running ones.
-    fn survey(&mut self) -> io::Result<Vec<String>> {
+    fn discover(&mut self) -> io::Result<Vec<String>> {
         let (mut running, mut failure) = (names(&self.dir), None);
         running.retain(|name| {
             let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
-            let question = if adopts { Call::Share } else { Call::Ping };
-            match call(&self.dir, name, &question, &[]) {
+            let request = if adopts { Call::Share } else { Call::Ping };
+            match call(&self.dir, name, &request, &[]) {
                 Ok((reply, sockets)) if adopts => {
                     self.identity = reply.identity;
                     let sockets = sockets.into_iter().map(TcpListener::from);
@@ -179,8 +184,8 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if the proxy cannot start or does not respond. An older proxy then stays in service.
-    pub fn reconcile(&mut self, wanted: &Wanted) -> io::Result<Report> {
-        let mut others = self.survey()?;
+    pub fn reconcile(&mut self, desired: &Wanted) -> io::Result<Report> {
+        let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
         let own = others
             .iter()
@@ -191,17 +196,17 @@ impl Supervisor {
         };
         self.identity = Some(identity.clone());
         let fingerprint = tls::fingerprint_of(&identity);
-        let (has_other_sockets, mut problems) = self.bind(&wanted.table);
+        let (has_other_sockets, mut problems) = self.bind(&desired.table);
         let name = match own {
             Some(at) => others.swap_remove(at),
             None => self.start()?,
         };
-        let told = self.told.take().filter(|(told, ..)| *told == name);
-        let must_listen = has_other_sockets || told.is_none();
-        let found = match told {
-            Some((_, told, found)) if told == *wanted => found,
+        let applied = self.applied.take().filter(|(applied, ..)| *applied == name);
+        let must_listen = has_other_sockets || applied.is_none();
+        let proxy_problems = match applied {
+            Some((_, applied, proxy_problems)) if applied == *desired => proxy_problems,
             _ => {
-                let configure = configuration(wanted, identity);
+                let configure = configuration(desired, identity);
                 for other in &others {
                     let _it_may_just_end = call(&self.dir, other, &configure, &[]);
                 }
@@ -221,8 +226,8 @@ impl Supervisor {
                 tracing::info!("replaced the ingress proxy; the old one finishes its requests");
             }
         }
-        problems.extend(found.iter().cloned());
-        self.told = Some((name, wanted.clone(), found));
+        problems.extend(proxy_problems.iter().cloned());
+        self.applied = Some((name, desired.clone(), proxy_problems));
         Ok(Report {
             fingerprint,
             problems,
@@ -231,35 +236,35 @@ impl Supervisor {
 
     /// Opens and closes ports. Returns whether any changed, and why some are not open.
     fn bind(&mut self, table: &Table) -> (bool, Vec<String>) {
-        let mut wanted = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
+        let mut desired = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
         if let Some(entry) = &table.entry {
             let at = |port| SocketAddr::new(self.addresses.public, port);
-            wanted.insert(Port::Http, at(entry.http_port));
-            wanted.insert(Port::Https, at(entry.https_port));
+            desired.insert(Port::Http, at(entry.http_port));
+            desired.insert(Port::Https, at(entry.https_port));
         }
         let before = self.listeners.len();
         self.listeners.retain(|port, socket| {
-            let both = socket.local_addr().ok().zip(wanted.get(port));
-            both.is_some_and(|(bound, wanted)| {
-                let are_any = bound.ip().is_unspecified() && wanted.ip().is_unspecified();
-                bound == *wanted || (are_any && bound.port() == wanted.port())
+            let both = socket.local_addr().ok().zip(desired.get(port));
+            both.is_some_and(|(bound, desired)| {
+                let are_any = bound.ip().is_unspecified() && desired.ip().is_unspecified();
+                bound == *desired || (are_any && bound.port() == desired.port())
             })
         });
         let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
-        wanted.retain(|port, _| !self.listeners.contains_key(port));
-        let mut known = std::mem::take(&mut self.occupants);
-        for (port, address) in wanted {
+        desired.retain(|port, _| !self.listeners.contains_key(port));
+        let mut known = std::mem::take(&mut self.port_owners);
+        for (port, address) in desired {
             match listen(address) {
                 Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
                 Err(why) => {
-                    let occupant = known.remove(&address);
-                    let occupant = occupant.unwrap_or_else(|| port_owner::of(address));
-                    let why = match &occupant {
+                    let port_owner = known.remove(&address);
+                    let port_owner = port_owner.unwrap_or_else(|| port_owner::of(address));
+                    let why = match &port_owner {
                         Some(program) => format!("{program} listens on it"),
                         None => why.to_string(),
                     };
                     problems.push(format!("cannot open port {}: {why}", address.port()));
-                    self.occupants.insert(address, occupant);
+                    self.port_owners.insert(address, port_owner);
                 }
             }
         }
@@ -275,7 +280,7 @@ impl Supervisor {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let name = format!("{}{:x}", self.build, now.as_micros());
-        let control = at_socket(&self.dir, &name, UnixListener::bind)?;
+        let control = with_socket_path(&self.dir, &name, UnixListener::bind)?;
         (self.launch)(
             &self.dir,
             control,
@@ -286,12 +291,15 @@ impl Supervisor {
     }
 }
 
-fn configuration(wanted: &Wanted, identity: KeyedChain) -> Call {
-    let reachable = wanted.table.tasks.iter().filter_map(|(id, task)| {
-        Some((id.clone(), (*wanted.addresses.get(id)?, task.ports.clone())))
+fn configuration(desired: &Wanted, identity: KeyedChain) -> Call {
+    let reachable = desired.table.tasks.iter().filter_map(|(id, task)| {
+        Some((
+            id.clone(),
+            (*desired.addresses.get(id)?, task.ports.clone()),
+        ))
     });
     Call::Configure {
-        table: Box::new(Table::clone(&wanted.table)),
+        table: Box::new(Table::clone(&desired.table)),
         reachable: reachable.collect(),
         identity,
     }

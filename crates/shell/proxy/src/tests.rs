@@ -236,21 +236,21 @@ async fn finish(mut stream: impl crate::upstream::Io, body: &[u8]) -> String {
 }
 
 #[track_caller]
-fn has(text: &str, part: &str) {
+fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in: {text}");
 }
 
 #[tokio::test]
-async fn a_task_learns_the_client_from_the_proxy_and_from_nobody_else() {
+async fn clients_cannot_forge_forwarding_headers() {
     let pair = Pair::new().await;
     let claims = "X-Forwarded-For: forged\r\nX_Forwarded_Host: forged\r\nForwarded: forged\r\n\
         Swarm-Hop-Reserve: forged\r\nConnection: secret, upgrade\r\nSecret: forged\r\n\
         Upgrade: forged\r\nCookie: a=1\r\nCookie: b=2\r\n";
     let seen = pair.ask("GET /x?y", claims).await;
-    has(&seen, "/x?y HTTP/1.1 size=0");
-    has(&seen, r#""x-forwarded-for": "127."#);
-    has(&seen, r#""x-forwarded-proto": "https""#);
-    has(&seen, "a=1; b=2");
+    assert_contains(&seen, "/x?y HTTP/1.1 size=0");
+    assert_contains(&seen, r#""x-forwarded-for": "127."#);
+    assert_contains(&seen, r#""x-forwarded-proto": "https""#);
+    assert_contains(&seen, "a=1; b=2");
     assert!(
         !seen.contains("forged") && !seen.contains("swarm-hop"),
         "{seen}"
@@ -261,18 +261,18 @@ async fn a_task_learns_the_client_from_the_proxy_and_from_nobody_else() {
 async fn malformed_and_oversized_requests_are_refused() {
     let pair = Pair::new().await;
     let large = format!("A: {}\r\n", "b".repeat(65_536));
-    has(&pair.ask("GET /", &large).await, " 431 ");
-    has(&pair.ask("GET /", "Host: other\r\n").await, " 400 ");
-    has(&pair.ask("GET /grpc/%2e%2e/x", "").await, " 400 ");
-    has(&pair.ask("GET https://other/", "").await, " 400 ");
-    has(
+    assert_contains(&pair.ask("GET /", &large).await, " 431 ");
+    assert_contains(&pair.ask("GET /", "Host: other\r\n").await, " 400 ");
+    assert_contains(&pair.ask("GET /grpc/%2e%2e/x", "").await, " 400 ");
+    assert_contains(&pair.ask("GET https://other/", "").await, " 400 ");
+    assert_contains(
         &pair
             .ask("POST /", "Content-Length: 1\r\nContent-Length: 2\r\n")
             .await,
         " 400 ",
     );
-    has(&pair.ask("GET /", &"A: b\r\n".repeat(101)).await, " 431 ");
-    has(
+    assert_contains(&pair.ask("GET /", &"A: b\r\n".repeat(101)).await, " 431 ");
+    assert_contains(
         &pair
             .ask("GET /", &format!("A: {}\r\n", "b".repeat(60_000)))
             .await,
@@ -291,13 +291,13 @@ async fn plain_http_redirects_and_answers_challenges_of_routed_hosts() {
             format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nX-Forwarded-Proto: https\r\n\r\n");
         finish(stream, head.as_bytes()).await
     };
-    has(
+    assert_contains(
         &ask("PROXY.:80", "/grpc/a?b").await,
         "location: https://proxy:18443/grpc/a?b",
     );
     let challenge = format!("/.well-known/acme-challenge/{}", "t".repeat(43));
-    has(&ask("proxy", &challenge).await, "ttt.print");
-    has(&ask("other", &challenge).await, " 404 ");
+    assert_contains(&ask("proxy", &challenge).await, "ttt.print");
+    assert_contains(&ask("other", &challenge).await, " 404 ");
 }
 
 #[tokio::test]
@@ -313,8 +313,8 @@ async fn http2_reaches_an_h2c_task_and_brings_back_its_trailers() {
     let body = response.into_body().collect().await.unwrap();
     assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
     let seen = String::from_utf8(body.to_bytes().to_vec()).unwrap();
-    has(&seen, "http://proxy/Call HTTP/2.0 size=3000000");
-    has(&seen, r#""te": "trailers""#);
+    assert_contains(&seen, "http://proxy/Call HTTP/2.0 size=3000000");
+    assert_contains(&seen, r#""te": "trailers""#);
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn a_drain_waits_for_an_upload_and_new_uploads_go_to_another_task() {
     let open = |task| open_requests(pair.worker.dir.path(), task);
     assert_eq!(open("a"), 0);
     for _ in 0..8 {
-        has(
+        assert_contains(
             &finish(pair.begin("POST /", length).await, &body).await,
             "size=200000",
         );
@@ -335,7 +335,7 @@ async fn a_drain_waits_for_an_upload_and_new_uploads_go_to_another_task() {
     // The proxy asks for the body only when the task's node has accepted the request.
     upload.read_exact(&mut [0; 25]).await.unwrap();
     assert!(open("b") > 0);
-    has(&finish(upload, &body).await, "size=200000");
+    assert_contains(&finish(upload, &body).await, "size=200000");
     while open("b") > 0 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -351,7 +351,7 @@ async fn a_request_waits_until_the_other_node_accepts_this_proxy() {
     assert!(early.is_err(), "a stranger was answered");
     pair.worker.table.peers.insert("entry".to_owned(), known);
     pair.worker.apply();
-    has(&finish(post, b"").await, " 200 ");
+    assert_contains(&finish(post, b"").await, " 200 ");
 }
 
 #[tokio::test]
@@ -364,7 +364,7 @@ async fn a_websocket_and_the_ports_survive_the_replacement_of_both_proxies() {
     while !answer.ends_with(b"\r\n\r\n") {
         answer.push(socket.read_u8().await.unwrap());
     }
-    has(&String::from_utf8(answer).unwrap(), " 101 ");
+    assert_contains(&String::from_utf8(answer).unwrap(), " 101 ");
     for node in [&mut pair.entry, &mut pair.worker] {
         node.supervisor = supervisor(&node.dir, node.addresses);
         node.supervisor.build = "next-".to_owned();
@@ -372,7 +372,7 @@ async fn a_websocket_and_the_ports_survive_the_replacement_of_both_proxies() {
         assert_eq!(peer, node.table.peers[&node.table.node]);
     }
     for round in 0..30 {
-        has(&pair.ask("POST /", "Content-Length: 0\r\n").await, " 200 ");
+        assert_contains(&pair.ask("POST /", "Content-Length: 0\r\n").await, " 200 ");
         socket.write_u8(round).await.unwrap();
         assert_eq!(socket.read_u8().await.unwrap(), round);
         tokio::time::sleep(Duration::from_millis(20)).await;

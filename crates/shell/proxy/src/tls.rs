@@ -32,9 +32,9 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// Generates a key and a self-signed certificate for the hop.
 pub(crate) fn generate_identity() -> Result<KeyedChain, rcgen::Error> {
-    let made = rcgen::generate_simple_self_signed(["proxy".to_owned()])?;
+    let generated = rcgen::generate_simple_self_signed(["proxy".to_owned()])?;
     Ok(KeyedChain(
-        made.cert.pem() + &made.signing_key.serialize_pem(),
+        generated.cert.pem() + &generated.signing_key.serialize_pem(),
     ))
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Calls `act` with a short path to `dir/NAME.sock`. A socket address is limited to 107 bytes, and
 /// the path of a state directory may be longer.
-pub(crate) fn at_socket<T>(
+pub(crate) fn with_socket_path<T>(
     dir: &Path,
     name: &str,
     act: fn(String) -> io::Result<T>,

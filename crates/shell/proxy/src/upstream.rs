@@ -50,9 +50,9 @@ pub(crate) async fn http1(io: impl Io) -> Result<Sender, Failure> {
 
 /// One HTTP/2 connection for all requests to a destination.
 #[derive(Default)]
-pub(crate) struct Shared(Mutex<Option<http2::SendRequest<Body>>>);
+pub(crate) struct SharedConnection(Mutex<Option<http2::SendRequest<Body>>>);
 
-impl Shared {
+impl SharedConnection {
     /// Returns the connection, and opens it if necessary. Do not enable `pings` for tasks, because
     /// gRPC servers reject frequent pings.
     pub(crate) async fn get<T: Io>(
@@ -139,7 +139,7 @@ pub(crate) fn relay(
     headers::remove_hop_by_hop(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return response.map(|incoming| body::holding(incoming, guard));
+        return response.map(|incoming| body::with_guard(incoming, guard));
     }
     let Some(caller) = caller else {
         return body::plain(StatusCode::BAD_GATEWAY, "the task switched protocols\n");

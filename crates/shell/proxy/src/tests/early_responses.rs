@@ -9,7 +9,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, UnixStream};
 
-use super::{LOCALHOST, Pair, finish, has};
+use super::{LOCALHOST, Pair, assert_contains, finish};
 use crate::{body, tls, upstream};
 
 const REJECTION: &str = "HTTP/1.1 413 Too Large\r\nContent-Length: 7\r\n\r\ntoo big";
@@ -44,7 +44,7 @@ async fn a_client_that_reads_only_after_its_upload_gets_the_response() {
         let request = pair
             .begin("POST /", &format!("Content-Length: {size}\r\n"))
             .await;
-        has(&finish(request, &vec![0; size]).await, "too big");
+        assert_contains(&finish(request, &vec![0; size]).await, "too big");
     }
 }
 
@@ -81,6 +81,6 @@ async fn a_connection_is_not_reused_after_a_rejected_upload() {
     });
     for _ in 0..6 {
         let request = pair.begin("POST /", "Content-Length: 1\r\n").await;
-        has(&finish(request, b"!").await, "too big");
+        assert_contains(&finish(request, b"!").await, "too big");
     }
 }

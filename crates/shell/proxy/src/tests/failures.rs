@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
-use super::{HTTPS, LOCALHOST, Pair, has};
+use super::{HTTPS, LOCALHOST, Pair, assert_contains};
 use crate::tls;
 
 const EMPTY: &str = "Content-Length: 0\r\n";
@@ -50,17 +50,17 @@ impl Pair {
 async fn only_an_idempotent_request_without_an_answer_reaches_a_task_again() {
     let mut pair = Pair::new().await;
     let seen = pair.answer_with("").await;
-    has(&pair.ask("POST /", EMPTY).await, " 502 ");
+    assert_contains(&pair.ask("POST /", EMPTY).await, " 502 ");
     assert_eq!(seen.swap(0, Ordering::Relaxed), 1);
-    has(&pair.ask("GET /", "").await, " 502 ");
+    assert_contains(&pair.ask("GET /", "").await, " 502 ");
     assert_eq!(seen.load(Ordering::Relaxed), 3);
     let seen = pair.answer_with("HTTP/1.0 503 Busy\r\n\r\n").await;
-    has(&pair.ask("GET /", "").await, " 503 ");
+    assert_contains(&pair.ask("GET /", "").await, " 503 ");
     assert_eq!(seen.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
-async fn requests_pass_by_nodes_that_refuse_connections_or_are_silent() {
+async fn requests_skip_unreachable_nodes() {
     let mut pair = Pair::new().await;
     let refusing = TcpSocket::new_v4().unwrap();
     refusing.bind((LOCALHOST, 0).into()).unwrap();
@@ -83,7 +83,7 @@ async fn requests_pass_by_nodes_that_refuse_connections_or_are_silent() {
         });
     }
     for _ in 0..30 {
-        has(&pair.ask("POST /", EMPTY).await, " 200 ");
+        assert_contains(&pair.ask("POST /", EMPTY).await, " 200 ");
     }
 }
 

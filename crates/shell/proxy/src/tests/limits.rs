@@ -8,12 +8,12 @@ use routes::{Route, Target};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Pair, finish, has};
+use super::{Pair, assert_contains, finish};
 use crate::limits::{STALL_TIMEOUT, STREAMS_MAX, WAIT_TIMEOUT, WAITING_MAX, WAKE_TIMEOUT};
 use crate::upstream::Io;
 use crate::{open_requests, tls};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 // Types of HTTP/2 frames, and the flag that ends a block of headers.
 const HEADERS: u8 = 1;
@@ -92,9 +92,9 @@ async fn a_stream_beyond_the_limit_is_refused() {
         }
     };
     let refused = u32::from(h2::Reason::REFUSED_STREAM).to_be_bytes().to_vec();
-    let refusal = timeout(PATIENCE, refusal).await.unwrap();
+    let refusal = timeout(TEST_TIMEOUT, refusal).await.unwrap();
     assert_eq!(refusal, (2 * STREAMS_MAX + 1, refused));
-    has(&pair.ask("GET /", "").await, " 200 ");
+    assert_contains(&pair.ask("GET /", "").await, " 200 ");
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn huge_http2_headers_get_431_and_endless_ones_end_the_connection() {
     let mut io = pair.raw_h2().await;
     let more = frame(CONTINUATION, 0, 1, &[]).repeat(1_000);
     let endless = [frame(HEADERS, 0, 1, POST), more].concat();
-    timeout(PATIENCE, async {
+    timeout(TEST_TIMEOUT, async {
         let _may_be_reset = io.write_all(&endless).await;
         while next_frame(&mut io).await.is_ok() {}
     })
@@ -128,14 +128,14 @@ async fn a_body_with_two_kinds_of_length_hides_no_second_request() {
     for lines in [format!("{length}{chunked}"), format!("{chunked}{length}")] {
         let request = format!("POST / HTTP/1.1\r\nHost: proxy\r\n{lines}\r\n{body}");
         let answer = finish(pair.connect(tls::HTTP1).await, request.as_bytes());
-        let answer = timeout(PATIENCE, answer).await.unwrap();
-        has(&answer, "size=0");
+        let answer = timeout(TEST_TIMEOUT, answer).await.unwrap();
+        assert_contains(&answer, "size=0");
         assert!(!answer.contains("hidden"), "{answer}");
     }
 }
 
 #[tokio::test]
-async fn a_request_that_finds_no_room_to_wait_gets_503_at_once() {
+async fn full_wait_queue_returns_503_immediately() {
     let mut pair = Pair::new().await;
     pair.add_empty("/asleep", true);
     let mut all = tokio::task::JoinSet::new();
@@ -148,7 +148,7 @@ async fn a_request_that_finds_no_room_to_wait_gets_503_at_once() {
     let first = timeout(WAKE_TIMEOUT / 2, all.join_next()).await.unwrap();
     let status = first.unwrap().unwrap().unwrap().status();
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    has(&pair.ask("GET /", "").await, " 200 ");
+    assert_contains(&pair.ask("GET /", "").await, " 200 ");
     assert!(all.try_join_next().is_none(), "the others wait");
 }
 
@@ -168,7 +168,7 @@ async fn a_change_among_1_000_routes_leaves_connections_open() {
     assert_eq!(status().await, StatusCode::OK);
     pair.edit(|entry| entry.routes.push(numbered(&model, 1_000)));
     assert_eq!(status().await, StatusCode::PERMANENT_REDIRECT);
-    has(&finish(upload, &vec![0; 200_000]).await, "size=200000");
+    assert_contains(&finish(upload, &vec![0; 200_000]).await, "size=200000");
 }
 
 #[tokio::test]
@@ -179,8 +179,8 @@ async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps() {
     pair.add_empty("/asleep", true);
     let waited = async |line| {
         let began = Instant::now();
-        let answer = timeout(WAKE_TIMEOUT + PATIENCE, pair.ask(line, "")).await;
-        has(&answer.unwrap(), " 503 ");
+        let answer = timeout(WAKE_TIMEOUT + TEST_TIMEOUT, pair.ask(line, "")).await;
+        assert_contains(&answer.unwrap(), " 503 ");
         began.elapsed()
     };
     let both = tokio::join!(
@@ -200,7 +200,7 @@ async fn clients_that_read_nothing_release_their_tasks() {
     over_http1.read_u8().await.unwrap();
     let sender = pair.h2().await;
     let _over_http2 = get(&sender, "/large").await.await.unwrap();
-    has(&pair.ask("GET /", "").await, " 200 ");
+    assert_contains(&pair.ask("GET /", "").await, " 200 ");
     sleep(STALL_TIMEOUT / 2).await;
     assert_eq!(open().iter().sum::<usize>(), 2);
     let released = async {
@@ -208,5 +208,7 @@ async fn clients_that_read_nothing_release_their_tasks() {
             sleep(Duration::from_millis(250)).await;
         }
     };
-    timeout(STALL_TIMEOUT + PATIENCE, released).await.unwrap();
+    timeout(STALL_TIMEOUT + TEST_TIMEOUT, released)
+        .await
+        .unwrap();
 }

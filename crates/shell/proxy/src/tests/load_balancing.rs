@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{HTTP, Pair, finish, has};
+use super::{HTTP, Pair, assert_contains, finish};
 use crate::limits::STALL_TIMEOUT;
 use crate::metrics::Figures;
 
@@ -48,7 +48,7 @@ impl Pair {
     async fn spread(&self, count: usize, headers: &str) -> [u64; 2] {
         self.figures();
         for _ in 0..count {
-            has(&self.ask("GET /", headers).await, " 200 ");
+            assert_contains(&self.ask("GET /", headers).await, " 200 ");
         }
         let tasks = self.figures().tasks.into_iter();
         let tasks: BTreeMap<_, _> = tasks.map(|(task, count, _)| (task, count)).collect();
@@ -99,18 +99,18 @@ async fn only_a_trusted_proxy_may_name_the_client() {
     let request = "GET / HTTP/1.0\r\nHost: proxy\r\nX-Forwarded-Proto: https\r\n\
         X-Forwarded-For: 198.18.0.9\r\n\r\n";
     pair.edit(|entry| entry.trusted_proxies = vec![([127, 0, 0, 0].into(), 8)]);
-    has(
+    assert_contains(
         &pair.send(request).await,
         r#""x-forwarded-for": "198.18.0.9, 127."#,
     );
     pair.edit(|entry| (entry.has_proxy_protocol, entry.has_access_log) = (true, true));
     assert_eq!(pair.send(request).await, "");
     // The client behind the load balancer is not trusted, so its claim of HTTPS does not count.
-    has(&pair.send(&format!("{preamble}{request}")).await, " 308 ");
-    has(&pair.figures().log, r#""client":"198.18.0.7""#);
+    assert_contains(&pair.send(&format!("{preamble}{request}")).await, " 308 ");
+    assert_contains(&pair.figures().log, r#""client":"198.18.0.7""#);
     pair.edit(|entry| entry.trusted_proxies = vec![([198, 18, 0, 0].into(), 15)]);
-    has(&pair.send(&format!("{preamble}{request}")).await, " 400 ");
-    has(&pair.send(request).await, " 308 ");
+    assert_contains(&pair.send(&format!("{preamble}{request}")).await, " 400 ");
+    assert_contains(&pair.send(request).await, " 308 ");
 }
 
 #[tokio::test]
@@ -152,11 +152,11 @@ async fn stalled_clients_are_cut_off_and_do_not_count_against_a_task() {
     let ended = async {
         assert!(silent.read_u8().await.is_err());
         let (small, large) = tokio::join!(finish(small, b"x"), finish(large, b"x"));
-        has(&small, " 408 ");
-        has(&large, " 502 ");
+        assert_contains(&small, " 408 ");
+        assert_contains(&large, " 502 ");
     };
-    let patience = STALL_TIMEOUT + Duration::from_secs(60);
-    tokio::time::timeout(patience, Box::pin(ended))
+    let wait_timeout = STALL_TIMEOUT + Duration::from_secs(60);
+    tokio::time::timeout(wait_timeout, Box::pin(ended))
         .await
         .unwrap();
     assert_eq!(pair.figures().tasks, []);

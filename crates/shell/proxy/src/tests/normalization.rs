@@ -47,7 +47,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn a_task_gets_no_claim_of_a_client_and_no_header_of_its_connection(
+    fn strips_forged_and_hop_by_hop_headers(
         (_, mut head) in accepted(),
     ) {
         headers::forward(&mut head.headers, IpAddr::from(CLIENT), false);
@@ -82,7 +82,7 @@ proptest! {
     }
 
     #[test]
-    fn the_task_is_told_the_host_that_was_matched(
+    fn forwards_the_matched_host(
         target in "(https://[aA.:1@]{1,5})?/",
         hosts in prop::collection::vec("[aA.:1]{0,5}|[aA.:1@/ %\\[\\]]{0,5}", 0..3),
     ) {
@@ -90,10 +90,10 @@ proptest! {
         let Some(mut head) = head(&target, &lines) else { return Ok(()) };
         let Ok(matched) = headers::normalize(&mut head) else { return Ok(()) };
         prop_assert!(hosts.len() < 2 && head.uri == "/");
-        let told = head.headers["host"].to_str().unwrap().to_ascii_lowercase();
-        let port = told.strip_prefix(&matched).unwrap().trim_start_matches('.');
+        let forwarded = head.headers["host"].to_str().unwrap().to_ascii_lowercase();
+        let port = forwarded.strip_prefix(&matched).unwrap().trim_start_matches('.');
         let is_number = |text: &str| text.parse::<u16>().is_ok();
-        prop_assert!(port.is_empty() || port.strip_prefix(':').is_some_and(is_number), "{}", told);
-        prop_assert!(!told.contains(['@', '/', ' ', '%']), "{}", told);
+        prop_assert!(port.is_empty() || port.strip_prefix(':').is_some_and(is_number), "{}", forwarded);
+        prop_assert!(!forwarded.contains(['@', '/', ' ', '%']), "{}", forwarded);
     }
 }
