@@ -90,10 +90,10 @@ proptest! {
         let Some(mut head) = head(&target, &lines) else { return Ok(()) };
         let Ok(matched) = headers::normalize(&mut head) else { return Ok(()) };
         prop_assert!(hosts.len() < 2 && head.uri == "/");
-        let forwarded = head.headers["host"].to_str().unwrap().to_ascii_lowercase();
-        let port = forwarded.strip_prefix(&matched).unwrap().trim_start_matches('.');
+        let host = head.headers["host"].to_str().unwrap().to_ascii_lowercase();
+        let port = host.strip_prefix(&matched).unwrap().trim_start_matches('.');
         let is_number = |text: &str| text.parse::<u16>().is_ok();
-        prop_assert!(port.is_empty() || port.strip_prefix(':').is_some_and(is_number), "{}", forwarded);
-        prop_assert!(!forwarded.contains(['@', '/', ' ', '%']), "{}", forwarded);
+        prop_assert!(port.is_empty() || port.strip_prefix(':').is_some_and(is_number), "{}", host);
+        prop_assert!(!host.contains(['@', '/', ' ', '%']), "{}", host);
     }
 }
