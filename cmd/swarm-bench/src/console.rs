@@ -1,4 +1,4 @@
-//! `swarm-bench console`: the pages of `swarmctl console` on one manager with pretended nodes.
+//! `swarm-bench console`: measures console page loads on one manager with simulated nodes.
 //!
 //! Pages are loaded through the control socket, and with the token of a viewer. The viewer's come
 //! from a masked copy of the state, so a write before each load makes the manager mask it again.
@@ -12,7 +12,7 @@ use integration::Cluster;
 use serde::Serialize;
 use wire::api;
 
-use crate::figures::{self, Times};
+use crate::stats::{self, Percentiles};
 use crate::{Format, cluster, fleet};
 use browser::Browser;
 
@@ -38,18 +38,18 @@ pub(crate) struct Args {
     turns: u32,
 }
 
-/// One page, from the request to the last byte.
+/// The load times of one page, up to the last byte.
 #[derive(Debug, Serialize)]
 struct Page {
     who: &'static str,
     path: String,
     bytes: usize,
-    times: Times,
+    times: Percentiles,
     /// Processor time of the manager and the console for one load.
     cpu_ms: f64,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u16,
@@ -59,7 +59,7 @@ struct Report {
     entries_while_open: u64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, tasks do not run in time, or a page is refused.
@@ -103,14 +103,14 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         pages,
         entries_while_open,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 async fn populate(testbed: &Cluster, services: u64) -> anyhow::Result<()> {
     let mut control = cluster::control(testbed.node(0)).await?;
     let mut ids = Vec::new();
     for number in 0..services {
-        let spec = cluster::sleepers(&format!("s{number}"), "pretended", REPLICAS);
+        let spec = cluster::sleep_service(&format!("s{number}"), "pretended", REPLICAS);
         ids.push(cluster::create(&mut control, spec).await?);
     }
     cluster::until("all tasks to run", RUNNING_TIME_MAX, async || {
@@ -158,7 +158,7 @@ async fn load(
         who,
         path: path.split('?').next().unwrap_or(path).to_owned(),
         bytes,
-        times: Times::of(times),
+        times: Percentiles::of(times),
         cpu_ms: (cpu_secs()? - before) * 1e3 / f64::from(turns),
     })
 }

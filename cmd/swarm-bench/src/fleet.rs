@@ -1,4 +1,4 @@
-//! Pretended nodes: real agents with certificates and sessions of their own, in this process.
+//! Simulated nodes: real agents in this process, each with its own certificate and session.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use tonic::transport::Channel;
 use transport::{Credentials, Dialer};
 use types::Availability;
 
-/// Nodes that ask for a certificate at one time.
+/// The number of concurrent certificate requests.
 const JOINS_AT_ONCE: usize = 8;
 
-struct Dials(Dialer);
+struct FleetConnector(Dialer);
 
-impl Connect for Dials {
+impl Connect for FleetConnector {
     fn connect<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, Result<Channel, ConnectError>> {
         Box::pin(async move { Ok(self.0.connect(&peer.addr).await?) })
     }
@@ -31,7 +31,7 @@ impl Connect for Dials {
     }
 }
 
-/// Joins so many workers through the first manager, and returns when all have a session.
+/// Joins `nodes` workers through the first manager, and waits until all have a session.
 pub(crate) async fn join(testbed: &Cluster, nodes: u16) -> anyhow::Result<Fleet> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
@@ -54,12 +54,12 @@ async fn enroll(number: u16, token: &str, addr: &str) -> anyhow::Result<agent::C
         node,
         executor: Arc::new(executor),
         database: None,
-        connect: Arc::new(Dials(Dialer::member(Credentials::new(own)?))),
+        connect: Arc::new(FleetConnector(Dialer::member(Credentials::new(own)?))),
         managers: vec![Peer {
             node: None,
             addr: addr.to_owned(),
         }],
-        // Half of what a list says of a node.
+        // The TLS information is half of a node's size in a list response.
         amend: Arc::new(move |description| description.tls_info = Some(tls_info.clone())),
         examiner: None,
         networks: None,

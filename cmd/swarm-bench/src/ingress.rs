@@ -1,11 +1,11 @@
-//! `swarm-bench ingress`: the proxy beside nginx, Traefik and Caddy.
+//! `swarm-bench ingress`: compares the ingress proxy with nginx, Traefik and Caddy.
 //!
 //! All four have the same certificate, and forward HTTP/2 over TLS to the same task: an nginx that
 //! answers with 1 kB. Times are processor time of the proxies' own processes.
 
 mod load;
-mod others;
 mod route_change;
+mod setup;
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
 use self::load::{Endpoint, HOST};
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 const HTTPS_PORT: u16 = 18_443;
 
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     route_hundreds: u8,
 }
 
-/// A way to the task, and the processes on it.
+/// A proxy under test, and the processes that handle its requests.
 struct Contender {
     name: &'static str,
     endpoint: Endpoint,
@@ -52,7 +52,7 @@ struct Contender {
 #[derive(Debug, Serialize)]
 struct Row {
     name: &'static str,
-    /// One for each turn.
+    /// One value for each round.
     micros_per_request: Vec<f64>,
     median_micros: f64,
     idle: Memory,
@@ -61,7 +61,7 @@ struct Row {
 
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 struct Memory {
-    /// What no file on a disk holds.
+    /// Resident memory that is not backed by a file on disk.
     private_mib: f64,
     resident_mib: f64,
 }
@@ -79,7 +79,7 @@ impl Memory {
         let mib = |field: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(field));
             let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-            let mib = kib.map(|kib| figures::mib(kib * 1_024));
+            let mib = kib.map(|kib| stats::mib(kib * 1_024));
             mib.with_context(|| format!("find {field} of process {pid}"))
         };
         Ok(Self {
@@ -115,7 +115,7 @@ fn ctl(cluster: &Cluster, line: &str) -> anyhow::Result<String> {
 /// Starts the task on the first node, and returns its port.
 fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-    let (task, pem) = (others::task(cluster, port)?, others::certificate(cluster)?);
+    let (task, pem) = (setup::task(cluster, port)?, setup::certificate(cluster)?);
     let enable = format!("ingress enable --http-port=18080 --https-port={HTTPS_PORT}");
     ctl(cluster, &enable)?;
     ctl(cluster, &format!("secret create bench {}", pem.display()))?;
@@ -126,7 +126,7 @@ fn publish(cluster: &Cluster) -> anyhow::Result<u16> {
     ctl(cluster, &create).map(|_| port)
 }
 
-/// Our proxy with the task on its own node, and with the task behind another proxy.
+/// Returns two setups of the ingress proxy: with a local task, and with a hop to another node.
 fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
     let proxy = |node: usize| {
         let dir = cluster.node(node).state_dir.join("worker/proxy");
@@ -148,7 +148,7 @@ fn ours(cluster: &Cluster) -> anyhow::Result<[Contender; 2]> {
     ])
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If a program is missing, or a request fails.
@@ -159,11 +159,11 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     cluster.form(1, 1)?;
     ctl(&cluster, "cluster update --dispatcher-heartbeat 20s")?;
     let task_port = publish(&cluster)?;
-    let (others, _running) = others::start(&cluster, task_port)?;
+    let (others, _running) = setup::start(&cluster, task_port)?;
     let all: Vec<_> = ours(&cluster)?.into_iter().chain(others).collect();
     let mut rows = Vec::new();
     for one in &all {
-        cluster.wait(one.name, PATIENCE, |_| one.endpoint.send(16, 1).map(Some))?;
+        cluster.wait(one.name, TIMEOUT, |_| one.endpoint.send(16, 1).map(Some))?;
         rows.push(Row {
             name: one.name,
             micros_per_request: Vec::new(),
@@ -175,10 +175,10 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     for _ in 0..args.rounds {
         for (one, row) in all.iter().zip(&mut rows) {
             row.micros_per_request.push(one.micros_per_request(args)?);
-            row.median_micros = figures::median(row.micros_per_request.iter().copied());
+            row.median_micros = stats::median(row.micros_per_request.iter().copied());
         }
     }
-    // The second node's proxy has not had a crowd of connections yet.
+    // Run this before the connection test, which inflates the memory of a proxy.
     let route_change = (args.route_hundreds > 0)
         .then(|| route_change::measure(&cluster, &all[1], args.route_hundreds))
         .transpose()?;
@@ -192,7 +192,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         proxies: rows,
         route_change,
     };
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 fn print_table(report: &Report) {

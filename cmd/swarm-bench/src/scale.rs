@@ -1,7 +1,7 @@
-//! `swarm-bench scale`: what the everyday commands cost as a cluster grows.
+//! `swarm-bench scale`: measures the cost of common commands as a cluster grows.
 //!
-//! Each size has a cluster of its own, with pretended containers; managers take no tasks. The
-//! commands are those of `swarmctl`, given to the leader.
+//! Each size gets a new cluster with simulated containers and drained managers. The benchmark runs
+//! `swarmctl` against the leader.
 
 mod meter;
 mod report;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures_util::future::try_join_all;
 
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 use meter::Meter;
 use report::{Report, Run};
 
@@ -53,25 +53,26 @@ pub(crate) struct Args {
     detach_rm: bool,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// If a command fails or is late, a cost grows faster than the size, or the leader changes.
+/// Fails if a command fails or times out, a cost grows faster than the size, or the leader changes.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let (tasks, services) = (sizes(&args.tasks)?, sizes(&args.services)?);
     let report = Report {
         rest_secs: args.rest,
-        tasks: in_turns(args, &tasks, one_service).await?,
-        services: in_turns(args, &services, many_services).await?,
+        tasks: run_interleaved(args, &tasks, one_service).await?,
+        services: run_interleaved(args, &services, many_services).await?,
     };
-    figures::print(&report, format, Report::print_table)?;
-    let faults = report.faults();
-    ensure!(faults.is_empty(), "{}", faults.join("; "));
+    stats::print(&report, format, Report::print_table)?;
+    let violations = report.violations();
+    ensure!(violations.is_empty(), "{}", violations.join("; "));
     Ok(())
 }
 
-/// A small size is over in a moment, and a shared machine's speed differs by a third between two.
-async fn in_turns(
+/// Interleaves the sizes over several rounds, because small runs are short and the speed of a
+/// shared machine varies by a third.
+async fn run_interleaved(
     args: &Args,
     sizes: &[u64],
     measure: impl AsyncFn(&Args, u64) -> anyhow::Result<Meter>,
@@ -120,19 +121,19 @@ async fn one_service(args: &Args, size: u64) -> anyhow::Result<Meter> {
 async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let mut meter = Meter::new(args, size).await?;
     let names: Vec<_> = (0..size).map(|number| format!("s{number}")).collect();
-    // Through the API: a process for each would cost more than what is measured.
-    let begun = meter.begin()?;
+    // Use the API, because one process for each service would dominate the measurement.
+    let baseline = meter.begin()?;
     let create = async |names: &[String]| {
         let mut client = cluster::control(meter.leader()).await?;
         for name in names {
-            cluster::create(&mut client, cluster::sleepers(name, "pretended", 1)).await?;
+            cluster::create(&mut client, cluster::sleep_service(name, "pretended", 1)).await?;
         }
         anyhow::Ok(())
     };
     try_join_all(shares(&names).map(create)).await?;
     let last = names.last().map_or("", String::as_str);
     meter.until_all_run(size).await?;
-    meter.end("create all", begun, 0).await?;
+    meter.end("create all", baseline, 0).await?;
     meter.command("service ls", "service ls").await?;
     let some: Vec<_> = names.iter().cycle().take(NAMES).cloned().collect();
     let inspect = format!("service inspect {}", some.join(" "));
@@ -152,15 +153,15 @@ async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Res
         let detach = args.detach_rm;
         format!("service rm -q --detach={detach} {}", names.join(" "))
     };
-    let begun = meter.begin()?;
+    let baseline = meter.begin()?;
     let lines: Vec<_> = shares(names).map(line).collect();
     let peaks = try_join_all(lines.iter().map(|line| meter.swarmctl(line))).await?;
     meter.until_no_task().await?;
     let peak = peaks.into_iter().max().unwrap_or(0);
-    meter.end("service rm", begun, peak).await
+    meter.end("service rm", baseline, peak).await
 }
 
-/// What each client has to do.
+/// Splits the names among the clients.
 fn shares(names: &[String]) -> impl Iterator<Item = &[String]> {
     names.chunks(names.len().div_ceil(CLIENTS).max(1))
 }

@@ -1,8 +1,8 @@
 //! `swarm-bench scheduler`: time from building the scheduler's index until every task has a node.
 //!
-//! The shapes are those of SwarmKit's own scheduler benchmark: equal nodes, tasks that reserve
-//! nothing, optionally a network plugin that every third node has. Plans are applied to the
-//! tables as a leader applies them before it proposes; nothing is logged or sent.
+//! The scenarios match SwarmKit's scheduler benchmark: identical nodes, tasks without reservations,
+//! and optionally a network plugin on every third node. Plans are applied to the cluster state as
+//! on a leader before it proposes them. Nothing is logged or sent.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ use crate::Format;
 /// Name of the network plugin that `--plugin-filter` asks for.
 const PLUGIN: &str = "bench-network";
 
-/// Every so many nodes have the plugin, as in SwarmKit's benchmark.
+/// Every nth node has the plugin, as in SwarmKit's benchmark.
 const PLUGIN_EVERY: u64 = 3;
 
 /// Arguments.
@@ -51,8 +51,8 @@ pub(crate) struct Args {
     #[arg(long, value_enum)]
     strategy: Option<Ranking>,
     /// What services say about nodes besides.
-    #[arg(long, value_enum, default_value_t = Wish::Nothing)]
-    wish: Wish,
+    #[arg(long, value_enum, default_value_t = PlacementRule::Nothing)]
+    wish: PlacementRule,
 }
 
 /// How services rank nodes.
@@ -70,7 +70,7 @@ enum Ranking {
 /// What services say about nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Wish {
+enum PlacementRule {
     /// Nothing.
     Nothing,
     /// A soft constraint, by regular expression, that holds on half of the nodes.
@@ -93,7 +93,7 @@ enum Services {
     None,
 }
 
-/// What was measured. Times are in seconds.
+/// The benchmark results. Times are in seconds.
 #[derive(Debug, Serialize)]
 struct Report {
     nodes: u64,
@@ -101,7 +101,7 @@ struct Report {
     services: Services,
     plugin_filter: bool,
     strategy: Option<Ranking>,
-    wish: Wish,
+    wish: PlacementRule,
     index_secs: f64,
     plan_secs: f64,
     apply_secs: f64,
@@ -122,12 +122,12 @@ struct Parts {
     plan: Duration,
     apply: Duration,
     observe: Duration,
-    /// CPU time of the whole: what is missing from the wall time went to other processes.
+    /// The total CPU time. The rest of the wall time went to other processes.
     cpu: Duration,
     plans: usize,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If a task got no node.
@@ -187,7 +187,7 @@ pub(crate) fn cpu_time() -> anyhow::Result<Duration> {
     Ok(Duration::from_micros(micros.unsigned_abs()))
 }
 
-/// The most memory that this process had so far.
+/// Returns the peak memory of this process.
 pub(crate) fn peak_rss_mib() -> anyhow::Result<f64> {
     let usage = getrusage(UsageWho::RUSAGE_SELF).context("read this process's memory")?;
     Ok(usage.max_rss() as f64 / 1024.0)
@@ -242,7 +242,7 @@ fn print_table(r: &Report) {
     };
     let strategy = r.strategy.map_or(String::new(), |s| format!(", {s:?}"));
     let wish = match r.wish {
-        Wish::Nothing => String::new(),
+        PlacementRule::Nothing => String::new(),
         wish => format!(", {wish:?}"),
     };
     println!(
@@ -275,7 +275,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
         let id = NodeId::random(&mut entropy);
         let has_plugin = args.plugin_filter && n % PLUGIN_EVERY == 0;
         let mut node = node(id, n, has_plugin);
-        if args.wish != Wish::Nothing {
+        if args.wish != PlacementRule::Nothing {
             let labels = &mut node.spec.annotations.labels;
             labels.insert("rack".into(), (n % 10).to_string());
         }
@@ -288,7 +288,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
         .map(|_| TaskId::random(&mut entropy))
         .collect();
     if args.services == Services::One {
-        // As the orchestrator makes them.
+        // Assign neighbouring IDs, as the orchestrator does.
         let plans = ids.chunks_mut(orchestrator::ACTIONS_PER_PLAN_MAX);
         plans.for_each(orchestrator::gather_ids);
     }
@@ -298,13 +298,13 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
             (Services::None, _) => None,
             (Services::One, Some(service)) => Some(Arc::clone(service)),
             _ => {
-                let mut made = service(ServiceId::random(&mut entropy), n);
-                declare(&mut made, args);
-                let made = Arc::new(made);
-                let object = Object::Service(made.clone());
+                let mut created = service(ServiceId::random(&mut entropy), n);
+                configure_placement(&mut created, args);
+                let created = Arc::new(created);
+                let object = Object::Service(created.clone());
                 image.add(ImageItem::Object(object))?;
-                shared = Some(made.clone());
-                Some(made)
+                shared = Some(created.clone());
+                Some(created)
             }
         };
         let task = task(id, n, service.as_deref(), network.as_ref());
@@ -372,7 +372,7 @@ fn network(id: NetworkId) -> Network {
     }
 }
 
-/// A service with nothing special.
+/// Returns a service with default settings.
 pub(crate) fn service(id: ServiceId, n: u64) -> Service {
     let spec = ServiceSpec {
         annotations: Annotations::named(format!("service-{n}")),
@@ -381,8 +381,8 @@ pub(crate) fn service(id: ServiceId, n: u64) -> Service {
     Service::new(id, spec)
 }
 
-/// Has a service say what the arguments ask for.
-fn declare(service: &mut Service, args: &Args) {
+/// Applies the strategy and the placement rule from the arguments to a service.
+fn configure_placement(service: &mut Service, args: &Args) {
     let mut spec = ServiceSpec::clone(&service.spec);
     if let Some(ranking) = args.strategy {
         spec.options.strategy = Some(match ranking {
@@ -398,10 +398,12 @@ fn declare(service: &mut Service, args: &Args) {
     }
     let mut placement = Placement::default();
     match args.wish {
-        Wish::Nothing => return service.spec = spec.into(),
-        Wish::Constraint => placement.constraints = vec!["node.labels.rack==~/^[0-4]$/".into()],
-        Wish::Affinity => spec.options.affinities = vec!["service!=~service-0".into()],
-        Wish::Preference => {
+        PlacementRule::Nothing => return service.spec = spec.into(),
+        PlacementRule::Constraint => {
+            placement.constraints = vec!["node.labels.rack==~/^[0-4]$/".into()]
+        }
+        PlacementRule::Affinity => spec.options.affinities = vec!["service!=~service-0".into()],
+        PlacementRule::Preference => {
             placement.preferences = vec![PlacementPreference::Spread {
                 descriptor: "node.labels.rack".into(),
             }];

@@ -1,7 +1,7 @@
-//! `swarm-bench usage`: what sampling the usage of its containers costs a node.
+//! `swarm-bench usage`: measures the CPU time that a node spends on sampling container usage.
 //!
-//! Sampling cannot be switched off, so this measures all that an idle worker does, first without
-//! tasks and then with them. The difference also holds whatever else idle tasks cost.
+//! Sampling cannot be disabled, so this measures the whole daemon of an idle worker, first without
+//! tasks and then with them. The difference includes any other cost of idle tasks.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use integration::{Cluster, Rig, Role};
 use serde::Serialize;
 use wire::swarm::v1::{GetUsageRequest, usage_client::UsageClient};
 
-use crate::{Format, cluster, figures};
+use crate::{Format, cluster, stats};
 
 const START_TIME_MAX: Duration = Duration::from_secs(600);
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -34,12 +34,12 @@ struct Report {
     loaded_percent: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
-/// If the hosts do not come up, or the containers do not start or have no figures.
+/// Fails if the hosts or the containers do not start, or if no usage is reported.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
-    figures::print(&Box::pin(measure(args)).await?, format, |report| {
+    stats::print(&Box::pin(measure(args)).await?, format, |report| {
         println!("without tasks   {:.2} % of a core", report.empty_percent);
         let (count, percent) = (report.containers, report.loaded_percent);
         println!("{count:>4} containers {percent:.2} % of a core");
@@ -52,7 +52,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
     let worker = testbed.join(0, Role::Worker, &[])?;
     let empty_percent = percent(&testbed, worker, args.secs).await?;
     let mut control = cluster::control(testbed.node(0)).await?;
-    let spec = cluster::sleepers("idle", "busybox:latest", args.containers.into());
+    let spec = cluster::sleep_service("idle", "busybox:latest", args.containers.into());
     let request = GetUsageRequest {
         service_id: cluster::create(&mut control, spec).await?,
         tasks_max: args.containers,

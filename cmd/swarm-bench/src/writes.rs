@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use wire::api::{self, control_client::ControlClient};
 
-use crate::figures::{self, Times};
+use crate::stats::{self, Percentiles};
 use crate::{Format, cluster, etcd};
 
-/// Time before measuring: connections are made, caches and threads are warm.
+/// The time to open connections and to warm up caches and threads.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Arguments.
@@ -52,7 +52,7 @@ enum Peer {
     Etcd,
 }
 
-/// What was measured.
+/// The benchmark results.
 #[derive(Debug, Serialize)]
 struct Report {
     managers: u8,
@@ -64,12 +64,12 @@ struct Report {
     failed: u64,
     writes_per_sec: f64,
     #[serde(flatten)]
-    times: Times,
+    times: Percentiles,
     leader_rss_mib: f64,
     /// Processor time for each write, in microseconds: of all managers, and the leader's part.
     managers_cpu_us: f64,
     leader_cpu_us: f64,
-    /// Log entries that the writes took: fewer than writes if they were grouped.
+    /// The number of log entries, which is lower than that of writes if they were batched.
     log_entries: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     etcd: Option<etcd::Report>,
@@ -77,7 +77,7 @@ struct Report {
     times_etcd: Option<f64>,
 }
 
-/// What all clients share.
+/// The state that all clients share.
 struct Shared {
     size: usize,
     measuring: AtomicBool,
@@ -86,7 +86,7 @@ struct Shared {
     failed: AtomicU64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form or a client loses its connection.
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         report.times_etcd = Some(report.writes_per_sec / etcd.writes_per_sec);
         report.etcd = Some(etcd);
     }
-    figures::print(&report, format, print_table)
+    stats::print(&report, format, print_table)
 }
 
 async fn measure(args: &Args) -> anyhow::Result<Report> {
@@ -146,7 +146,7 @@ async fn measure(args: &Args) -> anyhow::Result<Report> {
         writes_per_sec: times.len() as f64 / took.as_secs_f64(),
         managers_cpu_us: (cpu_after.0 - cpu_before.0) * 1e6 / times.len() as f64,
         leader_cpu_us: (cpu_after.1 - cpu_before.1) * 1e6 / times.len() as f64,
-        times: Times::of(times),
+        times: Percentiles::of(times),
         leader_rss_mib: leader_rss as f64 / f64::from(1 << 20),
         log_entries: after.saturating_sub(before),
         etcd: None,
@@ -161,7 +161,7 @@ fn cpu_secs(testbed: &Cluster, leader: usize) -> anyhow::Result<(f64, f64)> {
     Ok((all.sum::<anyhow::Result<_>>()?, of(leader)?))
 }
 
-/// Channels to the leader that show its own certificate.
+/// Opens channels to the leader, authenticated with the leader's own certificate.
 async fn connect(testbed: &Cluster, leader: usize, count: u16) -> anyhow::Result<Vec<Channel>> {
     let node = testbed.node(leader);
     let dialer = node.dialer()?;
@@ -173,7 +173,7 @@ async fn connect(testbed: &Cluster, leader: usize, count: u16) -> anyhow::Result
     Ok(channels)
 }
 
-/// Writes until the end; times of what was acknowledged while measuring.
+/// Writes until stopped. Returns the latencies of the writes acknowledged during the measurement.
 async fn write(mut client: ControlClient<Channel>, shared: Arc<Shared>) -> Vec<Duration> {
     let mut times = Vec::new();
     while !shared.ended.load(Ordering::Relaxed) {
@@ -197,7 +197,7 @@ async fn write(mut client: ControlClient<Channel>, shared: Arc<Shared>) -> Vec<D
     times
 }
 
-/// A config that does not compress and whose name is far from that of the one before it.
+/// Returns a request for a config with incompressible data and a pseudorandom name.
 fn config(number: u64, size: usize) -> api::CreateConfigRequest {
     let mut word = number;
     let mut mix = || {

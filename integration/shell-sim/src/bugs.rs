@@ -1,5 +1,6 @@
-//! Bugs that can be planted around the shell of a manager, to prove that runs see them. The shell
-//! itself is always the real one: a bug changes what its gate is told, or what passes in and out.
+//! Bugs that can be planted around a manager, to prove that the simulation detects them. The
+//! manager's code is unchanged: a bug alters requests, responses, or the cluster view of the
+//! authorization layer.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,19 +29,19 @@ use wire::api::control_server::ControlServer;
 /// A bug that can be planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
-    /// A manager answers reads itself, whether it leads or not, without asking anybody.
+    /// A manager serves reads locally without a read barrier, even as a follower.
     StaleRead,
-    /// One answer to a write in four is lost, and the write is passed on once more.
+    /// The response to every fourth write is lost, and the write is forwarded again.
     RepeatWrites,
-    /// A write whose outcome nobody knows is told as refused.
+    /// A write with an unknown outcome is reported as rejected.
     UnknownIsRefused,
-    /// Calls are passed on to the first leader for ever.
+    /// Calls are always forwarded to the first leader.
     KeepFirstLeader,
-    /// A stream of assignments that is opened anew begins without its content.
+    /// A reopened assignment stream starts with an empty set.
     EmptyReconnect,
-    /// One report of an agent in three is answered and not recorded.
+    /// Every third status report is acknowledged but not stored.
     SwallowReports,
-    /// A manager does not say who runs at its address, so a copy's new one is believed.
+    /// A manager does not answer `Identify`, so the address of its clone is accepted.
     BelieveCopy,
 }
 
@@ -54,41 +55,41 @@ pub const BUGS: [Bug; 6] = [
     Bug::SwallowReports,
 ];
 
-/// Where the doubt is in an answer that tells of one.
-const DOUBTS: [&str; 2] = ["may or may not", "may still take effect"];
-/// One report in so many is swallowed.
+/// Phrases in an error message that indicate an unknown outcome.
+const UNKNOWN_OUTCOME_PHRASES: [&str; 2] = ["may or may not", "may still take effect"];
+/// Every nth status report is dropped.
 const SWALLOWED: usize = 3;
-/// One answer to a write in so many is lost.
+/// The response to every nth write is lost.
 const LOST: usize = 4;
 /// Bytes before each message of a gRPC stream.
 const PREFIX_BYTES: usize = 5;
 
-/// What changes objects that clients look at.
+/// Returns whether a method changes objects that the clients check.
 fn is_write(method: &str) -> bool {
     let what = ["Create", "Update", "Remove"].iter();
     let mut rests = what.filter_map(|verb| method.strip_prefix(verb));
     rests.any(|object| object == "Config" || object == "Service")
 }
 
-/// Stands before a manager's gate or behind it, and spoils what passes if a bug is planted there.
+/// A layer that injects a bug before or after a manager's authorization layer.
 #[derive(Clone)]
-pub(crate) struct Spoil {
+pub(crate) struct BugLayer {
     bug: Option<Bug>,
-    trusting: ControlServer<ControlApi>,
+    stale_api: ControlServer<ControlApi>,
     passed: Arc<AtomicUsize>,
 }
 
-impl Spoil {
+impl BugLayer {
     pub(crate) fn new(bug: Option<Bug>, manager: &Manager) -> Self {
-        let trusting = Arc::new(Trusting(manager.quorum().clone()));
+        let stale_api = Arc::new(NoReadBarrier(manager.quorum().clone()));
         Self {
             bug,
-            trusting: ControlServer::new(ControlApi::new(manager.ledger().clone(), trusting)),
+            stale_api: ControlServer::new(ControlApi::new(manager.ledger().clone(), stale_api)),
             passed: Arc::default(),
         }
     }
 
-    /// The same before the gate: what clients get.
+    /// Returns the outer layer, which sees all calls that arrive at this manager.
     pub(crate) fn outside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
             matches!(
@@ -102,7 +103,7 @@ impl Spoil {
         }
     }
 
-    /// The same behind the gate: what this manager answers itself.
+    /// Returns the inner layer, which sees only the calls that this manager handles itself.
     pub(crate) fn inside(&self) -> Self {
         let bug = self.bug.filter(|bug| {
             matches!(
@@ -121,23 +122,23 @@ impl Spoil {
     }
 }
 
-impl<S> Layer<S> for Spoil {
-    type Service = Spoiled<S>;
+impl<S> Layer<S> for BugLayer {
+    type Service = BugService<S>;
 
-    fn layer(&self, inner: S) -> Spoiled<S> {
-        let spoil = self.clone();
-        Spoiled { inner, spoil }
+    fn layer(&self, inner: S) -> BugService<S> {
+        let layer = self.clone();
+        BugService { inner, layer }
     }
 }
 
 /// A service with a bug.
 #[derive(Clone)]
-pub(crate) struct Spoiled<S> {
+pub(crate) struct BugService<S> {
     inner: S,
-    spoil: Spoil,
+    layer: BugLayer,
 }
 
-impl<S> Service<Request<Body>> for Spoiled<S>
+impl<S> Service<Request<Body>> for BugService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     S: Clone + Send + 'static,
@@ -156,30 +157,30 @@ where
         let mut inner = std::mem::replace(&mut self.inner, fresh);
         let path = request.uri().path().to_owned();
         let method = path.rsplit('/').next().unwrap_or_default().to_owned();
-        let Some(bug) = self.spoil.bug else {
+        let Some(bug) = self.layer.bug else {
             return Box::pin(inner.call(request));
         };
         match (bug, method.as_str()) {
             (Bug::StaleRead, "ListConfigs" | "ListServices") => {
-                let mut trusting = self.spoil.trusting.clone();
-                // The gate, which this call goes around, would say whose call it is.
+                let mut stale_api = self.layer.stale_api.clone();
+                // This call bypasses the authorization layer, which normally sets the caller.
                 Box::pin(transport::as_manager(async move {
-                    trusting.call(request).await
+                    stale_api.call(request).await
                 }))
             }
             (Bug::BelieveCopy, "Identify") => {
                 Box::pin(async { Ok(Status::unimplemented("").into_http()) })
             }
-            (Bug::EmptyReconnect, "Assignments") if self.spoil.count() > 0 => {
+            (Bug::EmptyReconnect, "Assignments") if self.layer.count() > 0 => {
                 Box::pin(async move { Ok(inner.call(request).await?.map(without_content)) })
             }
             (Bug::SwallowReports, "UpdateTaskStatus")
-                if self.spoil.count().is_multiple_of(SWALLOWED) =>
+                if self.layer.count().is_multiple_of(SWALLOWED) =>
             {
                 Box::pin(async move { inner.call(without_reports(request).await).await })
             }
             (Bug::RepeatWrites, method)
-                if is_write(method) && self.spoil.count().is_multiple_of(LOST) =>
+                if is_write(method) && self.layer.count().is_multiple_of(LOST) =>
             {
                 Box::pin(async move {
                     let (first, again) = twice(request).await;
@@ -189,7 +190,7 @@ where
             }
             (Bug::UnknownIsRefused, method) if is_write(method) => Box::pin(async move {
                 let answer = inner.call(request).await?;
-                Ok(match is_doubtful(&answer) {
+                Ok(match has_unknown_outcome(&answer) {
                     true => refusal(&path).into_http(),
                     false => answer,
                 })
@@ -199,13 +200,17 @@ where
     }
 }
 
-/// Whether an answer says that nobody knows what came of the call.
-fn is_doubtful(answer: &Response<Body>) -> bool {
+/// Returns whether a response reports an unknown outcome.
+fn has_unknown_outcome(answer: &Response<Body>) -> bool {
     let status = Status::from_header_map(answer.headers());
-    status.is_some_and(|s| DOUBTS.iter().any(|doubt| s.message().contains(doubt)))
+    status.is_some_and(|s| {
+        UNKNOWN_OUTCOME_PHRASES
+            .iter()
+            .any(|phrase| s.message().contains(phrase))
+    })
 }
 
-/// What a call is told that did nothing.
+/// Returns an error that claims that the call had no effect.
 fn refusal(path: &str) -> Status {
     if path.contains("/Create") {
         return Status::already_exists("it is there already");
@@ -216,7 +221,7 @@ fn refusal(path: &str) -> Status {
     }
 }
 
-/// All of a body; nothing if it breaks, which the service then says.
+/// Reads a whole body. Returns no bytes on failure, which the service then rejects.
 async fn content(body: Body) -> Bytes {
     let whole = body.collect().await;
     whole.map(|whole| whole.to_bytes()).unwrap_or_default()
@@ -229,7 +234,7 @@ async fn twice(request: Request<Body>) -> (Request<Body>, Request<Body>) {
     (with(parts.clone()), with(parts))
 }
 
-/// A message without compression, as it travels.
+/// Encodes a message as an uncompressed gRPC frame.
 fn framed(message: &impl Message) -> Bytes {
     let bytes = message.encode_to_vec();
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + bytes.len());
@@ -239,7 +244,7 @@ fn framed(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// A report of nothing in place of a report.
+/// Removes all updates from a status report.
 async fn without_reports(request: Request<Body>) -> Request<Body> {
     let (parts, body) = request.into_parts();
     let content = content(body).await;
@@ -249,7 +254,7 @@ async fn without_reports(request: Request<Body>) -> Request<Body> {
     Request::from_parts(parts, Body::new(Full::new(framed(&report))))
 }
 
-/// A stream of assignments whose first message says that there is nothing to do.
+/// Removes all assignments from the first message of a stream.
 fn without_content(body: Body) -> Body {
     let mut is_first = true;
     Body::new(body.map_frame(move |frame| match frame.into_data() {
@@ -259,7 +264,7 @@ fn without_content(body: Body) -> Body {
     }))
 }
 
-/// The first message of these without its changes, and the others.
+/// Clears the changes of the first message, and keeps the other messages.
 fn emptied(messages: &Bytes) -> Bytes {
     let mut rest = messages.clone();
     let length = rest.get(1..PREFIX_BYTES).and_then(|b| b.try_into().ok());
@@ -271,10 +276,10 @@ fn emptied(messages: &Bytes) -> Bytes {
     [framed(&message), rest].concat().into()
 }
 
-/// A quorum that says without asking that this manager leads.
-struct Trusting(Arc<dyn Quorum>);
+/// A quorum whose read barrier always succeeds at once.
+struct NoReadBarrier(Arc<dyn Quorum>);
 
-impl Quorum for Trusting {
+impl Quorum for NoReadBarrier {
     fn members(&self) -> Vec<Member> {
         self.0.members()
     }
@@ -304,14 +309,14 @@ impl Quorum for Trusting {
     }
 }
 
-/// A manager's view of its cluster, perhaps one in which the first leader leads for ever.
+/// A manager's cluster view. With [`Bug::KeepFirstLeader`], its leader never changes.
 #[derive(Clone)]
-pub(crate) struct Shown {
+pub(crate) struct BugView {
     view: Arc<View>,
     leader: watch::Receiver<Leader>,
 }
 
-impl Shown {
+impl BugView {
     pub(crate) fn new(bug: Option<Bug>, manager: &Manager) -> Self {
         let (view, leader) = (manager.view(), manager.leader());
         if bug != Some(Bug::KeepFirstLeader) {
@@ -329,7 +334,7 @@ impl Shown {
     }
 }
 
-impl ClusterView for Shown {
+impl ClusterView for BugView {
     fn cluster_id(&self) -> ClusterId {
         self.view.cluster_id()
     }

@@ -1,6 +1,7 @@
-//! What runs on the hosts: managers behind their gates, agents with simulated containers.
+//! The simulated nodes: managers with their gRPC servers, and agents with simulated containers.
 //!
-//! The first manager founds the cluster before the simulation begins; all others join with a token.
+//! The first manager creates the cluster before the simulation begins. The others join with a
+//! token.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,46 +28,45 @@ use types::NodeRole;
 use types::cluster::JoinTokens;
 use types::node::Availability;
 
-use crate::bugs::{Bug, Shown, Spoil};
+use crate::bugs::{Bug, BugLayer, BugView};
 use crate::network::Simulated;
 
-/// Where managers listen.
+/// The port on which managers listen.
 pub(crate) const PORT: u16 = 2_377;
 /// Pause between two attempts to join.
 const RETRY_PERIOD: Duration = Duration::from_millis(300);
-/// What a manager that is asked to stop may take.
+/// The timeout of a manager's graceful shutdown.
 const STOP_TIME_MAX: Duration = Duration::from_secs(8);
 
-/// A machine of the simulated network, with what outlives its crashes.
+/// A simulated machine, with the state that survives its crashes.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) role: NodeRole,
-    /// Its certificate, once it has one.
-    papers: OnceLock<NodeCredentials>,
-    /// How often it has been asked to stop.
+    /// The node's certificate and key, once issued.
+    node_credentials: OnceLock<NodeCredentials>,
+    /// The number of shutdown requests.
     pub(crate) stops: watch::Sender<u64>,
-    /// What runs its tasks.
     pub(crate) executor: Arc<SimExecutor>,
 }
 
-/// What hosts share.
-pub(crate) struct Stage {
+/// The state that all hosts share.
+pub(crate) struct Testbed {
     /// All hosts of nodes, managers first.
     pub(crate) hosts: Vec<Host>,
     disks: PathBuf,
     seed: Seed,
-    /// What joins, once the cluster has it.
+    /// The join tokens, once the cluster has created them.
     tokens: watch::Sender<Option<JoinTokens>>,
-    /// Who was the last to lead, for faults to hit.
+    /// The most recent leader, as a target for faults.
     pub(crate) leader: AtomicUsize,
-    /// Every address that a manager has had in its log for a member.
+    /// Every raft member address that any manager has stored.
     addresses: Mutex<BTreeSet<String>>,
-    /// What is wrong with the managers.
+    /// The bug that is planted in the managers.
     bug: Option<Bug>,
 }
 
-/// What a host ends with.
-pub(crate) type Ended = Result<(), Box<dyn std::error::Error>>;
+/// The result of a host's main future.
+pub(crate) type HostResult = Result<(), Box<dyn std::error::Error>>;
 
 fn network() -> Option<Arc<dyn Network>> {
     Some(Arc::new(Simulated))
@@ -87,27 +87,28 @@ impl Host {
         Self {
             name,
             role,
-            papers: OnceLock::new(),
+            node_credentials: OnceLock::new(),
             stops: watch::Sender::new(0),
             executor: Arc::new(SimExecutor::new(config)),
         }
     }
 
-    /// Becomes the same node as another host, which has joined.
+    /// Copies the credentials of another host, which must have joined.
     pub(crate) fn take_identity_of(&self, other: &Self) {
-        if let Some(papers) = other.papers.get() {
-            self.papers.get_or_init(|| papers.clone());
+        if let Some(node_credentials) = other.node_credentials.get() {
+            self.node_credentials
+                .get_or_init(|| node_credentials.clone());
         }
     }
 
-    /// Where its manager is reached.
+    /// Returns the address of this host's manager.
     pub(crate) fn address(&self) -> String {
         format!("{}:{PORT}", self.name)
     }
 }
 
-impl Stage {
-    /// Hosts, and a cluster of which the first one is the founder.
+impl Testbed {
+    /// Creates the hosts, and initializes a cluster on the first one.
     pub(crate) fn new(
         (managers, workers): (usize, usize),
         disks: PathBuf,
@@ -118,12 +119,12 @@ impl Stage {
         let hosts: Vec<Host> = managers.chain(workers).collect();
         let first = hosts.first().context("a cluster has a manager")?;
         let dir = StateDir::open(&disks.join("founder"))?;
-        let founded = node::found(&dir, Availability::Active)?;
-        first.papers.get_or_init(|| founded.node);
+        let created = node::found(&dir, Availability::Active)?;
+        first.node_credentials.get_or_init(|| created.node);
         Ok(Self {
             hosts,
             disks,
-            seed: founded.seed,
+            seed: created.seed,
             tokens: watch::Sender::new(None),
             leader: AtomicUsize::new(0),
             addresses: Mutex::default(),
@@ -131,7 +132,7 @@ impl Stage {
         })
     }
 
-    /// Every address that a manager has had in its log for a member.
+    /// Returns every raft member address that any manager has stored.
     pub(crate) fn addresses(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.addresses
             .lock()
@@ -144,13 +145,16 @@ impl Stage {
         hosts.filter(|host| host.role == NodeRole::Manager)
     }
 
-    /// A node's credentials on the simulated network; a new node gets them for its token.
+    /// Returns a node's credentials. A new node first requests them with its join token.
     pub(crate) async fn credentials(&self, number: usize) -> anyhow::Result<Arc<Credentials>> {
-        let papers = match self.hosts[number].papers.get() {
-            Some(papers) => papers,
+        let node_credentials = match self.hosts[number].node_credentials.get() {
+            Some(node_credentials) => node_credentials,
             None => self.enroll(&self.hosts[number]).await?,
         };
-        Ok(Credentials::simulated(Arc::new(Simulated), papers.clone())?)
+        Ok(Credentials::simulated(
+            Arc::new(Simulated),
+            node_credentials.clone(),
+        )?)
     }
 
     async fn enroll<'a>(&self, host: &'a Host) -> anyhow::Result<&'a NodeCredentials> {
@@ -164,33 +168,35 @@ impl Stage {
         loop {
             let via = self.hosts[0].address();
             match node::enroll(&via, &token, Availability::Active, network()).await {
-                Ok(papers) => return Ok(host.papers.get_or_init(|| papers)),
+                Ok(node_credentials) => {
+                    return Ok(host.node_credentials.get_or_init(|| node_credentials));
+                }
                 Err(_) => tokio::time::sleep(RETRY_PERIOD).await,
             }
         }
     }
 }
 
-/// A manager from its start until it is asked to stop. Anything else that ends it is an error.
-pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
-    let host = &stage.hosts[number];
+/// Runs a manager until it is asked to stop. Any other exit is an error.
+pub(crate) async fn manager(testbed: Arc<Testbed>, number: usize) -> HostResult {
+    let host = &testbed.hosts[number];
     let mut stop = host.stops.subscribe();
-    let credentials = stage.credentials(number).await?;
-    let manager = start(&stage, number, &credentials).await?;
+    let credentials = testbed.credentials(number).await?;
+    let manager = start(&testbed, number, &credentials).await?;
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT));
     let incoming = Listener::bind(any, credentials.clone()).await?.incoming();
     let closer = incoming.closer();
-    let spoil = Spoil::new(stage.bug, &manager);
-    let gate = GateLayer::new(credentials, Shown::new(stage.bug, &manager));
+    let layer = BugLayer::new(testbed.bug, &manager);
+    let gate = GateLayer::new(credentials, BugView::new(testbed.bug, &manager));
     let server = server_builder()
-        .layer(spoil.outside())
+        .layer(layer.outside())
         .layer(gate)
-        .layer(spoil.inside());
+        .layer(layer.inside());
     let routes = manager.routes();
-    let tokens = tell_tokens(stage.clone(), manager.ledger().clone());
-    let leader = tell_leader(stage.clone(), number, manager.leader());
-    let addresses = tell_addresses(stage.clone(), manager.quorum().clone());
-    let telling = [
+    let tokens = publish_tokens(testbed.clone(), manager.ledger().clone());
+    let leader = track_leader(testbed.clone(), number, manager.leader());
+    let addresses = track_addresses(testbed.clone(), manager.quorum().clone());
+    let watchers = [
         tokio::spawn(tokens),
         tokio::spawn(leader),
         tokio::spawn(addresses),
@@ -205,29 +211,29 @@ pub(crate) async fn manager(stage: Arc<Stage>, number: usize) -> Ended {
         }
         asked = stop.changed() => asked?,
     }
-    telling.iter().for_each(JoinHandle::abort);
+    watchers.iter().for_each(JoinHandle::abort);
     manager.stop(STOP_TIME_MAX).await;
     closer.close();
     Ok(())
 }
 
-/// Starts a manager from what its disk holds, and tries until the others let it in.
+/// Starts a manager from its disk. A new manager retries until it has joined.
 async fn start(
-    stage: &Stage,
+    testbed: &Testbed,
     number: usize,
     credentials: &Arc<Credentials>,
 ) -> anyhow::Result<Manager> {
-    let host = &stage.hosts[number];
-    let raft_dir = stage.disks.join(&host.name);
+    let host = &testbed.hosts[number];
+    let raft_dir = testbed.disks.join(&host.name);
     std::fs::create_dir_all(&raft_dir)?;
     let identity = credentials.identity();
     loop {
         let known = raft_dir.join("member").exists();
-        let seed = (number == 0).then(|| stage.seed.clone());
+        let seed = (number == 0).then(|| testbed.seed.clone());
         let origin = match (known, seed) {
             (true, seed) => Origin::Resume(seed),
             (false, Some(seed)) => Origin::Found(seed),
-            (false, None) => Origin::Join(vec![stage.hosts[0].address()]),
+            (false, None) => Origin::Join(vec![testbed.hosts[0].address()]),
         };
         let joins = matches!(origin, Origin::Join(_));
         let started = Manager::start(ManagerConfig {
@@ -237,10 +243,11 @@ async fn start(
             credentials: credentials.clone(),
             raft_dir: raft_dir.clone(),
             image_dir: raft_dir.join("images"),
-            // Those who join seal their logs and the founder does not: snapshots go both ways.
+            // Joining managers encrypt their logs and the first one does not, so snapshots are
+            // tested in both directions.
             vault: storage::Vault::open(&raft_dir)?,
             origin,
-            root_pem: stage.seed.root_cert.clone(),
+            root_pem: testbed.seed.root_cert.clone(),
             environment: crate::environment::simulated(),
         });
         match started.await {
@@ -251,13 +258,13 @@ async fn start(
     }
 }
 
-/// Tells the tokens as soon as the cluster has them, as an operator would.
-async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
+/// Publishes the join tokens to the other hosts as soon as they exist.
+async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<Ledger>) {
     let (mut state, mut cursor) = ledger.subscribe();
     loop {
         if let Some(cluster) = state.cluster() {
             let tokens = cluster.root_ca.join_tokens.clone();
-            stage.tokens.send_replace(Some(tokens));
+            testbed.tokens.send_replace(Some(tokens));
             return;
         }
         let Some(FeedItem::Commits(_, newest) | FeedItem::Afresh(newest)) = cursor.next().await
@@ -268,19 +275,21 @@ async fn tell_tokens(stage: Arc<Stage>, ledger: Arc<Ledger>) {
     }
 }
 
-/// Tells the addresses of the members as this manager has them.
-async fn tell_addresses(stage: Arc<Stage>, quorum: Arc<dyn Quorum>) {
+/// Records the raft member addresses that this manager knows.
+async fn track_addresses(testbed: Arc<Testbed>, quorum: Arc<dyn Quorum>) {
     loop {
         let members = quorum.members().into_iter();
-        stage.addresses().extend(members.map(|member| member.addr));
+        testbed
+            .addresses()
+            .extend(members.map(|member| member.addr));
         tokio::time::sleep(RETRY_PERIOD).await;
     }
 }
 
-/// Tells whenever this manager begins to lead.
-async fn tell_leader(stage: Arc<Stage>, number: usize, mut leader: watch::Receiver<Leader>) {
+/// Records each time that this manager becomes the leader.
+async fn track_leader(testbed: Arc<Testbed>, number: usize, mut leader: watch::Receiver<Leader>) {
     while leader.wait_for(|l| *l == Leader::Here).await.is_ok() {
-        stage.leader.store(number, Ordering::Relaxed);
+        testbed.leader.store(number, Ordering::Relaxed);
         if leader.wait_for(|l| *l != Leader::Here).await.is_err() {
             return;
         }
@@ -310,10 +319,10 @@ impl Connect for SimulatedConnect {
     }
 }
 
-/// An agent, for as long as the simulation runs.
-pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
-    let host = &stage.hosts[number];
-    let credentials = stage.credentials(number).await?;
+/// Runs an agent until the simulation ends.
+pub(crate) async fn worker(testbed: Arc<Testbed>, number: usize) -> HostResult {
+    let host = &testbed.hosts[number];
+    let credentials = testbed.credentials(number).await?;
     let peer = |host: &Host| Peer {
         node: None,
         addr: host.address(),
@@ -323,7 +332,7 @@ pub(crate) async fn worker(stage: Arc<Stage>, number: usize) -> Ended {
         executor: host.executor.clone(),
         database: None,
         connect: Arc::new(SimulatedConnect(Dialer::member(credentials))),
-        managers: stage.managers().map(peer).collect(),
+        managers: testbed.managers().map(peer).collect(),
         amend: Arc::new(|_| {}),
         examiner: None,
         networks: None,

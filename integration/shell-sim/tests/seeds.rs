@@ -1,5 +1,5 @@
-//! Seeds of the shell over a simulated network: `SHELL_SEEDS=n SHELL_SEED=first` for others. Then
-//! the same with bugs that must be found.
+//! Runs the simulation with and without planted bugs. Set `SHELL_SEEDS=n SHELL_SEED=first` to run
+//! other seeds.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -11,9 +11,9 @@ use shell_sim::{BUGS, Bug, NOT_CONVERGED};
 const SEEDS: u64 = 20;
 /// Seeds of the gate.
 const SEEDS_QUICK: u64 = 2;
-/// A planted bug must be found within so many; the rarest shows in four of ten.
+/// The number of seeds within which a planted bug must be found. The rarest shows in four of ten.
 const SEEDS_OF_BUG: u64 = 24;
-/// Runs at the same time; a simulation takes one thread.
+/// The number of parallel runs. Each uses one thread.
 const AT_A_TIME: usize = 2;
 
 fn setting(name: &str, otherwise: u64) -> u64 {
@@ -21,7 +21,7 @@ fn setting(name: &str, otherwise: u64) -> u64 {
     given.unwrap_or(otherwise)
 }
 
-/// Does all of these, some at a time.
+/// Calls `work` for each item, on several threads.
 fn each<T: Send>(
     all: impl Iterator<Item = T> + Send,
     work: impl Fn(T) -> anyhow::Result<()> + Sync,
@@ -55,17 +55,17 @@ fn run_seeds(count: u64) -> anyhow::Result<()> {
 }
 
 #[test]
-fn clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+fn simulated_clusters_stay_consistent() -> anyhow::Result<()> {
     run_seeds(SEEDS_QUICK)
 }
 
 #[test]
 #[ignore = "soak: takes minutes of processor time"]
-fn twenty_clusters_over_a_simulated_network_do_what_they_promise() -> anyhow::Result<()> {
+fn twenty_simulated_clusters_stay_consistent() -> anyhow::Result<()> {
     run_seeds(SEEDS)
 }
 
-/// What a run must report for a bug to count as found.
+/// Returns the text that a run must report for a bug to count as found.
 fn symptom(bug: Bug) -> &'static str {
     match bug {
         Bug::StaleRead | Bug::RepeatWrites | Bug::UnknownIsRefused => "not linearizable",
@@ -98,9 +98,9 @@ fn bugs_planted_around_the_shell_are_found() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_copy_of_a_manager_ends_and_is_seen_where_it_is_believed() -> anyhow::Result<()> {
-    each(1..=4, |seed| shell_sim::run_copy(seed, None))?;
-    let seen = shell_sim::run_copy(1, Some(Bug::BelieveCopy));
+fn cloned_manager_exits_and_an_accepted_clone_is_detected() -> anyhow::Result<()> {
+    each(1..=4, |seed| shell_sim::run_cloned_manager(seed, None))?;
+    let seen = shell_sim::run_cloned_manager(1, Some(Bug::BelieveCopy));
     let is_seen = |why: &anyhow::Error| why.to_string().contains(symptom(Bug::BelieveCopy));
     ensure!(seen.as_ref().is_err_and(is_seen), "{seen:?}");
     Ok(())

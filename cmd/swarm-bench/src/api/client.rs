@@ -1,4 +1,4 @@
-//! One connection to a socket of the Engine API, and what the docker command sends over it.
+//! An Engine API client that sends the same requests as the Docker CLI.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
-/// The docker command's pause between two looks at a service.
+/// The interval at which the Docker CLI polls a service.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 
-/// How long it goes on looking once all tasks run.
+/// How long the Docker CLI keeps polling after all tasks are running.
 const MONITOR: Duration = Duration::from_secs(5);
 
 /// Longest wait for the tasks of a service.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// A client.
+/// One connection to an Engine API socket.
 pub(super) struct Client(SendRequest<String>);
 
 impl Client {
@@ -46,51 +46,53 @@ impl Client {
         Ok(answer.into_body())
     }
 
-    /// The whole answer to a question.
+    /// Sends a GET request and returns the response body.
     pub(super) async fn get(&mut self, path: &str) -> anyhow::Result<Bytes> {
         let body = self.send(Method::GET, path, String::new()).await?;
         Ok(body.collect().await?.to_bytes())
     }
 
-    /// Reads an answer and keeps nothing of it: the processors are the managers' too.
-    async fn skim(&mut self, path: &str) -> anyhow::Result<()> {
+    /// Discards the response body, to save the CPU time that the managers share with this client.
+    async fn get_and_discard(&mut self, path: &str) -> anyhow::Result<()> {
         let mut body = self.send(Method::GET, path, String::new()).await?;
         while body.frame().await.transpose()?.is_some() {}
         Ok(())
     }
 
-    /// Makes a service and returns its id.
+    /// Creates a service and returns its ID.
     pub(super) async fn create(&mut self, name: &str, replicas: usize) -> anyhow::Result<String> {
         let spec = json!({
             "Name": name,
             "TaskTemplate": {"ContainerSpec": {"Image": "pretended", "Args": ["sleep", "100000"]}},
             "Mode": {"Replicated": {"Replicas": replicas}},
         });
-        let made = self.send(Method::POST, "/services/create", spec.to_string());
-        let made: Value = serde_json::from_slice(&made.await?.collect().await?.to_bytes())?;
-        let id = made["ID"].as_str().context("read the new service's id")?;
+        let created = self.send(Method::POST, "/services/create", spec.to_string());
+        let created: Value = serde_json::from_slice(&created.await?.collect().await?.to_bytes())?;
+        let id = created["ID"]
+            .as_str()
+            .context("read the new service's id")?;
         Ok(id.to_owned())
     }
 
-    /// Waits for a service as `docker service create` does. Returns how often it looked.
+    /// Waits for a service as `docker service create` does. Returns the number of polls.
     pub(super) async fn wait(&mut self, id: &str, replicas: usize) -> anyhow::Result<u32> {
         let filters = json!({"service": {id: true}, "_up-to-date": {"true": true}}).to_string();
         let escaped: String = filters.bytes().map(|b| format!("%{b:02X}")).collect();
-        let (start, mut converged, mut looks) = (Instant::now(), None::<Instant>, 0);
+        let (start, mut converged, mut polls) = (Instant::now(), None::<Instant>, 0);
         while converged.is_none_or(|since| since.elapsed() < MONITOR) {
             ensure!(start.elapsed() < WAIT_MAX, "the tasks of {id} do not run");
-            self.skim(&format!("/services/{id}?insertDefaults=false"))
+            self.get_and_discard(&format!("/services/{id}?insertDefaults=false"))
                 .await?;
             let tasks = self.get(&format!("/tasks?filters={escaped}")).await?;
-            self.skim("/nodes").await?;
+            self.get_and_discard("/nodes").await?;
             let tasks: Vec<Value> = serde_json::from_slice(&tasks)?;
             let running = tasks.iter().filter(|t| t["Status"]["State"] == "running");
             if running.count() == replicas {
                 converged.get_or_insert_with(Instant::now);
             }
-            looks += 1;
+            polls += 1;
             tokio::time::sleep(POLL_PERIOD).await;
         }
-        Ok(looks)
+        Ok(polls)
     }
 }

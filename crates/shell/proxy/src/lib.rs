@@ -3,40 +3,44 @@
 //!
 //! ```text
 //! client ─> server ─> entry ─┬──────────────────────────────> local ─> task
-//!                            └─> hop ═ mutual TLS ═> server ─> hop ─> local ─> task
+//!                            └─> hop ═ mutual TLS ═> server ─> hop_server ─> local ─> task
 //! ```
 //!
 //! [`process::main`] is the process, and [`Supervisor`] is the daemon's side of it.
 
+mod access_log;
 mod activity;
-mod balance;
 mod body;
 pub mod console;
 mod control;
 mod entry;
-pub mod figures;
 mod headers;
 mod hop;
+mod hop_server;
 mod launch;
 mod limits;
+mod load_balancer;
 mod local;
-mod occupant;
+pub mod metrics;
+mod port_owner;
 pub mod process;
+mod request_record;
 mod server;
 mod state;
+mod sticky;
 mod supervisor;
 mod task_stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod unix_socket;
 mod upstream;
-mod visit;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests, take_figures};
 
-/// A panic in one request must not stop all others.
+/// Locks a mutex and ignores poisoning, so that a panic in one request does not stop all others.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

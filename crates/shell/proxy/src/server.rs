@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::activity::{Activity, Overdue, Watched};
+use crate::activity::{Activity, MonitoredStream, TimeoutKind};
 use crate::body::{self, Body};
 use crate::control::Port;
 use crate::entry::{self, Client};
@@ -31,15 +31,15 @@ use crate::limits::{
 };
 use crate::state::Proxy;
 use crate::upstream::Io;
-use crate::{headers, hop, tls};
+use crate::{headers, hop_server, tls};
 
-/// Pause after `accept` failed, most likely for want of file descriptors.
+/// The delay after `accept` fails, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The window of a client's HTTP/2 connection.
 const CLIENT_WINDOW: u32 = 4 * STREAM_WINDOW;
 
-/// Who is at the other end of a connection.
+/// The remote end of a connection.
 #[derive(Clone)]
 enum Caller {
     Client(Client),
@@ -55,20 +55,20 @@ struct Handler {
     activity: Arc<Activity>,
 }
 
-/// Serves a port until the proxy retires. What is not accepted by then stays in the socket's queue.
+/// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
 pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let _listening = proxy.connections.token();
     let accept = async {
-        while let Ok(place) = places.clone().acquire_owned().await {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let watched = Watched {
+            let watched = MonitoredStream {
                 stream,
                 activity: Activity::new(),
-                _counted: (place, proxy.connections.token()),
+                _counted: (permit, proxy.connections.token()),
                 linger: None,
             };
             let from = from.ip().to_canonical();
@@ -78,9 +78,9 @@ pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener)
     proxy.retired.run_until_cancelled(accept).await;
 }
 
-/// The address of a connection's client. A load balancer that speaks the PROXY protocol must name
-/// it, and nobody else may.
-async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<IpAddr> {
+/// Returns the client IP address. If the PROXY protocol is enabled, a trusted load balancer must
+/// send its header, and no other peer may.
+async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io::Result<IpAddr> {
     let speaks = |entry: &routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
     if !proxy
         .view()
@@ -105,7 +105,7 @@ async fn client_of(proxy: &Proxy, io: &mut Watched, peer: IpAddr) -> io::Result<
 async fn connection(
     proxy: Arc<Proxy>,
     port: Port,
-    mut io: Watched,
+    mut io: MonitoredStream,
     peer: IpAddr,
 ) -> io::Result<()> {
     let address = match port {
@@ -147,7 +147,11 @@ async fn connection(
     Ok(())
 }
 
-async fn handshake(proxy: &Proxy, port: Port, io: Watched) -> io::Result<Box<TlsStream<Watched>>> {
+async fn handshake(
+    proxy: &Proxy,
+    port: Port,
+    io: MonitoredStream,
+) -> io::Result<Box<TlsStream<MonitoredStream>>> {
     let local = io.stream.local_addr()?.ip().to_canonical();
     let begun = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
     let config = proxy.view().and_then(|view| match port {
@@ -170,7 +174,7 @@ async fn serve_http1(io: impl Io, handler: Handler) {
     let connection = builder.serve_connection(TokioIo::new(io), handler);
     tokio::select! {
         _ = connection.with_upgrades() => {}
-        _ = activity.overdue(false) => {}
+        _ = activity.timed_out(false) => {}
     }
 }
 
@@ -196,13 +200,13 @@ async fn serve_http2(io: impl Io, handler: Handler) {
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler));
     tokio::select! {
         _ = connection.as_mut() => return,
-        overdue = activity.overdue(true) => if overdue == Overdue::Slow { return },
+        timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
         () = proxy.retired.cancelled() => {}
     }
     connection.as_mut().graceful_shutdown();
     let given_up = async {
         sleep(HEADER_TIMEOUT).await;
-        activity.overdue(true).await
+        activity.timed_out(true).await
     };
     tokio::select! {
         _ = connection => {}
@@ -227,7 +231,7 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         Box::pin(async move {
             let mut response = match caller {
                 Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
-                Caller::Proxy(peer) => hop::serve(proxy.clone(), peer, request).await,
+                Caller::Proxy(peer) => hop_server::serve(proxy.clone(), peer, request).await,
             };
             // Closing an idle HTTP/1.1 connection could break a request that is just being sent.
             let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -237,8 +241,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
             busy.set_uploading(is_http1 && has_body && !is_tunnel);
             Ok(response.map(|body| match is_shared {
                 // The entry proxy watches the client that holds up a response.
-                true => body::holding(body, busy),
-                false => Body::new(body::Offered { body, busy }),
+                true => body::with_guard(body, busy),
+                false => Body::new(body::MonitoredBody { body, busy }),
             }))
         })
     }

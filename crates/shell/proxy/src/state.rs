@@ -1,4 +1,4 @@
-//! What all connections of a proxy share.
+//! The state that all connections of a proxy share.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,24 +14,24 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::access_log::AccessLog;
 use crate::body::BoxError;
-use crate::figures::{Figures, Meter};
-use crate::hop::{Link, Reservations};
+use crate::hop::{HopClient, Reservations};
 use crate::limits::WAITING_MAX;
-use crate::local::Locals;
-use crate::visit::AccessLog;
-use crate::{balance, lock, tls};
+use crate::local::LocalTasks;
+use crate::metrics::{Figures, Meter};
+use crate::{lock, sticky, tls};
 
 /// How long a task that failed is chosen only if there is no other.
-const SUSPICION_TIME: Duration = Duration::from_secs(10);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 
-/// A proxy.
+/// The state of a proxy process.
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
     sessions: Arc<ServerSessionMemoryCache>,
-    pub(crate) locals: Locals,
+    pub(crate) local_tasks: LocalTasks,
     pub(crate) reservations: Reservations,
-    /// Set when the proxy is to finish its requests and end.
+    /// Cancelled when the proxy must finish its requests and exit.
     pub(crate) retired: CancellationToken,
     pub(crate) connections: TaskTracker,
     /// Counts the requests that have no route.
@@ -39,58 +39,58 @@ pub(crate) struct Proxy {
     pub(crate) log: AccessLog,
 }
 
-/// A table, prepared for requests. A request keeps the view that it began with.
+/// A routing table, indexed for lookups. A request keeps the view that it began with.
 pub(crate) struct View {
     pub(crate) table: Table,
     pub(crate) identity: KeyedChain,
     pub(crate) routes: Matcher<Pool>,
     pub(crate) hop: Arc<ServerConfig>,
-    links: HashMap<String, Arc<Link>>,
+    links: HashMap<String, Arc<HopClient>>,
     loads: HashMap<String, Arc<Load>>,
     certificates: HashMap<String, Arc<ServerConfig>>,
 }
 
 /// The tasks of a route.
 pub(crate) struct Pool {
-    pub(crate) members: Vec<Member>,
-    /// Places for requests that wait for a task.
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// Limits the number of requests that wait for a task.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) meter: Arc<Meter>,
 }
 
 /// A task, as an entry proxy sees it.
-pub(crate) struct Member {
+pub(crate) struct Endpoint {
     pub(crate) task: String,
     /// `None` for a task of this node.
-    pub(crate) link: Option<Arc<Link>>,
+    pub(crate) link: Option<Arc<HopClient>>,
     pub(crate) load: Arc<Load>,
     /// `NAME=VALUE` for a sticky route, else empty.
     pub(crate) cookie: String,
 }
 
-/// What this proxy has seen of a task.
+/// The load and recent failures of a task, as seen by this proxy.
 #[derive(Default)]
 pub(crate) struct Load {
     open: AtomicUsize,
     failed_at: Mutex<Option<Instant>>,
-    /// Responses that the daemon has yet to take, and the errors among them.
+    /// The numbers of responses and errors since the last collection.
     outcomes: Mutex<(u64, u64)>,
 }
 
-/// An open request.
-pub(crate) struct Counted(Arc<Load>);
+/// Counts a request as open on its task until it is dropped.
+pub(crate) struct LoadGuard(Arc<Load>);
 
 impl Load {
-    pub(crate) fn count(self: &Arc<Self>) -> Counted {
+    pub(crate) fn count(self: &Arc<Self>) -> LoadGuard {
         self.open.fetch_add(1, Ordering::Relaxed);
-        Counted(self.clone())
+        LoadGuard(self.clone())
     }
 
     pub(crate) fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn answer(&self, is_error: bool) {
+    pub(crate) fn record_response(&self, is_error: bool) {
         let (responses, errors) = &mut *lock(&self.outcomes);
         *responses += 1;
         *errors += u64::from(is_error);
@@ -100,12 +100,12 @@ impl Load {
         *lock(&self.failed_at) = Some(Instant::now());
     }
 
-    pub(crate) fn is_suspect(&self) -> bool {
-        lock(&self.failed_at).is_some_and(|at| at.elapsed() < SUSPICION_TIME)
+    pub(crate) fn failed_recently(&self) -> bool {
+        lock(&self.failed_at).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN)
     }
 }
 
-impl Drop for Counted {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -116,7 +116,7 @@ impl Proxy {
         Arc::new(Self {
             view: watch::Sender::new(None),
             sessions: tls::sessions(),
-            locals: Locals::default(),
+            local_tasks: LocalTasks::default(),
             reservations: Reservations::default(),
             retired: CancellationToken::new(),
             connections: TaskTracker::new(),
@@ -133,7 +133,7 @@ impl Proxy {
         self.view.subscribe()
     }
 
-    pub(crate) fn take_figures(&self) -> Figures {
+    pub(crate) fn take_metrics(&self) -> Figures {
         let (view, (log, log_dropped)) = (self.view(), self.log.take());
         let pools = view.iter().flat_map(|view| view.routes.iter());
         let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
@@ -150,8 +150,8 @@ impl Proxy {
         }
     }
 
-    /// Takes a new table, and keeps the connections and counts that still apply. Returns the
-    /// problems with its certificates.
+    /// Applies a new table, and keeps the connections and counters that are still valid. Returns an
+    /// error message for each unusable certificate.
     pub(crate) fn configure(
         &self,
         table: Table,
@@ -163,7 +163,7 @@ impl Proxy {
         for (node, peer) in &table.peers {
             let known = old.and_then(|old| old.links.get(node));
             let known = known.filter(|link| link.leads_to(peer)).cloned();
-            let link = known.unwrap_or_else(|| Arc::new(Link::new(peer, &identity)));
+            let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
             links.insert(node.clone(), link);
         }
         let mut loads = HashMap::new();
@@ -209,7 +209,7 @@ impl Proxy {
 fn pool(
     route: &routes::Route,
     own: &str,
-    links: &HashMap<String, Arc<Link>>,
+    links: &HashMap<String, Arc<HopClient>>,
     loads: &mut HashMap<String, Arc<Load>>,
     old: Option<&View>,
 ) -> Pool {
@@ -217,7 +217,7 @@ fn pool(
         Target::Tasks { backends, .. } => backends.as_slice(),
         Target::Redirect(_) => &[],
     };
-    let members = backends.iter().filter_map(|backend| {
+    let endpoints = backends.iter().filter_map(|backend| {
         let link = match backend.node == own {
             true => None,
             false => Some(links.get(&backend.node)?.clone()),
@@ -228,8 +228,8 @@ fn pool(
             .entry(task.clone())
             .or_insert(known.unwrap_or_default())
             .clone();
-        let cookie = route.owner.is_sticky.then(|| balance::cookie(route, &task));
-        Some(Member {
+        let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
+        Some(Endpoint {
             task,
             link,
             load,
@@ -245,7 +245,7 @@ fn pool(
     let meter = before.map(|(_, pool)| &*pool.meter);
     let waiting = before.map(|(_, pool)| pool.waiting.clone());
     Pool {
-        members: members.collect(),
+        endpoints: endpoints.collect(),
         meter: Meter::new(route.address(), route.owner.clone(), meter),
         waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
     }
@@ -261,8 +261,8 @@ impl View {
         peers.any(|peer| peer.is_entry && peer.fingerprint == fingerprint)
     }
 
-    /// The certificate for a name. A client that connects to an address sends no name, and behind
-    /// NAT that address is not the local one.
+    /// Returns the certificate for an SNI name. A client that connects to an IP address sends no
+    /// name, and behind NAT that address differs from the local one.
     pub(crate) fn certificate(
         &self,
         name: Option<&str>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -18,9 +18,10 @@ use routes::{KeyedChain, Table};
 use socket2::{Domain, Socket, Type};
 
 use crate::control::{self, Call, Port, Reply};
-use crate::figures::Figures;
 use crate::launch::{PROGRAM, launch};
-use crate::{occupant, tls};
+use crate::metrics::Figures;
+use crate::unix_socket::with_socket_path;
+use crate::{port_owner, tls};
 
 /// Connections that wait while no proxy accepts them. The kernel may allow fewer.
 const BACKLOG: i32 = 4_096;
@@ -34,8 +35,9 @@ pub struct Addresses {
     pub hop: SocketAddr,
 }
 
-/// What a node's proxy is to serve.
+/// The desired configuration of a node's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
+// RENAME: ProxyConfig
 pub struct Wanted {
     /// The leader's table.
     pub table: Arc<Table>,
@@ -43,12 +45,13 @@ pub struct Wanted {
     pub addresses: BTreeMap<String, IpAddr>,
 }
 
-/// What the cluster needs to know about a proxy.
+/// The status of a proxy, which the node reports to the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+// RENAME: ProxyStatus
 pub struct Report {
     /// The fingerprint of its certificate for the hop.
     pub fingerprint: String,
-    /// What does not work.
+    /// Errors with ports and certificates.
     pub problems: Vec<String>,
 }
 
@@ -62,20 +65,10 @@ pub struct Supervisor {
     identity: Option<KeyedChain>,
     /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
     listeners: BTreeMap<Port, TcpListener>,
-    /// The programs that listen on wanted addresses. Finding one reads all processes.
-    occupants: BTreeMap<SocketAddr, Option<String>>,
-    /// The current proxy, with what it was last told and the problems that it found.
-    told: Option<(String, Wanted, Vec<String>)>,
-}
-
-/// The address of a socket is limited to 107 bytes, and the path of a state directory is not.
-pub(crate) fn at_socket<T>(
-    dir: &Path,
-    name: &str,
-    act: fn(String) -> io::Result<T>,
-) -> io::Result<T> {
-    let dir = File::open(dir)?;
-    act(format!("/proc/self/fd/{}/{name}.sock", dir.as_raw_fd()))
+    /// Caches the processes that occupy needed ports, because finding one scans all processes.
+    port_owners: BTreeMap<SocketAddr, Option<String>>,
+    /// The current proxy's name, the configuration that it last received, and its errors.
+    applied: Option<(String, Wanted, Vec<String>)>,
 }
 
 fn call(
@@ -84,7 +77,7 @@ fn call(
     call: &Call,
     sockets: &[BorrowedFd<'_>],
 ) -> io::Result<(Reply, Vec<OwnedFd>)> {
-    let stream = at_socket(dir, name, UnixStream::connect)?;
+    let stream = with_socket_path(dir, name, UnixStream::connect)?;
     control::send(&stream, call, sockets)?;
     control::receive(&stream)
 }
@@ -99,15 +92,17 @@ fn pid_file(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.pid"))
 }
 
-/// Has all proxies of a directory close their ports, finish their requests and end.
+/// Tells all proxies in `dir` to close their ports, finish their requests and exit.
+// RENAME: retire_all
 pub fn dismiss(dir: &Path) {
     for name in names(dir) {
         let _already_retired = fs::remove_file(pid_file(dir, &name));
     }
 }
 
-/// Has all proxies of a directory refuse new requests for a task, and counts the open ones. A proxy
-/// that runs and does not answer counts as one.
+/// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
+/// ones. A running proxy that does not respond counts as one request.
+// RENAME: drain_task
 pub fn open_requests(dir: &Path, task: &str) -> usize {
     let drain = Call::Drain(task.to_owned());
     let open = |name: &String| match call(dir, name, &drain, &[]) {
@@ -117,7 +112,8 @@ pub fn open_requests(dir: &Path, task: &str) -> usize {
     names(dir).iter().map(open).sum()
 }
 
-/// Takes the figures of all proxies of a directory that answer.
+/// Collects and resets the metrics of all proxies in `dir` that respond.
+// RENAME: take_metrics
 pub fn take_figures(dir: &Path) -> Vec<Figures> {
     let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
     names(dir).iter().filter_map(take).collect()
@@ -131,7 +127,7 @@ fn has_ended(error: &io::Error) -> bool {
 }
 
 impl Supervisor {
-    /// A supervisor that runs this program with the argument `proxy`.
+    /// Creates a supervisor that runs the current executable with the argument `proxy`.
     pub fn new(dir: PathBuf, addresses: Addresses) -> Self {
         let program = fs::metadata(PROGRAM).map(|file| (file.len(), file.mtime()));
         let (size, time) = program.unwrap_or_default();
@@ -142,8 +138,8 @@ impl Supervisor {
             launch,
             identity: None,
             listeners: BTreeMap::new(),
-            occupants: BTreeMap::new(),
-            told: None,
+            port_owners: BTreeMap::new(),
+            applied: None,
         }
     }
 
@@ -151,17 +147,17 @@ impl Supervisor {
     pub fn stop(&mut self) {
         dismiss(&self.dir);
         self.listeners.clear();
-        self.told = None;
+        self.applied = None;
     }
 
-    /// Takes over the sockets and the identity of a running proxy, and forgets those that ended.
-    /// Returns the names of the ones that run.
-    fn survey(&mut self) -> io::Result<Vec<String>> {
+    /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
+    /// have exited. Returns the names of the running ones.
+    fn discover(&mut self) -> io::Result<Vec<String>> {
         let (mut running, mut failure) = (names(&self.dir), None);
         running.retain(|name| {
             let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
-            let question = if adopts { Call::Share } else { Call::Ping };
-            match call(&self.dir, name, &question, &[]) {
+            let request = if adopts { Call::Share } else { Call::Ping };
+            match call(&self.dir, name, &request, &[]) {
                 Ok((reply, sockets)) if adopts => {
                     self.identity = reply.identity;
                     let sockets = sockets.into_iter().map(TcpListener::from);
@@ -175,7 +171,7 @@ impl Supervisor {
                     let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
                     return false;
                 }
-                // Its ports must not be taken from it before they were handed over.
+                // The proxy must not be retired before it has handed over its sockets.
                 Err(error) if adopts => failure = Some(error),
                 _ => {}
             }
@@ -184,12 +180,12 @@ impl Supervisor {
         failure.map_or(Ok(running), Err)
     }
 
-    /// Makes a proxy of this build serve what is wanted. Call it again regularly.
+    /// Ensures that a proxy of this build runs with the given configuration. Call it periodically.
     ///
     /// # Errors
-    /// If the proxy cannot be started or does not answer. An older one then stays in service.
-    pub fn reconcile(&mut self, wanted: &Wanted) -> io::Result<Report> {
-        let mut others = self.survey()?;
+    /// Fails if the proxy cannot start or does not respond. An older proxy then stays in service.
+    pub fn reconcile(&mut self, desired: &Wanted) -> io::Result<Report> {
+        let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
         let own = others
             .iter()
@@ -200,17 +196,17 @@ impl Supervisor {
         };
         self.identity = Some(identity.clone());
         let fingerprint = tls::fingerprint_of(&identity);
-        let (has_other_sockets, mut problems) = self.bind(&wanted.table);
+        let (has_other_sockets, mut problems) = self.bind(&desired.table);
         let name = match own {
             Some(at) => others.swap_remove(at),
             None => self.start()?,
         };
-        let told = self.told.take().filter(|(told, ..)| *told == name);
-        let must_listen = has_other_sockets || told.is_none();
-        let found = match told {
-            Some((_, told, found)) if told == *wanted => found,
+        let applied = self.applied.take().filter(|(applied, ..)| *applied == name);
+        let must_listen = has_other_sockets || applied.is_none();
+        let proxy_problems = match applied {
+            Some((_, applied, proxy_problems)) if applied == *desired => proxy_problems,
             _ => {
-                let configure = configuration(wanted, identity);
+                let configure = configuration(desired, identity);
                 for other in &others {
                     let _it_may_just_end = call(&self.dir, other, &configure, &[]);
                 }
@@ -230,8 +226,8 @@ impl Supervisor {
                 tracing::info!("replaced the ingress proxy; the old one finishes its requests");
             }
         }
-        problems.extend(found.iter().cloned());
-        self.told = Some((name, wanted.clone(), found));
+        problems.extend(proxy_problems.iter().cloned());
+        self.applied = Some((name, desired.clone(), proxy_problems));
         Ok(Report {
             fingerprint,
             problems,
@@ -240,35 +236,35 @@ impl Supervisor {
 
     /// Opens and closes ports. Returns whether any changed, and why some are not open.
     fn bind(&mut self, table: &Table) -> (bool, Vec<String>) {
-        let mut wanted = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
+        let mut desired = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
         if let Some(entry) = &table.entry {
             let at = |port| SocketAddr::new(self.addresses.public, port);
-            wanted.insert(Port::Http, at(entry.http_port));
-            wanted.insert(Port::Https, at(entry.https_port));
+            desired.insert(Port::Http, at(entry.http_port));
+            desired.insert(Port::Https, at(entry.https_port));
         }
         let before = self.listeners.len();
         self.listeners.retain(|port, socket| {
-            let both = socket.local_addr().ok().zip(wanted.get(port));
-            both.is_some_and(|(bound, wanted)| {
-                let are_any = bound.ip().is_unspecified() && wanted.ip().is_unspecified();
-                bound == *wanted || (are_any && bound.port() == wanted.port())
+            let both = socket.local_addr().ok().zip(desired.get(port));
+            both.is_some_and(|(bound, desired)| {
+                let are_any = bound.ip().is_unspecified() && desired.ip().is_unspecified();
+                bound == *desired || (are_any && bound.port() == desired.port())
             })
         });
         let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
-        wanted.retain(|port, _| !self.listeners.contains_key(port));
-        let mut known = std::mem::take(&mut self.occupants);
-        for (port, address) in wanted {
+        desired.retain(|port, _| !self.listeners.contains_key(port));
+        let mut known = std::mem::take(&mut self.port_owners);
+        for (port, address) in desired {
             match listen(address) {
                 Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
                 Err(why) => {
-                    let occupant = known.remove(&address);
-                    let occupant = occupant.unwrap_or_else(|| occupant::of(address));
-                    let why = match &occupant {
+                    let port_owner = known.remove(&address);
+                    let port_owner = port_owner.unwrap_or_else(|| port_owner::of(address));
+                    let why = match &port_owner {
                         Some(program) => format!("{program} listens on it"),
                         None => why.to_string(),
                     };
                     problems.push(format!("cannot open port {}: {why}", address.port()));
-                    self.occupants.insert(address, occupant);
+                    self.port_owners.insert(address, port_owner);
                 }
             }
         }
@@ -284,7 +280,7 @@ impl Supervisor {
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let name = format!("{}{:x}", self.build, now.as_micros());
-        let control = at_socket(&self.dir, &name, UnixListener::bind)?;
+        let control = with_socket_path(&self.dir, &name, UnixListener::bind)?;
         (self.launch)(
             &self.dir,
             control,
@@ -295,12 +291,15 @@ impl Supervisor {
     }
 }
 
-fn configuration(wanted: &Wanted, identity: KeyedChain) -> Call {
-    let reachable = wanted.table.tasks.iter().filter_map(|(id, task)| {
-        Some((id.clone(), (*wanted.addresses.get(id)?, task.ports.clone())))
+fn configuration(desired: &Wanted, identity: KeyedChain) -> Call {
+    let reachable = desired.table.tasks.iter().filter_map(|(id, task)| {
+        Some((
+            id.clone(),
+            (*desired.addresses.get(id)?, task.ports.clone()),
+        ))
     });
     Call::Configure {
-        table: Box::new(Table::clone(&wanted.table)),
+        table: Box::new(Table::clone(&desired.table)),
         reachable: reachable.collect(),
         identity,
     }

@@ -21,7 +21,7 @@ use crate::headers;
 use crate::limits::{CONNECT_TIMEOUT, HEADER_BYTES_MAX, SHARED_WINDOW, STREAM_WINDOW};
 use crate::task_stream::TaskStream;
 
-/// A proxy that is silent for this long is pinged, and given up after twice as long again.
+/// The idle time before another proxy is pinged. The ping times out after twice this time.
 const PING_PERIOD: Duration = Duration::from_secs(4);
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -50,10 +50,11 @@ pub(crate) async fn http1(io: impl Io) -> Result<Sender, Failure> {
 
 /// One HTTP/2 connection for all requests to a destination.
 #[derive(Default)]
-pub(crate) struct Shared(Mutex<Option<http2::SendRequest<Body>>>);
+pub(crate) struct SharedConnection(Mutex<Option<http2::SendRequest<Body>>>);
 
-impl Shared {
-    /// The connection, which is opened if necessary. Tasks get no pings: gRPC servers object.
+impl SharedConnection {
+    /// Returns the connection, and opens it if necessary. Do not enable `pings` for tasks, because
+    /// gRPC servers reject frequent pings.
     pub(crate) async fn get<T: Io>(
         &self,
         open: impl Future<Output = Result<T, Failure>>,
@@ -138,7 +139,7 @@ pub(crate) fn relay(
     headers::remove_hop_by_hop(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return response.map(|incoming| body::holding(incoming, guard));
+        return response.map(|incoming| body::with_guard(incoming, guard));
     }
     let Some(caller) = caller else {
         return body::plain(StatusCode::BAD_GATEWAY, "the task switched protocols\n");

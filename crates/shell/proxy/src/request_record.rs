@@ -1,7 +1,7 @@
-//! The record of one request of a client, for the metrics and the access log.
+//! Records a client's request in the metrics and the access log.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{HOST, USER_AGENT};
@@ -9,33 +9,28 @@ use http::{HeaderValue, Request};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::figures::Meter;
-use crate::limits::{LOG_BYTES_MAX, LOG_FIELD_BYTES_MAX};
-use crate::lock;
+use crate::limits::LOG_FIELD_BYTES_MAX;
+use crate::metrics::Meter;
 use crate::state::Proxy;
 
-/// What nginx logs for a client that leaves before the response.
+/// The status that nginx logs for a client that disconnects before the response.
 const STATUS_ABANDONED: u16 = 499;
 
-/// The lines that the daemon has yet to take, and the number of those that found no room.
-#[derive(Default)]
-pub(crate) struct AccessLog(Mutex<(String, u64)>);
-
-/// A request. It is recorded when it is dropped, so also if its client leaves.
-pub(crate) struct Visit<'a> {
+/// Records a request on drop, so that it also counts if the client disconnects.
+pub(crate) struct RequestRecord<'a> {
     proxy: &'a Proxy,
     since: Instant,
-    asked: Option<Asked>,
+    fields: Option<RequestFields>,
     pub(crate) status: u16,
-    /// That of its route, once that is known.
+    /// The meter of the matched route.
     pub(crate) meter: Option<Arc<Meter>>,
     /// The last task that was tried.
     pub(crate) task: String,
 }
 
-/// What the access log keeps of a request. The query is left out, since it often holds tokens.
+/// The request's fields in the access log. The query is omitted, since it often holds tokens.
 #[derive(Serialize)]
-struct Asked {
+struct RequestFields {
     time: f64,
     client: IpAddr,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -50,7 +45,7 @@ struct Asked {
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
-    asked: &'a Asked,
+    fields: &'a RequestFields,
     status: u16,
     duration_ms: f64,
     route: &'a str,
@@ -58,21 +53,7 @@ struct Line<'a> {
     task: &'a str,
 }
 
-impl AccessLog {
-    fn push(&self, line: &str) {
-        let (text, dropped) = &mut *lock(&self.0);
-        match text.len() + line.len() < LOG_BYTES_MAX {
-            true => text.extend([line, "\n"]),
-            false => *dropped += 1,
-        }
-    }
-
-    pub(crate) fn take(&self) -> (String, u64) {
-        std::mem::take(&mut lock(&self.0))
-    }
-}
-
-impl Asked {
+impl RequestFields {
     fn new<B>(client: IpAddr, is_trusted: bool, request: &Request<B>) -> Self {
         let text = |bytes: &[u8]| {
             String::from_utf8_lossy(&bytes[..bytes.len().min(LOG_FIELD_BYTES_MAX)]).into_owned()
@@ -98,7 +79,7 @@ impl Asked {
     }
 }
 
-impl<'a> Visit<'a> {
+impl<'a> RequestRecord<'a> {
     pub(crate) fn begin<B>(proxy: &'a Proxy, client: IpAddr, request: &Request<B>) -> Self {
         let view = proxy.view();
         let entry = view.as_ref().and_then(|view| view.entry());
@@ -106,7 +87,7 @@ impl<'a> Visit<'a> {
         Self {
             proxy,
             since: Instant::now(),
-            asked: entry.map(|entry| Asked::new(client, entry.trusts(client), request)),
+            fields: entry.map(|entry| RequestFields::new(client, entry.trusts(client), request)),
             status: STATUS_ABANDONED,
             meter: None,
             task: String::new(),
@@ -114,14 +95,14 @@ impl<'a> Visit<'a> {
     }
 }
 
-impl Drop for Visit<'_> {
+impl Drop for RequestRecord<'_> {
     fn drop(&mut self) {
         let meter = self.meter.as_ref().unwrap_or(&self.proxy.unmatched);
         let wait = self.since.elapsed();
-        meter.answer(self.status, wait);
-        let Some(asked) = &self.asked else { return };
+        meter.record_response(self.status, wait);
+        let Some(fields) = &self.fields else { return };
         let line = Line {
-            asked,
+            fields,
             status: self.status,
             duration_ms: wait.as_micros() as f64 / 1_000.0,
             route: &meter.route,

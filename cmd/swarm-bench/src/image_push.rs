@@ -1,4 +1,4 @@
-//! `swarm-bench push`: `swarmctl image push` beside `docker save | docker load`.
+//! `swarm-bench push`: compares `swarmctl image push` with `docker save | docker load`.
 //!
 //! The first host has the images and runs the manager. The second one has only an engine.
 
@@ -9,8 +9,8 @@ use anyhow::ensure;
 use integration::{Cluster, Rig, peak_resident_bytes, wait_for};
 use serde::Serialize;
 
-use crate::volume::{PATIENCE, peak_mib, sh};
-use crate::{Format, figures};
+use crate::volumes::{TIMEOUT, peak_mib, sh};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -28,11 +28,11 @@ struct Row {
     ratio: f64,
     client_peak_mib: f64,
     manager_peak_mib: f64,
-    /// What the push says after a small layer was added.
+    /// The output of a second push, after a small layer was added.
     second_push: String,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or a push fails.
@@ -41,7 +41,7 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     cluster.form(1, 0)?;
     let rows = args.mib.iter().map(|mib| measure(&cluster, *mib));
     let rows: Vec<Row> = rows.collect::<anyhow::Result<_>>()?;
-    figures::print(&rows, format, |rows| {
+    stats::print(&rows, format, |rows| {
         println!(" MiB  push s  save|load s  ratio  client MiB  manager MiB  second push");
         for r in rows {
             print!("{:4} {:7.2} {:12.2}", r.mib, r.push_secs, r.save_load_secs);
@@ -72,8 +72,8 @@ fn measure(cluster: &Cluster, mib: u32) -> anyhow::Result<Row> {
     let client_peak_mib = peak_of(push(cluster, &image)?)?;
     let push_secs = began.elapsed().as_secs_f64();
     build(&image, "date > /small")?;
-    let said = String::from_utf8(push(cluster, &image)?.output()?.stderr)?;
-    let sent = said.lines().find(|line| line.contains("layers"));
+    let output = String::from_utf8(push(cluster, &image)?.output()?.stderr)?;
+    let sent = output.lines().find(|line| line.contains("layers"));
     Ok(Row {
         mib,
         push_secs,
@@ -81,7 +81,7 @@ fn measure(cluster: &Cluster, mib: u32) -> anyhow::Result<Row> {
         ratio: push_secs / save_load_secs,
         client_peak_mib,
         manager_peak_mib: peak_mib(cluster, 0)?,
-        second_push: sent.unwrap_or(&said).to_owned(),
+        second_push: sent.unwrap_or(&output).to_owned(),
     })
 }
 
@@ -92,14 +92,14 @@ fn push(cluster: &Cluster, image: &str) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Runs a command to its end, and returns the most memory that it was seen with.
+/// Runs a command to completion, and returns its peak memory in MiB.
 fn peak_of(mut command: Command) -> anyhow::Result<f64> {
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let (pid, mut peak) = (i32::try_from(child.id())?, 0);
-    let status = wait_for("the push to end", PATIENCE, || {
+    let status = wait_for("the push to end", TIMEOUT, || {
         peak = peak_resident_bytes(pid).unwrap_or(peak);
         Ok(child.try_wait()?)
     })?;
     ensure!(status.success(), "the push failed: {status}");
-    Ok(figures::mib(peak))
+    Ok(stats::mib(peak))
 }

@@ -1,6 +1,6 @@
-//! What an entry proxy counts. The daemon takes the figures, and the proxy starts again at zero.
+//! The request metrics of an entry proxy. They are reset each time the daemon collects them.
 //!
-//! They travel as JSON between programs of different releases: add only fields that have a default.
+//! Different releases exchange them as JSON, so add only fields that have a default.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,29 +13,30 @@ use crate::lock;
 /// The upper bounds of the buckets for the time until a response begins, in milliseconds.
 pub const BUCKET_MILLIS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
 
-/// What a proxy has seen since it was last asked.
+/// The metrics of a proxy since the last collection.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
+// RENAME: ProxyMetrics
 pub struct Figures {
     /// The routes that had traffic.
-    pub routes: Vec<RouteFigures>,
-    /// The tasks that answered: their IDs, their responses, and the errors among those.
+    pub routes: Vec<RouteMetrics>,
+    /// The ID, response count and error count of each task that responded.
     pub tasks: Vec<(String, u64, u64)>,
     /// Lines for the access log.
     pub log: String,
-    /// Lines for which there was no room.
+    /// The number of lines that were dropped because the buffer was full.
     pub log_dropped: u64,
 }
 
 /// The traffic of one route of one service.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RouteFigures {
+pub struct RouteMetrics {
     /// Host and path; empty for the requests that no route matches.
     pub route: String,
     /// The ID of the service.
     pub service: String,
-    /// Its requests.
+    /// The request counters.
     pub counts: Counts,
     /// The requests that are open now.
     pub open: u64,
@@ -46,16 +47,17 @@ pub struct RouteFigures {
 /// Counts of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+// RENAME: RequestCounts
 pub struct Counts {
-    /// Requests that asked for a task.
+    /// Requests that needed a task.
     pub begun: u64,
-    /// The time for which they were open, summed up, in microseconds.
+    /// The total time for which they were open, in microseconds.
     pub open_micros: u64,
     /// Responses by the first digit of their status, from 1 to 5.
     pub classes: [u64; 5],
-    /// Responses by the first of [`BUCKET_MILLIS`] within which they began.
+    /// A histogram of the time until a response began, with the bounds [`BUCKET_MILLIS`].
     pub buckets: [u64; BUCKET_MILLIS.len()],
-    /// The time until they began, summed up, in microseconds.
+    /// The total time until responses began, in microseconds.
     pub wait_micros: u64,
 }
 
@@ -77,12 +79,12 @@ impl Counts {
             .for_each(|(sum, n)| *sum = sum.saturating_add(n));
     }
 
-    /// All responses.
+    /// Returns the number of responses.
     pub fn responses(&self) -> u64 {
         self.classes.iter().copied().fold(0, u64::saturating_add)
     }
 
-    /// Responses with a status of 500 or above.
+    /// Returns the number of responses with a status of 500 or above.
     pub fn errors(&self) -> u64 {
         self.classes[4]
     }
@@ -92,26 +94,26 @@ impl Counts {
 pub(crate) struct Meter {
     pub(crate) route: String,
     pub(crate) owner: routes::Owner,
-    reading: Arc<Mutex<Reading>>,
+    reading: Arc<Mutex<MeterState>>,
 }
 
-struct Reading {
+struct MeterState {
     counts: Counts,
     open: u64,
-    /// Up to when `counts.open_micros` is summed up.
+    /// When `counts.open_micros` was last updated.
     summed_at: Instant,
     taken_at: Instant,
 }
 
-/// An open request.
-pub(crate) struct Open(Arc<Mutex<Reading>>);
+/// Counts a request as open on its route until it is dropped.
+pub(crate) struct MeterGuard(Arc<Mutex<MeterState>>);
 
 fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-impl Reading {
-    fn sum_up(&mut self) -> Instant {
+impl MeterState {
+    fn accumulate(&mut self) -> Instant {
         let now = Instant::now();
         let before = std::mem::replace(&mut self.summed_at, now);
         self.counts.open_micros += self.open * micros(now - before);
@@ -120,10 +122,10 @@ impl Reading {
 }
 
 impl Meter {
-    /// A meter that continues the counts of `before`, which open requests still refer to.
+    /// Creates a meter. It shares the counters of `before`, which open requests still update.
     pub(crate) fn new(route: String, owner: routes::Owner, before: Option<&Self>) -> Arc<Self> {
         let fresh = || {
-            Arc::new(Mutex::new(Reading {
+            Arc::new(Mutex::new(MeterState {
                 counts: Counts::default(),
                 open: 0,
                 summed_at: Instant::now(),
@@ -138,15 +140,15 @@ impl Meter {
         })
     }
 
-    pub(crate) fn open(&self) -> Open {
+    pub(crate) fn open(&self) -> MeterGuard {
         let mut reading = lock(&self.reading);
-        reading.sum_up();
+        reading.accumulate();
         reading.open += 1;
         reading.counts.begun += 1;
-        Open(self.reading.clone())
+        MeterGuard(self.reading.clone())
     }
 
-    pub(crate) fn answer(&self, status: u16, wait: Duration) {
+    pub(crate) fn record_response(&self, status: u16, wait: Duration) {
         let (counts, wait) = (&mut lock(&self.reading).counts, micros(wait));
         counts.classes[usize::from(status / 100).clamp(1, 5) - 1] += 1;
         counts.wait_micros += wait;
@@ -155,13 +157,13 @@ impl Meter {
         }
     }
 
-    /// The figures since the last call, if there was traffic.
-    pub(crate) fn take(&self) -> Option<RouteFigures> {
+    /// Returns and resets the metrics. Returns `None` if there was no traffic.
+    pub(crate) fn take(&self) -> Option<RouteMetrics> {
         let mut reading = lock(&self.reading);
-        let now = reading.sum_up();
+        let now = reading.accumulate();
         let since = std::mem::replace(&mut reading.taken_at, now);
         let counts = std::mem::take(&mut reading.counts);
-        (counts != Counts::default()).then(|| RouteFigures {
+        (counts != Counts::default()).then(|| RouteMetrics {
             route: self.route.clone(),
             service: self.owner.id.clone(),
             counts,
@@ -171,10 +173,10 @@ impl Meter {
     }
 }
 
-impl Drop for Open {
+impl Drop for MeterGuard {
     fn drop(&mut self) {
         let mut reading = lock(&self.0);
-        reading.sum_up();
+        reading.accumulate();
         reading.open -= 1;
     }
 }

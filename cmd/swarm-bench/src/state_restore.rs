@@ -1,14 +1,14 @@
-//! `swarm-bench restore`: a manager from a backup, beside the start of the one that gave it.
+//! `swarm-bench restore`: compares a restore of the cluster state with a normal manager restart.
 //!
-//! The agents are gone by then. Each time counts from the start of the process to its ready line.
+//! The agents are killed first. Each time runs from the start of the process to its ready line.
 
 use std::time::Instant;
 
 use integration::Cluster;
 use serde::Serialize;
 
-use crate::figures::{self, median};
-use crate::{Format, backup, cluster};
+use crate::stats::{self, median};
+use crate::{Format, cluster, state_backup};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -21,20 +21,20 @@ pub(crate) struct Args {
     turns: u8,
 }
 
-/// Medians of the turns.
+/// The medians over all rounds.
 #[derive(Debug, Serialize)]
 struct Report {
     tasks: u64,
-    /// The manager that made the tasks, from its snapshot and the log behind that.
+    /// The restart of the original manager, which loads its snapshot and replays its log.
     start_secs: f64,
     restore_secs: f64,
-    /// The restored manager once more: it has a snapshot and next to no log.
+    /// The restart of the restored manager, which has a snapshot and almost no log.
     start_from_snapshot_secs: f64,
-    /// Restore by start, of each turn.
+    /// The restore time divided by the restart time, computed for each round.
     ratio: f64,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the cluster does not form, or a manager does not get ready.
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut testbed = cluster::with_executor("sim")?;
     cluster::populate(&mut testbed, 1, args.tasks).await?;
     let file = testbed.dir().join("backup");
-    backup::take(&testbed, 0, &file)?;
+    state_backup::take(&testbed, 0, &file)?;
     (0..testbed.nodes().len()).try_for_each(|node| testbed.kill(node))?;
     let mut turns = Vec::new();
     for _ in 0..args.turns {
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
         start_from_snapshot_secs: of(2),
         ratio: median(turns.iter().map(|[start, restore, _]| restore / start)),
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("one manager, {} tasks", r.tasks);
         println!("start                 {:6.2} s", r.start_secs);
         println!(
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     })
 }
 
-/// Seconds until a node is ready. It is killed then, before it gives its agents up.
+/// Returns the seconds until a node is ready. Then kills it, before it marks its agents as down.
 fn time(testbed: &mut Cluster, node: usize, verb: &[&str]) -> anyhow::Result<f64> {
     let start = Instant::now();
     testbed.start(node, verb)?;

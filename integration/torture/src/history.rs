@@ -1,4 +1,4 @@
-//! What clients saw, with times of one clock, and what was done to the cluster meanwhile.
+//! The history of a run: client calls, injected faults and findings, timed by one clock.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -12,25 +12,25 @@ use linearizability::{Model, Operation};
 /// A call of a client.
 pub(crate) type Call = Operation<ObjectsInput, ObjectsOutput>;
 
-/// Which objects a call was about.
+/// The kind of object that a call operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ObjectKind {
     /// Configs: only clients change them.
     Config,
     /// Services: the cluster writes the progress of updates into them.
     Service,
 }
 
-/// Everything that was seen. Times are in microseconds since the beginning.
-pub struct Record {
+/// The history of a run. Times are in microseconds since its start.
+pub struct History {
     clock: Box<dyn Fn() -> Duration + Send + Sync>,
-    calls: Mutex<Vec<(Kind, Call)>>,
+    calls: Mutex<Vec<(ObjectKind, Call)>>,
     events: Mutex<Vec<(u64, String)>>,
     findings: Mutex<Vec<String>>,
 }
 
-impl Kind {
-    /// What objects of this kind are.
+impl ObjectKind {
+    /// Returns the linearizability model for this kind of object.
     pub fn model(self) -> Objects {
         let touch = match self {
             Self::Config => Touch::OnlyClients,
@@ -47,15 +47,15 @@ impl Kind {
     }
 }
 
-/// The content of a lock; whoever panicked with it is reported elsewhere.
+/// Locks a mutex and ignores poisoning, because the panic is reported elsewhere.
 fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-impl Record {
-    /// An empty one; `clock` is the time since the beginning.
+impl History {
+    /// Creates an empty history. `clock` returns the time since the start of the run.
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
             clock: Box::new(clock),
@@ -69,49 +69,53 @@ impl Record {
         u64::try_from((self.clock)().as_micros()).unwrap_or(u64::MAX)
     }
 
-    pub(crate) fn call(&self, kind: Kind, call: Call) {
+    pub(crate) fn call(&self, kind: ObjectKind, call: Call) {
         locked(&self.calls).push((kind, call));
     }
 
-    /// Notes what was done to the cluster, and shows it.
+    /// Records and prints an event, such as a fault.
     pub(crate) fn event(&self, text: String) {
         let now = self.now();
         eprintln!("{:9.3} {text}", now as f64 / 1e6);
         locked(&self.events).push((now, text));
     }
 
-    /// Notes something that must not be.
+    /// Records a failed check.
     pub(crate) fn finding(&self, text: String) {
         self.event(format!("FOUND {text}"));
         locked(&self.findings).push(text);
     }
 
-    /// What must not be and was.
+    /// Returns the failed checks.
     pub fn findings(&self) -> Vec<String> {
         locked(&self.findings).clone()
     }
 
-    /// The calls about objects of a kind.
-    pub(crate) fn of(&self, kind: Kind) -> Vec<Call> {
+    /// Returns the calls on one kind of object.
+    pub(crate) fn of(&self, kind: ObjectKind) -> Vec<Call> {
         let calls = locked(&self.calls);
         let of_kind = calls.iter().filter(|(k, _)| *k == kind);
         of_kind.map(|(_, call)| call.clone()).collect()
     }
 
-    /// How many calls there were, and how many have an answer.
+    /// Returns the total number of calls, and the number with a known outcome.
     pub fn counts(&self) -> (usize, usize) {
         let calls = locked(&self.calls);
         let answered = calls.iter().filter(|(_, c)| c.output().is_some()).count();
         (calls.len(), answered)
     }
 
-    /// Writes everything to a file, one line each, by time.
+    /// Writes all events and calls to a file in chronological order, one on each line.
     pub(crate) fn write(&self, file: &Path) -> anyhow::Result<()> {
         let mut lines: Vec<(u64, String)> = locked(&self.events).clone();
         for (kind, call) in locked(&self.calls).iter() {
             let until = call.returned().map_or("-".to_owned(), |at| at.to_string());
-            let said = kind.model().describe(call);
-            let text = format!("{until} client {} {} {said}", call.client, kind.word());
+            let description = kind.model().describe(call);
+            let text = format!(
+                "{until} client {} {} {description}",
+                call.client,
+                kind.word()
+            );
             lines.push((call.invoked, text));
         }
         lines.sort();

@@ -1,5 +1,5 @@
-//! `swarm-bench encryption`: TCP between two tasks on an encrypted network, beside a bare WireGuard
-//! tunnel between the same hosts, and beside a plain network.
+//! `swarm-bench encryption`: compares TCP throughput between two tasks on an encrypted network with
+//! a bare WireGuard tunnel between the same hosts, and with an unencrypted network.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use anyhow::Context;
 use integration::{Cluster, Rig};
 use serde::Serialize;
 
-use crate::volume::{ctl, sh};
-use crate::{Format, figures};
+use crate::volumes::{ctl, sh};
+use crate::{Format, stats};
 
 /// Arguments.
 #[derive(Debug, clap::Args)]
@@ -24,41 +24,41 @@ struct Report {
     plain_gbit: f64,
     encrypted_gbit: f64,
     bare_gbit: f64,
-    /// Of the encrypted network to the bare tunnel, turn by turn.
+    /// Encrypted throughput divided by that of the bare tunnel, computed for each round.
     ratio: f64,
 }
 
-/// Where iperf3 runs, as a prefix of its command, and the address of its server.
-struct Way {
+/// The command prefix of the iperf3 client, and the address of the server.
+struct NetworkPath {
     client: String,
     server: String,
 }
 
-/// Runs the benchmark and prints what it found.
+/// Runs the benchmark and prints the results.
 ///
 /// # Errors
 /// If the hosts do not come up, or iperf3 fails.
 pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let mut cluster = Cluster::on_rig(Rig::up(2)?)?;
     cluster.form(1, 1)?;
-    let ways = [
+    let paths = [
         network(&cluster, "plain", "")?,
         network(&cluster, "safe", "--opt=encrypted ")?,
         bare_tunnel(&cluster)?,
     ];
     let mut turns = Vec::new();
     for _ in 0..args.turns {
-        let turn = ways.iter().map(|way| gbit(&cluster, way));
+        let turn = paths.iter().map(|path| gbit(&cluster, path));
         turns.push(turn.collect::<anyhow::Result<Vec<_>>>()?);
     }
-    let median = |way: usize| figures::median(turns.iter().map(|turn| turn[way]));
+    let median = |path: usize| stats::median(turns.iter().map(|turn| turn[path]));
     let report = Report {
         plain_gbit: median(0),
         encrypted_gbit: median(1),
         bare_gbit: median(2),
-        ratio: figures::median(turns.iter().map(|turn| turn[1] / turn[2])),
+        ratio: stats::median(turns.iter().map(|turn| turn[1] / turn[2])),
     };
-    figures::print(&report, format, |r| {
+    stats::print(&report, format, |r| {
         println!("plain network     {:6.2} Gbit/s", r.plain_gbit);
         println!("encrypted network {:6.2} Gbit/s", r.encrypted_gbit);
         println!(
@@ -68,8 +68,8 @@ pub(crate) fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     })
 }
 
-/// A network with a task on each host. iperf3 runs in their network namespaces.
-fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
+/// Creates a network with a task on each host. iperf3 runs in their network namespaces.
+fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<NetworkPath> {
     ctl(cluster, &format!("network create {flags}{name}"))?;
     let create = "service create -q --no-resolve-image --mode=global";
     ctl(
@@ -88,11 +88,11 @@ fn network(cluster: &Cluster, name: &str, flags: &str) -> anyhow::Result<Way> {
         .nth(3)
         .and_then(|a| a.split('/').next());
     let server = address.context("the task has no address")?.to_owned();
-    Ok(Way { client, server })
+    Ok(NetworkPath { client, server })
 }
 
-/// A tunnel of the implementation that the nodes use.
-fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<Way> {
+/// Creates a tunnel with the same WireGuard implementation that the nodes use.
+fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<NetworkPath> {
     let make = "ip link add bare type wireguard || wireguard-go bare >/dev/null 2>&1; \
                 wg genkey >/run/bare; wg set bare listen-port 51820 private-key /run/bare; \
                 wg pubkey </run/bare";
@@ -104,21 +104,21 @@ fn bare_tunnel(cluster: &Cluster) -> anyhow::Result<Way> {
         sh(cluster, own, &format!("wg set bare {peer}; {up}"))?;
     }
     sh(cluster, 2, "iperf3 -sD")?;
-    Ok(Way {
+    Ok(NetworkPath {
         client: String::new(),
         server: "198.19.0.2".to_owned(),
     })
 }
 
-fn gbit(cluster: &Cluster, Way { client, server }: &Way) -> anyhow::Result<f64> {
+fn gbit(cluster: &Cluster, NetworkPath { client, server }: &NetworkPath) -> anyhow::Result<f64> {
     cluster.wait("iperf3", Duration::from_secs(60), |cluster| {
-        let said = sh(
+        let output = sh(
             cluster,
             1,
             &format!("{client} iperf3 --json -t 2 -c {server}"),
         )?;
-        let said: serde_json::Value = serde_json::from_str(&said)?;
-        let bits = said["end"]["sum_received"]["bits_per_second"].as_f64();
+        let output: serde_json::Value = serde_json::from_str(&output)?;
+        let bits = output["end"]["sum_received"]["bits_per_second"].as_f64();
         Ok(bits.map(|bits| bits / 1e9))
     })
 }

@@ -1,4 +1,4 @@
-//! Calls of the control API, and what their answers mean for a history.
+//! A control API client that translates responses into outcomes for the linearizability checker.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,64 +11,68 @@ use tonic::{Code, Status};
 use wire::api;
 use wire::api::control_client::ControlClient;
 
-use crate::record::Kind;
+use crate::history::ObjectKind;
 
-/// A call without an answer by then has an unknown outcome. An election takes 2 s.
+/// A call that times out has an unknown outcome. An election takes 2 s.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Label that holds an object's value.
 const VALUE: &str = "value";
 
-/// How a call ended.
+/// The outcome of a call.
 #[derive(Debug)]
-pub enum Answer {
-    /// With this.
+pub enum CallOutcome {
+    /// The call returned this result.
     Known(ObjectsOutput),
-    /// It may have happened or not.
+    /// The call may or may not have taken effect.
     Unknown(String),
 }
 
 /// A client of one manager.
-pub struct Caller {
+pub struct ApiClient {
     control: ControlClient<Channel>,
     /// Marks the processes of this cluster's tasks.
     mark: String,
 }
 
-impl Caller {
-    /// Connects to a manager's control socket, `None` if nobody answers there.
+impl ApiClient {
+    /// Connects to a manager's control socket. Returns `None` if that fails.
     pub async fn connect(socket: &Path, mark: &str) -> Option<Self> {
         let channel = timeout(CALL_TIME_MAX, transport::connect_local(socket)).await;
         Some(Self::over(channel.ok()?.ok()?, mark))
     }
 
-    /// Calls through a channel.
+    /// Creates a client on an existing channel.
     pub fn over(channel: Channel, mark: &str) -> Self {
         let control = ControlClient::new(channel);
         let mark = mark.to_owned();
         Self { control, mark }
     }
 
-    /// Does what is asked and says what came of it.
-    pub async fn call(&mut self, kind: Kind, input: &ObjectsInput) -> Answer {
+    /// Performs an operation and returns its outcome.
+    pub async fn call(&mut self, kind: ObjectKind, input: &ObjectsInput) -> CallOutcome {
         let done = timeout(CALL_TIME_MAX, self.send(kind, input)).await;
         match done {
-            Err(_) => Answer::Unknown("no answer in time".to_owned()),
-            Ok(Ok(output)) => Answer::Known(output),
-            Ok(Err(status)) => meaning(&status),
+            Err(_) => CallOutcome::Unknown("no answer in time".to_owned()),
+            Ok(Ok(output)) => CallOutcome::Known(output),
+            Ok(Err(status)) => classify_error(&status),
         }
     }
 
-    async fn send(&mut self, kind: Kind, input: &ObjectsInput) -> Result<ObjectsOutput, Status> {
+    async fn send(
+        &mut self,
+        kind: ObjectKind,
+        input: &ObjectsInput,
+    ) -> Result<ObjectsOutput, Status> {
         match (kind, input) {
-            (Kind::Config, ObjectsInput::Create { name, value }) => {
+            (ObjectKind::Config, ObjectsInput::Create { name, value }) => {
                 let spec = Some(config(name, value));
                 let answer = self
                     .control
                     .create_config(api::CreateConfigRequest { spec });
                 stored(answer.await?.into_inner().config.map(|c| (c.id, c.meta)))
             }
-            (Kind::Service, ObjectsInput::Create { name, value }) => {
+            (ObjectKind::Service, ObjectsInput::Create { name, value }) => {
                 let spec = Some(self.service(name, value));
                 let answer = self
                     .control
@@ -84,13 +88,13 @@ impl Caller {
                     value,
                 },
             ) => self.update(kind, (name, value), (id, *expected)).await,
-            (Kind::Config, ObjectsInput::Remove { id, .. }) => {
+            (ObjectKind::Config, ObjectsInput::Remove { id, .. }) => {
                 let config_id = id.clone();
                 let request = api::RemoveConfigRequest { config_id };
                 self.control.remove_config(request).await?;
                 Ok(ObjectsOutput::Removed)
             }
-            (Kind::Service, ObjectsInput::Remove { id, .. }) => {
+            (ObjectKind::Service, ObjectsInput::Remove { id, .. }) => {
                 let service_id = id.clone();
                 let request = api::RemoveServiceRequest { service_id };
                 self.control.remove_service(request).await?;
@@ -110,13 +114,13 @@ impl Caller {
 
     async fn update(
         &mut self,
-        kind: Kind,
+        kind: ObjectKind,
         (name, value): (&str, &str),
         (id, expected): (&str, u64),
     ) -> Result<ObjectsOutput, Status> {
         let version = Some(api::Version { index: expected });
         match kind {
-            Kind::Config => {
+            ObjectKind::Config => {
                 let request = api::UpdateConfigRequest {
                     config_id: id.to_owned(),
                     config_version: version,
@@ -125,7 +129,7 @@ impl Caller {
                 let answer = self.control.update_config(request).await?.into_inner();
                 stored(answer.config.map(|c| (c.id, c.meta)))
             }
-            Kind::Service => {
+            ObjectKind::Service => {
                 let request = api::UpdateServiceRequest {
                     service_id: id.to_owned(),
                     service_version: version,
@@ -138,17 +142,21 @@ impl Caller {
         }
     }
 
-    /// What has a name, or all that there is if the name is empty; with their names.
+    /// Lists the objects with the given name, or all objects if `name` is empty.
     ///
     /// # Errors
-    /// As the manager answers.
-    pub async fn list(&mut self, kind: Kind, name: &str) -> Result<Vec<(String, Seen)>, Status> {
+    /// Returns the manager's error.
+    pub async fn list(
+        &mut self,
+        kind: ObjectKind,
+        name: &str,
+    ) -> Result<Vec<(String, Seen)>, Status> {
         let names: Vec<_> = [name.to_owned()]
             .into_iter()
             .filter(|n| !n.is_empty())
             .collect();
         match kind {
-            Kind::Config => {
+            ObjectKind::Config => {
                 let filters = Some(api::list_configs_request::Filters {
                     names,
                     ..Default::default()
@@ -158,7 +166,7 @@ impl Caller {
                 let seen = |c: api::Config| seen(c.id, c.meta, c.spec.and_then(|s| s.annotations));
                 Ok(answer.configs.into_iter().map(seen).collect())
             }
-            Kind::Service => {
+            ObjectKind::Service => {
                 let filters = Some(api::list_services_request::Filters {
                     names,
                     ..Default::default()
@@ -171,8 +179,8 @@ impl Caller {
         }
     }
 
-    /// A service of processes that sleep. Its value says how many, and what is in their
-    /// environment: `…-REPLICAS-GENERATION`.
+    /// Returns the spec of a service whose processes sleep. The value has the form
+    /// `…-REPLICAS-GENERATION`, and the generation becomes an environment variable.
     fn service(&self, name: &str, value: &str) -> api::ServiceSpec {
         let mut parts = value.rsplit('-');
         let generation = parts.next().unwrap_or("0");
@@ -187,7 +195,7 @@ impl Caller {
         ];
         let container = api::ContainerSpec {
             image: "busybox".to_owned(),
-            // It ends by itself should a run be killed before it can clean up.
+            // The process exits eventually, even if the test is killed before it cleans up.
             command: vec!["sleep".to_owned(), "3600".to_owned()],
             env: env.into(),
             ..Default::default()
@@ -205,11 +213,11 @@ impl Caller {
         }
     }
 
-    /// The tables as the manager tells them: nodes, services and tasks.
+    /// Fetches the nodes, services and tasks of the cluster state.
     ///
     /// # Errors
-    /// If it does not answer, or with what nobody can read.
-    pub async fn tables(&mut self) -> anyhow::Result<State> {
+    /// Fails if a call fails or returns an invalid object.
+    pub async fn cluster_state(&mut self) -> anyhow::Result<State> {
         let control = &mut self.control;
         let request = api::ListNodesRequest::default();
         let nodes = control.list_nodes(request).await?.into_inner().nodes;
@@ -230,7 +238,7 @@ impl Caller {
         Ok(image.finish(1))
     }
 
-    /// The control API itself.
+    /// Returns the underlying gRPC client.
     pub fn control(&mut self) -> &mut ControlClient<Channel> {
         &mut self.control
     }
@@ -277,16 +285,16 @@ fn seen(
     (annotations.name, Seen { id, version, value })
 }
 
-/// Only refusals that speak of the object say that nothing happened; what speaks of the cluster
-/// may have come after the write was on its way.
-fn meaning(status: &Status) -> Answer {
+/// Classifies an error. Only an error about the object proves that nothing changed. An error about
+/// the cluster may occur after the write was proposed.
+fn classify_error(status: &Status) -> CallOutcome {
     let text = status.message();
     match status.code() {
-        Code::AlreadyExists => Answer::Known(ObjectsOutput::Taken),
-        Code::NotFound => Answer::Known(ObjectsOutput::Missing),
+        Code::AlreadyExists => CallOutcome::Known(ObjectsOutput::Taken),
+        Code::NotFound => CallOutcome::Known(ObjectsOutput::Missing),
         Code::FailedPrecondition if text.contains("out of sequence") => {
-            Answer::Known(ObjectsOutput::Stale)
+            CallOutcome::Known(ObjectsOutput::Stale)
         }
-        code => Answer::Unknown(format!("{code:?}: {text}")),
+        code => CallOutcome::Unknown(format!("{code:?}: {text}")),
     }
 }
