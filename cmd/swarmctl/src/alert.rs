@@ -111,7 +111,7 @@ async fn problems(client: &Client, args: &ListArgs) -> Result<()> {
     .await?;
     let shown = |p: pb::Problem| {
         row([
-            ("ID", control::problems::key(&p)),
+            ("ID", control::monitoring::problems::key(&p)),
             (
                 "Severity",
                 if p.critical { "critical" } else { "warning" }.to_owned(),

@@ -84,7 +84,7 @@ async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<
     new.node_cert_expiry = new.node_cert_expiry.or(old.node_cert_expiry);
     // Keep the old root's external CAs for a rollback. The flags replace those of the new root.
     let is_replaced = |authority: &api::ExternalCa| {
-        !abort && pki::successor::is_same(&authority.ca_cert, &new.signing_ca_cert)
+        !abort && pki::external::is_same(&authority.ca_cert, &new.signing_ca_cert)
     };
     let kept: Vec<_> = old
         .external_cas

@@ -284,8 +284,8 @@ impl Quorum for NoReadBarrier {
         self.0.members()
     }
 
-    fn standing(&self) -> RaftStatus {
-        self.0.standing()
+    fn raft_status(&self) -> RaftStatus {
+        self.0.raft_status()
     }
 
     fn join(&self, node: NodeId, addr: String) -> BoxFuture<'_, Result<u64, String>> {
@@ -339,12 +339,12 @@ impl ClusterView for BugView {
         self.view.cluster_id()
     }
 
-    fn standing(&self, node_id: NodeId) -> transport::Standing {
-        self.view.standing(node_id)
+    fn membership(&self, node_id: NodeId) -> transport::Standing {
+        self.view.membership(node_id)
     }
 
-    fn standings(&self) -> watch::Receiver<u64> {
-        self.view.standings()
+    fn access_changes(&self) -> watch::Receiver<u64> {
+        self.view.access_changes()
     }
 
     fn leader(&self) -> watch::Receiver<Leader> {

@@ -107,9 +107,11 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     cluster.install(&new);
     let create = "service create -d --name db --shm-size 1g --constraint node.role==worker a";
     let stderr = ctl(&cluster, create)?.refused(1)?;
-    let hint = advice(
-        "options needs feature level 3; upgrade all managers, and see `swarmctl cluster status`",
+    assert!(
+        stderr.contains("options needs feature level 3;"),
+        "{stderr}"
     );
+    let hint = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
     has(hint.heard(&stderr)?.run(&mut cluster, 0)?, "level 2");
     cluster.stop(0)?;
     cluster.resume(0)?;

@@ -154,10 +154,13 @@ fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Resu
         ),
         (
             "service create -p 127.0.0.1:80:80 a",
-            advice("level 2; upgrade all managers, and see `swarmctl cluster status`"),
+            advice("level {level}; upgrade all managers, and see `swarmctl cluster status`"),
         ),
     ] {
         let output = ctl(cluster, line)?.refused(1)?;
+        if line.starts_with("service") {
+            assert!(output.contains("level 2; upgrade"), "{output}");
+        }
         has(look.heard(&output)?.run(cluster, 0)?, "level 1, held;");
     }
     Ok(())
@@ -312,9 +315,8 @@ fn a_manager_of_0_2_0_is_sent_nothing_that_it_would_ignore() -> anyhow::Result<(
     cluster.install(&new);
     let create = "service create -d --no-resolve-image --name web";
     let output = ctl(&cluster, &format!("{create} --route a.internal:80 busybox"))?.refused(1)?;
-    let look = advice(
-        "route needs feature level 3; upgrade all managers, and see `swarmctl cluster status`",
-    );
+    assert!(output.contains("route needs feature level 3;"), "{output}");
+    let look = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
     has(look.heard(&output)?.run(&mut cluster, 0)?, "level 2");
     for line in [
         format!("{create} --privileged busybox"),

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::os::fd::AsFd;
 
-use control::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
 use seal::Key;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response};

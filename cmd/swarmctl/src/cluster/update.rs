@@ -253,7 +253,7 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     options.put(labels);
     if let Some(grace) = args.cert_grace {
         labels.insert(
-            pki::comeback::GRACE_LABEL.into(),
+            pki::expired_renewal::GRACE_LABEL.into(),
             grace.as_secs().to_string(),
         );
     }

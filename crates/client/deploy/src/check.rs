@@ -1,11 +1,11 @@
 //! Validates a whole stack before the first change. If the leader does not support that, the client
 //! applies the same rules to the objects that it can list.
 
-use control::check::{Checker, Listed};
+use control::service::check::{Checker, Listed};
 use manager_client::check::check;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
-use manager_client::payload::New;
+use manager_client::secret_config::New;
 use manager_client::{list, out};
 use store::{Action, Draft, State};
 use types::level::SEEDED_VOLUMES;

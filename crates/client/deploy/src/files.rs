@@ -6,7 +6,7 @@ use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
-use manager_client::payload::{Entry, Kind, New};
+use manager_client::secret_config::{Entry, Kind, New};
 use wire::swarm::v1::proposed_change::Change;
 
 /// Distinguishes a version from an unrelated object with a similar name.

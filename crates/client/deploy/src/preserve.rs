@@ -66,7 +66,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
 /// The autoscaler decides how many replicas there are.
 fn keep_replicas(before: &ServiceSpec, spec: &mut ServiceSpec) {
     if let Some(mut new) = normalized(spec).filter(|new| new.options.autoscale.is_some()) {
-        control::scaling::keep_replicas(normalized(before).as_ref(), &mut new);
+        control::service::scaling::keep_replicas(normalized(before).as_ref(), &mut new);
         spec.mode = Some(new.mode.into());
     }
 }

@@ -1,8 +1,7 @@
 //! Rejects specs that managers at a lower feature level would misinterpret.
 
-use types::level::{INGRESS, LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, PORT_SCOPES, RUN_OPTIONS};
-use types::service::LOCALHOST_PORT;
-use types::{port_scope, route};
+use types::port_scope;
+use types::settings::{self, Carrier};
 use wire::api;
 use wire::swarm::v1::StatusRequest;
 
@@ -27,33 +26,36 @@ pub(crate) async fn check(
 }
 
 /// The highest level that a spec needs, and what to say below it.
-fn needed(spec: &api::ServiceSpec) -> Option<(u32, &'static str)> {
-    let runtime = spec.task.as_ref().and_then(|task| task.runtime.as_ref());
-    if let Some(api::task_spec::Runtime::Container(container)) = runtime
-        && run_options::given(&container.labels).next().is_some()
-    {
-        return Some((RUN_OPTIONS, RUN_OPTIONS_REFUSAL));
-    }
-    let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
-    if labels.any(|key| key.starts_with(route::LABEL_PREFIX)) {
-        return Some((INGRESS, ROUTES_REFUSAL));
-    }
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    if ports
-        .clone()
-        .any(|port| port.name.starts_with(port_scope::PREFIX))
-    {
-        return Some((PORT_SCOPES, PORT_SCOPES_REFUSAL));
-    }
-    let is_local = ports.any(|port| port.name == LOCALHOST_PORT);
-    is_local.then_some((LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL))
+fn needed(spec: &api::ServiceSpec) -> Option<(u32, String)> {
+    let levels = setting_keys(spec)
+        .filter_map(|(carrier, key)| Some((settings::client_level(carrier, key)?, key)));
+    // Unlike `max_by_key`, this returns the first of several equal levels.
+    let ((level, feature), key) = levels.min_by_key(|((level, _), _)| std::cmp::Reverse(*level))?;
+    let error = match key.starts_with(port_scope::PREFIX) {
+        true => format!("{feature} needs feature level {level}; upgrade all managers"),
+        false => format!(
+            "{feature} needs feature level {level}; upgrade all managers, and see \
+             `swarmctl cluster status` for what the level waits for"
+        ),
+    };
+    Some((level, error))
 }
 
-const RUN_OPTIONS_REFUSAL: &str = "a service with run options needs feature level 3; upgrade all \
-    managers, and see `swarmctl cluster status` for what the level waits for";
-
-const PORT_SCOPES_REFUSAL: &str = "a port with an address, interface or constraint needs feature \
-    level 3; upgrade all managers";
-
-const ROUTES_REFUSAL: &str = "a route needs feature level 3; upgrade all managers, and see \
-    `swarmctl cluster status` for what the level waits for";
+/// Returns all label keys and port names of a spec that could belong to a setting.
+fn setting_keys(spec: &api::ServiceSpec) -> impl Iterator<Item = (Carrier, &String)> {
+    let container = match spec.task.as_ref().and_then(|task| task.runtime.as_ref()) {
+        Some(api::task_spec::Runtime::Container(container)) => Some(container),
+        _ => None,
+    };
+    let container_labels = container.into_iter().flat_map(|c| c.labels.keys());
+    let service_labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
+    let mounts = container.into_iter().flat_map(|c| &c.mounts);
+    let volumes = mounts.filter_map(|mount| mount.volume_options.as_ref());
+    let volume_labels = volumes.flat_map(|volume| volume.labels.keys());
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    container_labels
+        .map(|key| (Carrier::ContainerLabel, key))
+        .chain(service_labels.map(|key| (Carrier::ServiceLabel, key)))
+        .chain(volume_labels.map(|key| (Carrier::VolumeLabel, key)))
+        .chain(ports.map(|port| (Carrier::PortName, &port.name)))
+}

@@ -5,7 +5,7 @@ pub mod lock;
 use std::sync::Arc;
 
 use pki::JoinToken;
-use pki::comeback::GRACE_LABEL;
+use pki::expired_renewal::GRACE_LABEL;
 use store::{Draft, State};
 use types::{Cluster, ClusterSpec, Entropy};
 use wire::api;
@@ -114,7 +114,7 @@ fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
         let text = "spec.annotations.name: modification of cluster name is not allowed";
         return Err(ControlError::Argument(text.into()));
     }
-    if pki::comeback::grace(&new.annotations.labels).is_none() {
+    if pki::expired_renewal::grace(&new.annotations.labels).is_none() {
         let text = format!("label {GRACE_LABEL}: expected a number of seconds");
         return Err(ControlError::Argument(text));
     }

@@ -106,7 +106,7 @@ fn check_settings(state: &State, settings: &Settings) -> Result<()> {
             )));
         }
     }
-    if let Err(why) = scheduler::constraint::parse_all(&settings.constraints) {
+    if let Err(why) = constraint::parse_all(&settings.constraints) {
         return invalid(format!("invalid constraint: {why}"));
     }
     if let Some(text) = settings
@@ -240,7 +240,6 @@ pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) ->
     if own.is_empty() {
         return Ok(());
     }
-    crud::require_level(state, INGRESS, "a route")?;
     if own.len() > ROUTES_MAX {
         return invalid(format!("a service can have {ROUTES_MAX} routes"));
     }

@@ -10,13 +10,10 @@ pub mod scaling;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduler::affinity;
+use constraint::affinity;
 use store::{Draft, Key, State};
 use types::defaults;
-use types::level::{
-    JOB_DEADLINES, LOCALHOST_PORTS, LOCALHOST_PORTS_REFUSAL, RUN_OPTIONS, SPREAD_OVER_NODES,
-    STANDALONE_CONTAINERS,
-};
+use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
 use types::service::{JobStatus, UpdateState, UpdateStatus};
 use types::task::PlacementPreference::Spread;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
@@ -66,7 +63,7 @@ pub fn create(
     volume::check(draft.state(), None, &spec)?;
     crate::image::check(draft.state(), &spec)?;
     crate::ingress::check(draft.state(), None, &spec)?;
-    scaling::check(draft.state(), &spec)?;
+    scaling::check(&spec)?;
     warn(draft.state(), None, &spec);
     let job = JobStatus {
         iteration: 0,
@@ -165,7 +162,7 @@ fn check_update(state: &State, old: &Service, spec: &ServiceSpec) -> Result<()> 
     volume::check(state, Some(old), spec)?;
     crate::image::check(state, spec)?;
     crate::ingress::check(state, Some(old.id), spec)?;
-    scaling::check(state, spec)?;
+    scaling::check(spec)?;
     Ok(validate::service_policies(state, Some(old), spec)?)
 }
 
@@ -184,23 +181,10 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
     if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
         crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
     }
-    if run_options::RunOptions::of(&spec.task) != Ok(None) {
-        crud::require_level(state, RUN_OPTIONS, "a service with run options")?;
+    for (level, feature) in types::settings::required_levels(spec) {
+        crud::require_level(state, level, feature)?;
     }
-    if spec.options.job_deadline.is_some() {
-        crud::require_level(state, JOB_DEADLINES, "a deadline for a job")?;
-    }
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    if ports.clone().any(|port| port.is_scoped()) {
-        let what = "a port with an address, interface or constraint";
-        crud::require_level(state, types::level::PORT_SCOPES, what)?;
-    }
-    match state.feature_level() < LOCALHOST_PORTS && ports.any(|port| port.is_on_localhost()) {
-        true => Err(ControlError::Precondition(
-            LOCALHOST_PORTS_REFUSAL.to_owned(),
-        )),
-        false => Ok(()),
-    }
+    Ok(())
 }
 
 /// Returns warnings for settings that are valid but probably unintended.

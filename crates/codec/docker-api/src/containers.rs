@@ -45,7 +45,7 @@ pub fn id(task: &Task) -> &str {
 
 /// Returns the tasks that match a name, a `SERVICE.SLOT`, or a prefix of a container ID.
 pub fn candidates<'a>(state: &'a State, wanted: &str) -> Vec<&'a Arc<Task>> {
-    let standalone = control::standalone::named(state, wanted);
+    let standalone = control::task::standalone::named(state, wanted);
     let named = standalone.or_else(|| find::task(state, wanted).ok());
     let named = named.filter(|task| task_name(task) == wanted && !id(task).is_empty());
     if let Some(task) = named.or_else(|| of_slot(state, wanted)) {

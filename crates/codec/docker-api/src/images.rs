@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scheduler::affinity::Affinity;
+use constraint::affinity::Affinity;
 use serde_json::{Value, json};
 use types::Node;
 use types::node::normal_arch;
@@ -200,7 +200,7 @@ mod tests {
             ("image!=nginx", false),
             ("image!=~/^redis/", true),
         ] {
-            let affinity = scheduler::affinity::parse(text).unwrap();
+            let affinity = constraint::affinity::parse(text).unwrap();
             assert_eq!(satisfy(&list, &affinity), holds, "{text}");
         }
     }

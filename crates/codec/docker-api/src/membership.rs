@@ -167,7 +167,7 @@ fn validate_settings(init: &Value) -> Result<bool> {
     );
     let version = created.map_err(refused)?.meta.version;
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
-    let sets_root = control::rotation::is_concerned(&Default::default(), &spec.ca);
+    let sets_root = control::ca::rotation::is_concerned(&Default::default(), &spec.ca);
     if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
         return Err(ApiError::unsupported(
             "Spec.CAConfig.ExternalCAs: an external CA cannot sign for a root that the cluster \

@@ -102,7 +102,7 @@ fn is_unused(state: &State, network: &Network) -> bool {
 /// Returns whether only stopping tasks prevent a network's removal.
 pub fn is_draining(state: &State, network: &Network) -> bool {
     let mut draft = Draft::new(state, state.time());
-    let removed = control::objects::remove_network(&mut draft, &network.id.to_string(), "");
+    let removed = control::network::remove(&mut draft, &network.id.to_string(), "");
     is_unused(state, network) && matches!(removed, Err(ControlError::StillInUse(_)))
 }
 

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use control::filter::Common;
-use control::service::{Counts, runtime_name};
+use control::filter::runtime_name;
+use control::service::Counts;
 use control::task::TaskFilter;
 use docker_json::object::printed;
 use docker_json::show::{self, Fields, secret_config};

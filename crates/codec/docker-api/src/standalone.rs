@@ -11,9 +11,9 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use constraint::affinity::Affinity;
 use docker_json::names;
 use docker_json::read::Json;
-use scheduler::affinity::Affinity;
 use serde_json::{Value, json};
 use store::State;
 use types::network::{NODE_NETWORKS, NetworkAttachmentConfig};
@@ -113,7 +113,7 @@ impl PlacementRequest {
                 continue;
             }
             // The node refuses one that is not attachable.
-            match control::attachment::find(state, &target) {
+            match control::network::attachment::find(state, &target) {
                 Ok(None) => self.engine_networks.push(target),
                 _ => self.spec.task.networks.push(NetworkAttachmentConfig {
                     target,

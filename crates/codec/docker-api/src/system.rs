@@ -100,7 +100,7 @@ pub fn swarm(state: &State) -> Result<Value> {
 }
 
 fn cluster(cluster: &Cluster) -> Value {
-    let tls = control::rotation::tls_info(cluster);
+    let tls = control::ca::rotation::tls_info(cluster);
     let mut cluster = control::cluster::shown(cluster);
     if cluster.default_address_pool.is_empty() {
         cluster.default_address_pool = vec![allocator::POOL_DEFAULT.to_owned()];

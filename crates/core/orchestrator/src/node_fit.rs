@@ -1,6 +1,5 @@
 //! The node checks that the orchestrator needs. The scheduler applies all other filters.
 
-use scheduler::constraint;
 use types::node::Membership;
 use types::{Availability, Node, NodeState, TaskSpec};
 

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use types::claim::VolumePolicy;
 use types::data_path::{DataPath, TrafficEncryption};
 use types::level::{
-    JOB_DEADLINES, NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS,
-    VOLUME_CLAIMS,
+    NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
 use types::task::{DISPLACED, Eviction};
 use types::{Task, TaskStatus};
@@ -66,17 +65,12 @@ impl State {
                 TYPED_EVICTIONS..=NEWEST
             }
             Action::Create(Object::Service(service)) | Action::Update(Object::Service(service))
-                if service.spec.options.job_deadline.is_some() =>
+                if let Some(level) = types::settings::storage_level(&service.spec) =>
             {
-                JOB_DEADLINES..=NEWEST
+                level..=NEWEST
             }
             Action::Create(object) | Action::Update(object) if has_data_path(object) => {
                 types::level::DATA_PATHS..=NEWEST
-            }
-            Action::Create(Object::Service(service)) | Action::Update(Object::Service(service))
-                if service.spec.options.needs_scaling_level() =>
-            {
-                types::level::SCALING..=NEWEST
             }
             _ if has_typed_reason(action) => TYPED_REASONS..=NEWEST,
             Action::Create(Object::Node(node)) | Action::Update(Object::Node(node))

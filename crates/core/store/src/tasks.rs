@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdSet;
-use types::state::ALL_STATES;
+use types::task_state::ALL_STATES;
 use types::{Meta, NodeId, ServiceId, Task, TaskId, TaskState};
 
 use crate::error::ApplyError;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use scheduler::constraint::{self, Constraint};
+use constraint::Constraint;
 use store::State;
 use types::node::Membership;
 use types::resources::count_by_kind;

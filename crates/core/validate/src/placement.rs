@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scheduler::affinity;
+use constraint::affinity;
 use types::ServiceSpec;
 use types::options::PRIORITY_MAX;
 

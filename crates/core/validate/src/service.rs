@@ -268,7 +268,7 @@ fn check_scope(port: &types::service::PortConfig) -> Result<(), String> {
         return Err(why.to_owned());
     }
     for text in types::port_scope::PortScope::read(&port.name)?.constraints {
-        let parsed = scheduler::constraint::parse(&text).map_err(|why| why.to_string())?;
+        let parsed = constraint::parse(&text).map_err(|why| why.to_string())?;
         if parsed.is_soft() {
             return Err(format!("the constraint {text:?} of a port cannot be soft"));
         }

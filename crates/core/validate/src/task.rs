@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use run_options::{GPU_KIND, RunOptions};
-use scheduler::constraint;
 use types::resources::ResourceRequirements;
 use types::task::{Placement, PlacementPreference, RestartPolicy};
 use types::{GenericResource, Resources, Runtime, TaskSpec};

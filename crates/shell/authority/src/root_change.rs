@@ -1,7 +1,7 @@
 //! Validates a change of the root CA or of the external CAs before it is written.
 
 use control::ControlError;
-use control::rotation::{Wish, authorities, is_concerned, wish};
+use control::ca::rotation::{Wish, authorities, is_concerned, wish};
 use pki::files::NodeCredentials;
 use pki::rotation::{Signer, begin};
 use pki::{RootCa, Serial};

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use control::{ControlError, certificate};
+use control::ControlError;
+use control::ca::certificate;
 use pki::Serial;
 use store::{Draft, State};
 use tonic::{Request, Response, Status};

@@ -1,11 +1,11 @@
 //! Signs certificates with the root key or through an external CA.
 
 use control::ControlError;
-use control::rotation::authorities;
+use control::ca::rotation::authorities;
 use pki::csr::CheckedCsr;
+use pki::external::{check_bridge, check_leaf};
 use pki::files::NodeCredentials;
 use pki::rotation::Signer;
-use pki::successor::{check_bridge, check_leaf};
 use pki::{CertificateOrder, Csr, RootCa, Serial};
 use serde_json::json;
 use types::{Cluster, NodeId, NodeRole, Timestamp, defaults};

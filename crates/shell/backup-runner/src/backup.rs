@@ -255,7 +255,7 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
         bytes.extend_from_slice(&chunk.data);
     }
-    wire::backup::checked(&bytes).ok_or("the cluster state broke off")?;
+    wire::state_backup::checked(&bytes).ok_or("the cluster state broke off")?;
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
     disk::ensure_free_space(dir, bytes.len() as u64).cannot_at("write", &path)?;

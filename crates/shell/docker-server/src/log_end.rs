@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use control::progress::Progress;
+use control::service::progress::Progress;
 use store::State;
 use types::{ServiceId, TaskId};
 use wire::api::LogSelector;

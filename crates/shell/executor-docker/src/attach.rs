@@ -202,7 +202,7 @@ impl Attachments {
             if !error.is_temporary() {
                 return error.to_string();
             }
-            self.put_off();
+            self.deferred();
             format!("{error}; {TRY_AGAIN}")
         })?;
         let mut addresses = addresses.into_iter();
@@ -288,7 +288,7 @@ impl Attaching for Attachments {
         })
     }
 
-    fn put_off(&self) {
+    fn deferred(&self) {
         self.stranded.notify_one();
     }
 }

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::engine::Engine;
+use crate::image_gc::PulledImages;
 use crate::lifecycle::Lifecycle;
-use crate::pulled::PulledImages;
 
 /// Time between two checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);

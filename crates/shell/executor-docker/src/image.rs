@@ -19,7 +19,7 @@ use types::container::PullOptions;
 use types::node::{Platform, UNKNOWN_TAG};
 
 use crate::engine::{Engine, is_not_found, words};
-use crate::pulled::PulledImages;
+use crate::image_gc::PulledImages;
 
 /// Timeout for resolving a tag. A user is waiting, and can create the service without a digest.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -62,7 +62,7 @@ pub(crate) struct Images {
     pulls: Mutex<HashMap<String, Arc<PullLock>>>,
     /// The engine's architecture, as images name it.
     architecture: OnceLock<String>,
-    pub(crate) loader: crate::stored::Loader,
+    pub(crate) loader: crate::stored_images::Loader,
     /// The file with the node's own registry credentials.
     pub(crate) registry_config: OnceLock<std::path::PathBuf>,
     pulled: Arc<PulledImages>,
@@ -85,7 +85,7 @@ impl Images {
         Self {
             pulls: Mutex::default(),
             architecture: OnceLock::new(),
-            loader: crate::stored::Loader::default(),
+            loader: crate::stored_images::Loader::default(),
             registry_config: OnceLock::new(),
             pulled,
         }

@@ -14,7 +14,7 @@ use types::container::PullOptions;
 use types::node::NodeDescription;
 use types::{NodeId, TaskId};
 
-use crate::stored::Loader;
+use crate::stored_images::Loader;
 use crate::volumes::operations::with_timeout;
 use crate::{DockerConfig, DockerExecutor, networks};
 

@@ -18,6 +18,7 @@ mod events;
 mod exec;
 mod forward;
 mod image;
+mod image_gc;
 mod image_list;
 mod info;
 mod inspect;
@@ -28,12 +29,11 @@ mod logins;
 mod logs;
 mod networks;
 mod plugins;
-mod pulled;
 mod quirks;
 mod secret_files;
 mod spec;
 mod standalone;
-mod stored;
+mod stored_images;
 mod tasks;
 mod time;
 mod volumes;
@@ -65,11 +65,11 @@ pub use networks::LABEL_NETWORK_ID;
 use crate::attach::Proxy;
 use crate::disk::DiskMonitor;
 use crate::engine::Engine;
+use crate::image_gc::PulledImages;
 use crate::image_list::ImageList;
 use crate::lifecycle::Lifecycle;
 use crate::networks::Networks;
 use crate::plugins::Plugins;
-use crate::pulled::PulledImages;
 
 /// The default directory for the secrets and configs of tasks. `/run` is a tmpfs.
 const FILES_DIR_DEFAULT: &str = "/run/swarmd/files";
@@ -306,7 +306,7 @@ impl Executor for DockerExecutor {
     ) -> BoxFuture<'a, Result<(), ExecError>> {
         Box::pin(async move {
             self.lifecycle.images.fetch(&self.engine, spec).await?;
-            stored::export(&self.engine, &spec.image, sink).await
+            stored_images::export(&self.engine, &spec.image, sink).await
         })
     }
 

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use types::NodeId;
-use wire::backup::Header;
+use wire::state_backup::Header;
 use wire::swarm::v1::BackupChunk;
 
 use crate::config::StartError;
@@ -83,7 +83,7 @@ pub(crate) fn chunks(state: Arc<State>, store: &Arc<Ledger>, quorum: &dyn Quorum
         began = Instant::now();
         sent
     };
-    tokio::task::spawn_blocking(move || wire::backup::write(&header, &state, send));
+    tokio::task::spawn_blocking(move || wire::state_backup::write(&header, &state, send));
     // The queue is short, so sleeping here also throttles the writer.
     Box::pin(
         ReceiverStream::new(chunks).then(|(data, delay)| async move {

@@ -140,7 +140,7 @@ fn of_new_node(addresses: &Addresses) -> Option<String> {
 pub(crate) struct PlaneSink(pub(crate) Arc<LazyPlane>);
 
 impl agent::NetworkSink for PlaneSink {
-    fn told(&self) -> Option<&watch::Sender<Option<Attached>>> {
+    fn state(&self) -> Option<&watch::Sender<Option<Attached>>> {
         self.0.get().map(Plane::told)
     }
 

@@ -66,7 +66,7 @@ pub enum NodeError {
         /// The file.
         file: String,
         /// What is wrong with it.
-        why: wire::backup::BackupError,
+        why: wire::state_backup::BackupError,
     },
     /// The backup's cluster is still running.
     #[error(

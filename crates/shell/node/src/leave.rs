@@ -65,7 +65,7 @@ pub async fn leave(
         Err(why) => return Err(NodeError::TasksLeft { cluster, why }),
     };
     let remains = match executor {
-        Ok(executor) => executor.take_down().await.err().map(|e| e.to_string()),
+        Ok(executor) => executor.tear_down().await.err().map(|e| e.to_string()),
         Err(_) => None,
     };
     let saved = SavedState::load(&dir).unwrap_or_default();

@@ -436,7 +436,7 @@ impl Node {
         };
         let agent = start_agent(agent, &routed, &mut supervisor).await?;
         let images = ManagerImageSource::new(identity.node_id, connect.clone(), agent.facts());
-        config.executor.fetch_images_from(images);
+        config.executor.set_image_source(images);
         let metrics = serve_metrics(metrics, &supervisor, routed.traffic.clone());
         let (stop, departure) = (CancellationToken::new(), agent.departure());
         let (state, running_manager) = (agent.state(), supervisor.running_manager());

@@ -478,7 +478,7 @@ impl<V: ClusterView> policy::ClusterFacts for PolicyFacts<'_, V> {
         self.view.cluster_id()
     }
 
-    fn standing(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> Standing {
         self.view.membership(node_id)
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use control::objects;
+use control::network;
 use leadership::{Leadership, Leading, Limits, Pipeline, stages};
 use overlay::Registry;
 use store::{Action, Commit, Commitment, Draft, State};
@@ -45,7 +45,7 @@ pub(crate) fn new_world() -> Result<World> {
         let node = ready_node(NodeId::random(&mut world.entropy), description);
         world.act(Action::Create(node.into()))?;
     }
-    world.write(|draft, entropy| objects::create_network(draft, network(), entropy))?;
+    world.write(|draft, entropy| network::create(draft, network(), entropy))?;
     Ok(world)
 }
 

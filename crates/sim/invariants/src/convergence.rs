@@ -72,7 +72,7 @@ fn check_placement(state: &State, task: &Task) -> Verdict {
     let specs = service.map(|s| &s.spec.task).into_iter();
     let mut specs = specs.chain([task.spec()]);
     let fits = node.spec.availability == Availability::Pause
-        || specs.any(|s| scheduler::constraint::check_all(&constraints(s), node));
+        || specs.any(|s| constraint::check_all(&constraints(s), node));
     must!(
         !runs || (fits && !drained),
         "L1",
@@ -96,8 +96,7 @@ pub fn nothing_misplaced(state: &State) -> Verdict {
         // The task's own constraints held at assignment, so its node must have changed.
         let moved = |t: &Task, n: &Node| {
             let own = constraints(t.spec());
-            !scheduler::constraint::check_all(&asked, n)
-                && !scheduler::constraint::check_all(&own, n)
+            !constraint::check_all(&asked, n) && !constraint::check_all(&own, n)
         };
         let status = service.update_status.as_ref();
         let over = status.is_none_or(|s| s.state.is_over());
@@ -241,7 +240,7 @@ fn settled(state: &State, service: &Service) -> Verdict {
 fn belongs(node: &Node, service: &Service) -> bool {
     node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active
-        && scheduler::constraint::check_all(&constraints(&service.spec.task), node)
+        && constraint::check_all(&constraints(&service.spec.task), node)
 }
 
 pub(crate) fn constraints(spec: &types::TaskSpec) -> Vec<String> {
@@ -388,7 +387,7 @@ fn a_node_fits(state: &State, task: &Task) -> bool {
     let constraints = constraints(task.spec());
     state.nodes().iter().any(|node| {
         let bound = task.node_id.is_none_or(|n| n == node.id);
-        let open = node.accepts_tasks() && scheduler::constraint::check_all(&constraints, node);
+        let open = node.accepts_tasks() && constraint::check_all(&constraints, node);
         bound && open && crate::volumes::allow(state, task, node) && has_capacity(state, node, task)
     })
 }

@@ -79,7 +79,7 @@ fn node_justifies_stop(state: &State, task: &Task) -> bool {
 fn no_longer_fits(state: &State, node: &Node, task: &Task) -> bool {
     let service = task.service_id.and_then(|s| state.services().get(s));
     let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
-    !scheduler::constraint::check_all(&asked, node) || is_overbooked(state, node)
+    !constraint::check_all(&asked, node) || is_overbooked(state, node)
 }
 
 /// Whether a node's tasks reserve more than it has. Discrete resources that do not match exactly
@@ -157,7 +157,7 @@ fn slots(state: &State, service: &Service) -> u64 {
 
 fn belongs(node: &Node, service: &Service) -> bool {
     let asked = constraints(&service.spec.task);
-    node.spec.membership == Membership::Accepted && scheduler::constraint::check_all(&asked, node)
+    node.spec.membership == Membership::Accepted && constraint::check_all(&asked, node)
 }
 
 #[cfg(test)]

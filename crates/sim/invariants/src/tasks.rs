@@ -132,7 +132,7 @@ fn fits(before: &State, after: &State, task: &Task) -> Verdict {
     );
     let constraints = constraints(task.spec());
     must!(
-        scheduler::constraint::check_all(&constraints, node),
+        constraint::check_all(&constraints, node),
         "O3",
         "task {} is assigned to node {} against {constraints:?}",
         task.id,

@@ -86,8 +86,7 @@ pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
     let service = task.service_id.and_then(|id| state.services().get(id));
     let asked = constraints(service.map_or(task.spec(), |s| &s.spec.task));
     let mut open = state.nodes().iter().filter(|node| node.accepts_tasks());
-    is_pinned_to_its_node(state, task)
-        || !open.any(|node| scheduler::constraint::check_all(&asked, node))
+    is_pinned_to_its_node(state, task) || !open.any(|node| constraint::check_all(&asked, node))
 }
 
 /// V1: while pinning is on, a claim whose volume has data moves only with that data.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use control::crud;
-use control::rebalance::Asked;
+use control::service::rebalance::Asked;
 use store::{Action, Draft, Object, State, Step as StoreStep};
 use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
@@ -420,12 +420,14 @@ impl World {
         let Ok(asked) = Asked::read(&head, &RebalanceRequest::default()) else {
             return;
         };
-        let moves = control::rebalance::plan(&head, asked, clock).moves.len();
+        let moves = control::service::rebalance::plan(&head, asked, clock)
+            .moves
+            .len();
         let moves = u32::try_from(moves).unwrap_or(u32::MAX);
         if moves > 0 {
             self.mark("an operator has tasks moved");
             self.edit(at, |draft| {
-                control::rebalance::ask(draft, asked, moves, clock)
+                control::service::rebalance::ask(draft, asked, moves, clock)
             });
         }
     }
@@ -474,7 +476,7 @@ fn node(id: NodeId, role: NodeRole, rng: &mut Rng) -> Node {
     let zone = rng.one_of(&["one", "two"]);
     spec.annotations.labels.insert("zone".into(), zone.into());
     Node {
-        certificate: control::certificate::issued(id, role, Vec::new(), Vec::new()),
+        certificate: control::ca::certificate::issued(id, role, Vec::new(), Vec::new()),
         ..Node::new(id, spec)
     }
 }

@@ -9,7 +9,7 @@ mod settings;
 pub mod task;
 
 pub use docker_json::show::{
-    Fields, annotations, begin, container, dashed, driver, each, nanos, payload, texts, time,
+    Fields, annotations, begin, container, dashed, driver, each, nanos, secret_config, texts, time,
 };
 use serde_json::{Value, json};
 use wire::api;

@@ -7,7 +7,6 @@ use run_options::RunOptions;
 use store::{State, Table};
 use types::access::Stack;
 use types::backup::label as backup;
-use types::claim::{EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL};
 use types::container::{
     ConfigReference, Mount, MountKind, Privileges, Seccomp, SecretReference, TmpfsOptions,
     VolumeOptions,
@@ -17,7 +16,8 @@ use types::network::NetworkAttachmentConfig;
 use types::resources::ResourceRequirements;
 use types::route::Route;
 use types::service::{EndpointSpec, PortConfig};
-use types::{ContainerSpec, Driver, Labels, Runtime, ServiceOptions, ServiceSpec, TaskSpec};
+use types::settings::{self, Carrier};
+use types::{ContainerSpec, Driver, Labels, Runtime, ServiceSpec, TaskSpec};
 
 use super::files::{self, File};
 use super::images;
@@ -136,22 +136,12 @@ pub(super) fn service(state: &State, stack: &Stack, spec: &ServiceSpec) -> Verdi
     if let Some(EndpointSpec { mode: _, ports }) = endpoint {
         ports.iter().try_for_each(|one| port(stack, one))?;
     }
-    let ServiceOptions {
-        priority,
-        routes,
-        strategy: _,
-        affinities: _,
-        depends_on: _,
-        schedule: _,
-        rebalance: _,
-        progress_deadline: _,
-        job_deadline: _,
-        canary: _,
-        error_margin: _,
-        autoscale: _,
-    } = options;
-    admin_only(*priority > 0, "a priority, which displaces other tasks")?;
-    routes.values().try_for_each(|one| route(state, stack, one))
+    // The settings table declares the role of each option.
+    if let Some(setting) = settings::admin_only(spec) {
+        return admin_only(true, setting);
+    }
+    let mut routes = options.routes.values();
+    routes.try_for_each(|one| route(state, stack, one))
 }
 
 fn logging(Driver { name, options }: &Driver) -> Verdict {
@@ -264,7 +254,9 @@ fn container(state: &State, stack: &Stack, service: &str, spec: &ContainerSpec) 
         pids_limit: _, capability_drop: _, read_only: _, isolation: _, pull_options: _,
     } = spec;
     image(state, stack, reference)?;
-    labels(given, stack, |key| key.starts_with(run_options::PREFIX))?;
+    labels(given, stack, |key| {
+        settings::deployers_may_set(Carrier::ContainerLabel, key)
+    })?;
     let options = RunOptions::read(given).map_err(|error| error.to_string())?;
     options.iter().try_for_each(run)?;
     for key in sysctls.keys() {
@@ -451,21 +443,9 @@ fn volume_options(stack: &Stack, service: &str, options: &VolumeOptions) -> Verd
         subpath: _,
     } = options;
     admin_only(has_driver(options), "a volume driver or driver options")?;
-    // A seed is made of the task's own secrets.
-    let harmless = [
-        PIN_LABEL,
-        EXCLUSIVE_LABEL,
-        EXTERNAL_LABEL,
-        types::seed::PARTS_LABEL,
-        backup::TARGET,
-        backup::CRON,
-        backup::KEEP,
-        backup::HOW,
-        backup::COMMAND,
-        backup::MAX_PAUSE,
-        backup::SERVICE,
-    ];
-    labels(given, stack, |key| harmless.contains(&key))?;
+    labels(given, stack, |key| {
+        settings::deployers_may_set(Carrier::VolumeLabel, key)
+    })?;
     let is_elsewhere = given
         .get(backup::SERVICE)
         .is_some_and(|name| name != service);

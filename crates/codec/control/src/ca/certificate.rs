@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pki::comeback::{self, Proof};
+use pki::expired_renewal::{self, Proof};
 use pki::rotation::{Signer, signs_alike};
 use pki::{JoinTokens, NodeChain, RootBundle};
 use store::{Draft, State};
@@ -63,10 +63,12 @@ pub fn returning(
     let id = proof.identity.node_id;
     let role = next_role(state, id)?;
     let node = crud::find(state.nodes(), &id.to_string())?;
-    let grace = comeback::grace(&cluster.spec.annotations.labels).unwrap_or_default();
+    let grace = expired_renewal::grace(&cluster.spec.annotations.labels).unwrap_or_default();
     match proof.admits(node, grace, now) {
         Ok(()) => Ok((id, role)),
-        Err(why @ comeback::Refused::Undecided) => Err(ControlError::Unavailable(why.to_string())),
+        Err(why @ expired_renewal::Refused::Undecided) => {
+            Err(ControlError::Unavailable(why.to_string()))
+        }
         Err(why) => Err(refused(why)),
     }
 }
@@ -183,7 +185,7 @@ pub fn renew(
     let state = draft.state();
     let node = state.nodes().get(id);
     if let Some(node) = node.filter(|_| state.feature_level() >= PREVIOUS_KEYS) {
-        certificate.previous_key = comeback::held_key(&node.certificate, now);
+        certificate.previous_key = expired_renewal::held_key(&node.certificate, now);
     }
     store(draft, id, certificate)
 }

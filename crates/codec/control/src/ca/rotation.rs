@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use pki::external::{self, Issuer, is_same};
 use pki::rotation::{self, Goal, Phase, Signer};
-use pki::successor::{self, Issuer, is_same};
 use store::{Draft, State};
 use types::cluster::{CaConfig, ExternalCa, JoinTokens, RootCa};
 use types::level::ROOT_ROTATION;
@@ -65,7 +65,7 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
     for authority in &mut new.external_cas {
         let named = [&authority.ca_cert, &given].into_iter();
         let root = named.into_iter().find(|pem| !pem.is_empty());
-        let root = successor::normalized(root.unwrap_or(&roots.ca_cert));
+        let root = external::normalized(root.unwrap_or(&roots.ca_cert));
         authority.ca_cert = root.map_err(refused)?;
     }
     if given.is_empty() {
@@ -80,7 +80,7 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
             (true, true) => Ok(Wish::Roots(roots.clone())),
         };
     }
-    let given = successor::normalized(&given).map_err(refused)?;
+    let given = external::normalized(&given).map_err(refused)?;
     if !key.is_empty() {
         let (certificate, key, bridges) = (&given[..], &key, &[][..]);
         let signer = Signer {
@@ -94,7 +94,7 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
     if let Some(roots) = with_known_root(roots, &given, &key, is_external) {
         return Ok(Wish::Roots(roots));
     }
-    successor::check_root(&given, now).map_err(refused)?;
+    external::check_root(&given, now).map_err(refused)?;
     check_unused(state, roots, &given)?;
     Ok(Wish::Successor(given, key))
 }

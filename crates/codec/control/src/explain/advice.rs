@@ -78,7 +78,7 @@ fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     let constraints = &task.spec().placement.as_ref()?.constraints;
     let nodes = view.nodes().iter();
     let meant: Vec<_> = nodes
-        .filter(|node| scheduler::constraint::check_all(constraints, node))
+        .filter(|node| constraint::check_all(constraints, node))
         .collect();
     let is_ready = |node: &Node| node.status.state == NodeState::Ready;
     let takes_tasks =

@@ -37,7 +37,7 @@ pub fn routed(state: &State) -> Vec<ServiceId> {
 }
 
 pub(super) fn is_entry(ingress: &Ingress, node: &Node) -> bool {
-    scheduler::constraint::check_all(&ingress.settings.constraints, node)
+    constraint::check_all(&ingress.settings.constraints, node)
 }
 
 /// The tasks of a service that are to get requests, each with its node.

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use scheduler::constraint;
 use store::State;
 use types::port_scope::{Bind, PortScope};
 use types::{Node, ServiceSpec};

@@ -355,7 +355,7 @@ fn takes_global(node: &Node, service: &Service) -> bool {
     node.status.state == NodeState::Ready
         && node.spec.availability == Availability::Active
         && node.spec.membership == Membership::Accepted
-        && placement.is_none_or(|p| scheduler::constraint::check_all(&p.constraints, node))
+        && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
 }
 
 /// Returns what blocks a task, or an empty string.

@@ -3,7 +3,6 @@
 use autoscale::{Controller, Decision, Outcomes, Report, RouteTraffic};
 use store::{Draft, State};
 use types::autoscale::Autoscale;
-use types::level::SCALING;
 use types::{Service, ServiceMode, ServiceSpec};
 use wire::swarm::v1 as pb;
 
@@ -13,16 +12,8 @@ use crate::error::ControlError;
 type Result<T> = std::result::Result<T, ControlError>;
 
 /// Rejects options that could never take effect.
-pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
+pub(crate) fn check(spec: &ServiceSpec) -> Result<()> {
     let options = &spec.options;
-    if !options.needs_scaling_level() {
-        return Ok(());
-    }
-    crud::require_level(
-        state,
-        SCALING,
-        "a canary, a rollback on errors or autoscaling",
-    )?;
     let is_replicated = matches!(spec.mode, ServiceMode::Replicated { .. });
     let is_routed = options.drain().is_some();
     let problem = match options.autoscale {

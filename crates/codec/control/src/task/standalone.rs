@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use scheduler::affinity::REPLACED_LABEL;
+use constraint::affinity::REPLACED_LABEL;
 use store::{Action, Draft, Object, Record, State};
 use types::level::STANDALONE_CONTAINERS;
 use types::{Annotations, Entropy, Labels, ServiceSpec, Task, TaskId};

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use store::State;
-use types::claim::{EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL};
+use types::claim::PIN_LABEL;
 use types::container::Mount;
 use types::service::UpdateOrder;
+use types::settings::{self, Carrier};
 use types::{Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
 use volumes::{Conflict, Use};
 
@@ -38,8 +39,7 @@ pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) ->
 
 fn check_labels(mount: &Mount) -> Result<()> {
     let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
-    let mut flags =
-        labels.filter(|(key, _)| [PIN_LABEL, EXCLUSIVE_LABEL, EXTERNAL_LABEL].contains(&&***key));
+    let mut flags = labels.filter(|(key, _)| settings::is_boolean(Carrier::VolumeLabel, key));
     match flags.find(|(key, _)| mount.volume_flag(key).is_none()) {
         Some((key, value)) => Err(ControlError::Argument(format!(
             "label {key} of volume {:?} must be true or false, not {value:?}",
@@ -116,7 +116,7 @@ fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<
     }
     let node = state.nodes().get(first.node)?;
     let constraints = &spec.task.placement.as_ref()?.constraints;
-    (!scheduler::constraint::check_all(constraints, node)).then(|| {
+    (!constraint::check_all(constraints, node)).then(|| {
         let (volume, place) = (&first.volume, required(first).describe(state));
         let hint = format!(
             "change the constraints, or copy the data to a node that satisfies them and run \

@@ -1,8 +1,7 @@
 //! Translates classic Swarm's constraints and affinities into the scheduler's syntax.
 
-use scheduler::affinity;
-use scheduler::constraint;
-use scheduler::expression::{ParseError, Problem};
+use constraint::affinity;
+use constraint::expression::{ParseError, Problem};
 use store::State;
 
 use super::PlacementRequest;

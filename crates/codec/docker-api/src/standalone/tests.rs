@@ -1,6 +1,6 @@
 //! Tests how placement requirements are parsed, and that the leader accepts them.
 
-use control::standalone::place;
+use control::task::standalone::place;
 use store::Draft;
 use types::entropy::SeededEntropy;
 use types::{Cluster, ClusterId, Entropy, TaskState};

@@ -1,12 +1,12 @@
 //! Cluster (CSI) volumes.
 
 use types::SecretId;
-use types::meta::Labels;
-use types::node::Availability;
-use types::volume::{
+use types::csi::{
     AccessMode, AccessType, PublishState, Sharing, Volume, VolumeInfo, VolumePublishStatus,
     VolumeSpec,
 };
+use types::meta::Labels;
+use types::node::Availability;
 
 use super::{
     ConvertError, Problem, Result, encoded, enum_pairs, enumeration, id, list, message, number,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use types::cluster::{
     CaConfig, EncryptionKey, ExternalCa, JoinTokens, RaftConfig, RootCa, RootRotation,
 };
+use types::csi::{AccessMode, AccessType, PublishState, Sharing, VolumeInfo, VolumePublishStatus};
 use types::entropy::SeededEntropy;
 use types::network::{
     IpFamily, IpamConfig, IpamOptions, NetworkAttachment, NetworkAttachmentConfig,
@@ -19,10 +20,7 @@ use types::node::{
     Certificate, CsiInfo, EngineDescription, IssuanceState, Membership, NodeDescription,
     NodeStatus, Platform, PluginDescription, TlsInfo,
 };
-use types::state::ALL_STATES;
-use types::volume::{
-    AccessMode, AccessType, PublishState, Sharing, VolumeInfo, VolumePublishStatus,
-};
+use types::task_state::ALL_STATES;
 use types::{
     Annotations, Availability, Cluster, ClusterId, ClusterOptions, ClusterSpec, Config, ConfigId,
     ConfigSpec, Driver, Entropy, Extension, ExtensionId, GenericResource, IndexEntry, Labels, Meta,

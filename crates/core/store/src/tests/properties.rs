@@ -53,7 +53,7 @@ fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u6
 fn check(state: &State) {
     let all = state.tasks().iter().count();
     assert_eq!(all, state.tasks().len());
-    let counted: usize = types::state::ALL_STATES
+    let counted: usize = types::task_state::ALL_STATES
         .iter()
         .map(|s| state.tasks().count(*s))
         .sum();

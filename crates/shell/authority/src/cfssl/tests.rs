@@ -82,7 +82,7 @@ fn answer(root: &RootCa, order: &CertificateOrder<'_>) -> Option<Value> {
 }
 
 async fn signed(by: &[&ExternalCa], order: &CertificateOrder<'_>) -> Result<String, String> {
-    let check = |answer: &str| pki::successor::check_leaf(answer, order, &by[0].ca_cert);
+    let check = |answer: &str| pki::external::check_leaf(answer, order, &by[0].ca_cert);
     sign(by, None, &json!({}), check).await
 }
 

@@ -113,7 +113,7 @@ async fn place_and_create(engines: Engines, mut placement: PlacementRequest) -> 
 /// auto-removed. The leader rejects all other conflicts.
 async fn free_name(engines: &Engines, name: &str) -> Result<()> {
     let path = |name: &str| format!("/containers/{}/json", escape(name));
-    if let Some(task) = control::standalone::named(&engines.state, name) {
+    if let Some(task) = control::task::standalone::named(&engines.state, name) {
         let id = containers::id(task);
         if let Some(node) = task.node_id.filter(|_| !id.is_empty())
             && let Ok(None) = engines.get(node, &path(id)).await

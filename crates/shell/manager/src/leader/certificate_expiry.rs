@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::certificate::{self, Shortening};
+use control::ca::certificate::{self, Shortening};
 use manager_store::Ledger;
 use store::{Change, Draft, State};
 use types::NodeId;

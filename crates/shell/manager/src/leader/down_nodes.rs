@@ -1,9 +1,9 @@
-//! Removes the nodes that [`control::down_nodes`] selects.
+//! Removes the nodes that [`control::node::down_nodes`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::down_nodes::{self, DownNodes};
+use control::node::down_nodes::{self, DownNodes};
 use manager_store::Ledger;
 use manager_store::quorum::Quorum;
 use store::{Change, Draft, State};

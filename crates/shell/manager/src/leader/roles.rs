@@ -73,7 +73,7 @@ mod tests {
     use super::*;
     use crate::controller::drive;
     use bytes::Bytes;
-    use control::certificate::new_node;
+    use control::ca::certificate::new_node;
     use manager_store::quorum::{BoxFuture, RaftStatus};
     use manager_store::{Leadership, Log, Proposal};
     use store::{Action, Transaction};

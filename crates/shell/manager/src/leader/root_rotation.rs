@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::rotation::{advance, ask};
+use control::ca::rotation::{advance, ask};
 use manager_store::Ledger;
 use manager_store::entropy::SystemEntropy;
 use pki::rotation::{Rotator, Step};

@@ -22,7 +22,7 @@ use types::node::{Availability, Certificate};
 use types::{Annotations, Entropy, Extension, ExtensionId, Meta, NodeRole, Timestamp};
 
 use super::*;
-use control::certificate::new_node;
+use control::ca::certificate::new_node;
 
 /// The timeout of every wait in these tests.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -36,10 +36,10 @@ impl Peers for NoPeers {
     fn membership(&self, _: &Membership) {}
     fn send(&self, _: RaftId, _: Vec<Message>) {}
     fn send_snapshot(&self, _: RaftId, _: Message, _: SnapshotFile) {}
-    fn tell_removed(&self, _: RaftId) {}
+    fn notify_removed(&self, _: RaftId) {}
     fn close(&self) {}
 
-    fn greet(&self, _: RaftId) {}
+    fn connect(&self, _: RaftId) {}
 }
 
 /// Spawns tasks instead of threads, so that everything uses the test's clock.

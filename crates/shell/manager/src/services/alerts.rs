@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use control::counters::Counters;
-use control::problems::{self, Managers};
-use control::webhook::{self, Pending};
+use control::monitoring::counters::Counters;
+use control::monitoring::problems::{self, Managers};
+use control::monitoring::webhook::{self, Pending};
 use futures_util::future::join_all;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;

@@ -24,11 +24,11 @@ use crate::services::control_api::status::{OrStatus, write_status};
 use crate::{feature_level, state_backup};
 use control::Member;
 use control::crud;
-use control::progress::Progress;
-use control::rebalance::{self, Asked};
 use control::recovery::has_quorum;
-use control::removal::Removal;
-use control::standalone;
+use control::service::progress::Progress;
+use control::service::rebalance::{self, Asked};
+use control::service::removal::Removal;
+use control::task::standalone;
 
 /// Messages waiting for a slow reader.
 const QUEUE: usize = 4;
@@ -209,7 +209,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             applied_index: raft_status.applied,
             feature_level: state.cluster().map_or(0, |c| c.feature_level),
             feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
-            remove_down_nodes_after_secs: control::down_nodes::limit(&state)
+            remove_down_nodes_after_secs: control::node::down_nodes::limit(&state)
                 .map_or(0, |d| d.as_secs()),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
             nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
@@ -283,7 +283,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
         request: Request<pb::SetNodeRemovalRequest>,
     ) -> Result<Response<pb::SetNodeRemovalResponse>, Status> {
         let limit = Duration::from_secs(request.get_ref().after_secs);
-        let edit = |draft: &mut store::Draft| control::down_nodes::set_limit(draft, limit);
+        let edit = |draft: &mut store::Draft| control::node::down_nodes::set_limit(draft, limit);
         let changed = self.store.write(edit).await.map_err(write_status)?;
         Ok(Response::new(pb::SetNodeRemovalResponse { changed }))
     }
@@ -359,9 +359,10 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         request: Request<pb::PlanServiceRequest>,
     ) -> Result<Response<pb::PlanServiceResponse>, Status> {
-        let change = control::plan::Change::read(request.into_inner()).or_status()?;
+        let change = control::service::plan::Change::read(request.into_inner()).or_status()?;
         let state = self.control.read().await?;
-        let dry_run = move || control::plan::of(&state, change, manager_store::clock::now());
+        let dry_run =
+            move || control::service::plan::of(&state, change, manager_store::clock::now());
         let reply = tokio::task::spawn_blocking(dry_run).await;
         let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
         Ok(Response::new(reply.or_status()?))

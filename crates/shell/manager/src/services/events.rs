@@ -1,9 +1,9 @@
-//! Serves `swarm.v1.Events`. The rules are in `control::events`.
+//! Serves `swarm.v1.Events`. The rules are in `control::monitoring::events`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::events::EventLog;
+use control::monitoring::events::EventLog;
 use manager_store::Ledger;
 use manager_store::offload::blocking_if_large;
 use store::Resume;

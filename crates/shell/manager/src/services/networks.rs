@@ -8,7 +8,9 @@ mod drain;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::{ControlError, attachment, data_path};
+use control::ControlError;
+use control::network::attachment;
+use control::network::data_path;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
 use manager_store::{Cursor, FeedItem, Ledger};

@@ -1,4 +1,4 @@
-//! Serves `swarm.v1.Overview`. The rules are in `control::overview`.
+//! Serves `swarm.v1.Overview`. The rules are in `control::monitoring::overview`.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl pb::overview_server::Overview for OverviewApi {
         let state = self.0.state();
         let state = self.1.visible(state.clone(), principal(&state)?);
         let rows = state.tasks().len() + state.services().len();
-        let read = || control::overview::get(&state, request.get_ref());
+        let read = || control::monitoring::overview::get(&state, request.get_ref());
         Ok(Response::new(blocking_if_large(rows, read)))
     }
 }

@@ -93,8 +93,11 @@ impl pb::scaling_server::Scaling for ScalingApi {
     ) -> Reply<pb::PromoteServiceResponse> {
         let asked = request.into_inner();
         let promote = |draft: &mut _| {
-            let version =
-                control::scaling::promote_version(draft, &asked.service_id, asked.version)?;
+            let version = control::service::scaling::promote_version(
+                draft,
+                &asked.service_id,
+                asked.version,
+            )?;
             Ok(pb::PromoteServiceResponse { version })
         };
         self.control.edit(promote).await
@@ -105,7 +108,7 @@ impl pb::scaling_server::Scaling for ScalingApi {
         _: Request<pb::ListAutoscalersRequest>,
     ) -> Reply<Self::ListAutoscalersStream> {
         let state = self.control.read().await?;
-        let list = || control::scaling::list(&state, &self.scaling.inner().controller);
+        let list = || control::service::scaling::list(&state, &self.scaling.inner().controller);
         let all = blocking_if_large(state.tasks().len(), list)
             .into_iter()
             .map(Ok);
@@ -117,7 +120,7 @@ impl pb::scaling_server::Scaling for ScalingApi {
         request: Request<pb::TrafficReport>,
     ) -> Reply<pb::ReportTrafficResponse> {
         let (node, state) = (Caller::of(&request)?.node_id()?, self.store.state());
-        let report = control::scaling::report(request.into_inner());
+        let report = control::service::scaling::report(request.into_inner());
         let mut inner = self.scaling.inner();
         let now = inner.clock.now();
         if inner.controller.record(&state, node, now, &report) {

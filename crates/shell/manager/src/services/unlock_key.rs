@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use control::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
 use seal::{Key, Protection};
 use storage::Vault;
 use store::State;

@@ -1,8 +1,8 @@
-//! Serves `swarm.v1.Usage`. The rules are in `control::usage`.
+//! Serves `swarm.v1.Usage`. The rules are in `control::monitoring::usage`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use control::usage::{Reading, Usage};
+use control::monitoring::usage::{Reading, Usage};
 use manager_store::Ledger;
 use manager_store::offload::blocking_if_large;
 use tokio::time::Instant;

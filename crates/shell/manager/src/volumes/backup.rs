@@ -1,9 +1,9 @@
 //! Serves `swarm.v1.Backups`: backups, restores and moves of volumes. The rules are in
-//! `control::backup`.
+//! `control::volume::backup`.
 
 use std::sync::Arc;
 
-use control::backup;
+use control::volume::backup;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;

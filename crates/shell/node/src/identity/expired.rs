@@ -40,7 +40,8 @@ pub(crate) async fn request_from_leader(
     if clock_skew::check_manager(managers.clone()).await.is_err() {
         return Err(NodeError::Expired { end, now });
     }
-    let csr = pki::comeback::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
+    let csr =
+        pki::expired_renewal::request(&own.key).map_err(|e| NodeError::Identity(e.to_string()))?;
     let request = ComeBackRequest {
         chain: own.chain.pem().to_owned(),
         csr: csr.pem().to_owned(),

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proxy::figures::{Counts, Figures};
+use proxy::metrics::{Counts, Figures};
 use routes::Entry;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};

@@ -19,7 +19,7 @@ use store::State;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use types::state::ALL_STATES;
+use types::task_state::ALL_STATES;
 use types::{ClusterId, NodeId, NodeState};
 
 use crate::error::NodeError;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::Processes;
-use control::usage::{History, PERIOD, Reading, SERIES_MAX};
+use control::monitoring::usage::{History, PERIOD, Reading, SERIES_MAX};
 use executor::Executor;
 use tokio::sync::watch;
 use tonic::transport::Channel;

@@ -17,7 +17,7 @@ use storage::StateDir;
 use store::State;
 use transport::{Credentials, Dialer};
 use types::{Availability, NodeId, NodeRole};
-use wire::backup::Header;
+use wire::state_backup::Header;
 
 use self::directory::Previous;
 use crate::config::{NodeConfig, RestoreOptions};
@@ -53,7 +53,7 @@ impl StateBackup {
     pub fn read(path: &Path, key: Option<&Key>) -> Result<Self, NodeError> {
         let read = File::open(path)
             .map_err(Into::into)
-            .and_then(|file| wire::backup::read(file, key));
+            .and_then(|file| wire::state_backup::read(file, key));
         let file = path.display().to_string();
         let (header, state) = read.map_err(|why| NodeError::Backup { file, why })?;
         Ok(Self { header, state })

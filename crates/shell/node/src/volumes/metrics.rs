@@ -6,7 +6,7 @@ use crate::prometheus::gauge;
 
 /// Appends the last success and the problems of each backup.
 pub(crate) fn render(out: &mut String, state: &State) {
-    let all = control::backup::health(state, manager::clock::now());
+    let all = control::volume::backup::health(state, manager::clock::now());
     let labels = |health: &wire::swarm::v1::BackupHealth| {
         let target = health.target.replace(['"', '\\', '\n'], "_");
         let (volume, slot) = (&health.volume, health.slot);

@@ -124,7 +124,7 @@ impl policy::ClusterFacts for Facts {
         cluster_id(7)
     }
 
-    fn standing(&self, id: NodeId) -> Standing {
+    fn membership(&self, id: NodeId) -> Standing {
         if is_removed(&self.0, id) {
             return Standing::Removed;
         }

@@ -88,7 +88,7 @@ impl World {
         if let Some(request) = request(&self.head(at), step.act, &mut rng) {
             self.edit(at, |draft| {
                 equip(draft)?;
-                control::backup::start(draft, &request, &mut rng).map(drop)
+                control::volume::backup::start(draft, &request, &mut rng).map(drop)
             });
         }
     }
@@ -213,7 +213,7 @@ impl World {
         };
         let mut rng = Rng::new(self.number());
         self.edit(at, |draft| {
-            control::backup::report(draft, node, request, &mut rng)
+            control::volume::backup::report(draft, node, request, &mut rng)
         });
     }
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use control::{certificate, down_nodes};
+use control::ca::certificate;
+use control::node::down_nodes;
 
 use crate::manager::host::Waiter;
 use crate::script::edits;

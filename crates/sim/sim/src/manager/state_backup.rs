@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use consensus::ReadId;
-use control::{certificate, recovery};
+use control::ca::certificate;
+use control::recovery;
 use types::{Availability, NodeId};
-use wire::backup::Header;
+use wire::state_backup::Header;
 
 use crate::bugs::Bug;
 use crate::disk::Disk;

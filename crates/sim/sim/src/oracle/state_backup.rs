@@ -7,7 +7,7 @@ use control::recovery::{self, Alive, has_quorum};
 use invariants::{Checker, Violation};
 use store::{Draft, Key, State};
 use types::{Node, NodeId, NodeRole, Timestamp};
-use wire::backup::{self, Header};
+use wire::state_backup::{self, Header};
 use wire::swarm::v1 as pb;
 
 use crate::oracle::{Oracle, same};
@@ -44,15 +44,16 @@ impl Backup {
         };
         let truth = oracle.at(version).ok_or_else(never)?;
         let mut file = Vec::new();
-        let Ok(()) = backup::write(header, state, |piece| {
+        let Ok(()) = state_backup::write(header, state, |piece| {
             file.extend(piece);
             Ok::<_, Infallible>(())
         });
         let key = truth.cluster().and_then(|c| seal::unlock_key(c));
-        if key.is_some() && backup::read(&file[..], None).is_ok() {
+        if key.is_some() && state_backup::read(&file[..], None).is_ok() {
             return Err(broken("the backup of a locked cluster needs no key"));
         }
-        let (header, cluster_state) = backup::read(&file[..], key.as_ref()).map_err(broken)?;
+        let (header, cluster_state) =
+            state_backup::read(&file[..], key.as_ref()).map_err(broken)?;
         same("B1", &cluster_state, truth)?;
         Ok((version == oracle.state().version()).then(|| Self {
             header,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use control::service::{self, Update};
-use control::{ControlError, cluster as settings, objects};
+use control::{ControlError, cluster as settings, config, network, secret};
 use store::{Draft, State};
 use types::claim::VolumePolicy;
 use types::cluster::{CLUSTER_NAME, CaConfig};
@@ -414,7 +414,7 @@ fn new_secret(
         data: SecretBytes::new(format!("canary-{:x}", rng.next_u64()).into_bytes()),
         ..SecretSpec::default()
     };
-    Ok(reference(&*objects::create_secret(draft, spec, rng)?))
+    Ok(reference(&*secret::create(draft, spec, rng)?))
 }
 
 fn new_config(
@@ -427,9 +427,7 @@ fn new_config(
         data: format!("setting-{:x}", rng.next_u64()).into_bytes().into(),
         ..ConfigSpec::default()
     };
-    Ok(config_reference(&*objects::create_config(
-        draft, spec, rng,
-    )?))
+    Ok(config_reference(&*config::create(draft, spec, rng)?))
 }
 
 /// Creates a secret, a config and a network, and removes the unused ones.
@@ -437,22 +435,22 @@ pub(crate) fn make_files(draft: &mut Draft, rng: &mut Rng, number: u64) -> Edite
     let used = Used::of(draft.state());
     let secrets: Vec<_> = draft.state().secrets().iter().map(|s| s.id).collect();
     for id in secrets.iter().filter(|s| !used.secrets.contains(s)) {
-        objects::remove_secret(draft, &id.to_string())?;
+        secret::remove(draft, &id.to_string())?;
     }
     let configs: Vec<_> = draft.state().configs().iter().map(|c| c.id).collect();
     for id in configs.iter().filter(|c| !used.configs.contains(c)) {
-        objects::remove_config(draft, &id.to_string())?;
+        config::remove(draft, &id.to_string())?;
     }
     let networks: Vec<_> = draft.state().networks().iter().map(|n| n.id).collect();
     for id in networks.iter().filter(|n| !used.networks.contains(n)) {
         // A network that a task still uses is removed on a later call.
-        let _refused = objects::remove_network(draft, &id.to_string(), "");
+        let _refused = network::remove(draft, &id.to_string(), "");
     }
     let network = NetworkSpec {
         annotations: Annotations::named(format!("network{number}")),
         ..NetworkSpec::default()
     };
-    objects::create_network(draft, network, rng)?;
+    network::create(draft, network, rng)?;
     new_secret(draft, rng, number)?;
     new_config(draft, rng, number).map(drop)
 }

@@ -47,7 +47,9 @@ pub(crate) fn edit(
             .ok_or_else(|| format!("{word}: no value"))?;
         return Ok(match (key, &known) {
             ("remove", Some(s)) => control::service::remove(draft, &s.id.to_string()),
-            ("promote", Some(s)) => control::scaling::promote(draft, &s.id.to_string()).map(drop),
+            ("promote", Some(s)) => {
+                control::service::scaling::promote(draft, &s.id.to_string()).map(drop)
+            }
             ("rollback", Some(s)) => roll_back(draft, s, now),
             _ => {
                 set(&mut spec, key, value, draft.state())?;

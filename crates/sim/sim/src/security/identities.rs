@@ -100,7 +100,7 @@ impl Identities {
             Some(trust) => trust.pem(serial).into(),
             None => serial.to_string().into_bytes(),
         };
-        control::certificate::issued(subject.node_id, subject.role, Vec::new(), chain)
+        control::ca::certificate::issued(subject.node_id, subject.role, Vec::new(), chain)
     }
 
     /// Forgets the nodes that joined and left after a restored backup, which cannot know them.

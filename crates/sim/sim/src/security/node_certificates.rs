@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use control::certificate;
+use control::ca::certificate;
 use invariants::{Proof, admitted};
 use policy::{Call, ClusterFacts, Decision, Forwarded, Peer, Standing, Subject};
 use store::{Draft, State};
@@ -60,7 +60,7 @@ impl ClusterFacts for ManagerFacts<'_> {
         self.cluster
     }
 
-    fn standing(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> Standing {
         match control::node::standing(self.cluster_state, node_id) {
             Standing::Removed if self.bug == Some(Bug::ForgetRemoved) => {
                 Standing::Known(NodeRole::Worker)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::data_path;
+use control::network::data_path;
 use invariants::{Verdict, Violation};
 use overlay::{EncryptionSettings, KeyStep, Peer};
 use types::NodeId;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use control::ControlError;
-use control::rotation::{self as steps, Wish};
+use control::ca::rotation::{self as steps, Wish};
 use invariants::{Verdict, Violation};
 use pki::csr::CheckedCsr;
 use pki::rotation::{self, Goal, Phase, Rotator, Signer, Step};

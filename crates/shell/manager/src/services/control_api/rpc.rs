@@ -11,7 +11,9 @@ use wire::api;
 use wire::api::control_server::Control;
 
 use control::filter::Common;
-use control::{ControlError, cluster, crud, node, objects, service, task};
+use control::{
+    ControlError, cluster, config, crud, extension, network, node, secret, service, task,
+};
 
 use super::status::{OrStatus, error_status};
 use super::{ControlApi, check_size};
@@ -238,7 +240,7 @@ impl Control for ControlApi {
     ) -> Reply<api::GetNetworkResponse> {
         let request = request.into_inner();
         self.view_of(1, |state| {
-            let found = objects::find_network(state, &request.network_id, &request.name)?;
+            let found = network::find(state, &request.network_id, &request.name)?;
             Ok(api::GetNetworkResponse {
                 network: Some(found.as_ref().into()),
             })
@@ -266,7 +268,7 @@ impl Control for ControlApi {
     ) -> Reply<api::CreateNetworkResponse> {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
-            let created = objects::create_network(draft, spec, &mut SystemEntropy)?;
+            let created = network::create(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateNetworkResponse {
                 network: Some(created.as_ref().into()),
             })
@@ -280,7 +282,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveNetworkResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            objects::remove_network(draft, &request.network_id, &request.name)?;
+            network::remove(draft, &request.network_id, &request.name)?;
             Ok(api::RemoveNetworkResponse {})
         })
         .await
@@ -341,10 +343,10 @@ impl Control for ControlApi {
                 &mut SystemEntropy,
             )?;
             if let Some(key) = &chosen {
-                updated = control::lock::use_chosen(draft, updated, before.as_ref(), key)?;
+                updated = control::cluster::lock::use_chosen(draft, updated, before.as_ref(), key)?;
             }
             if let Some(roots) = roots {
-                updated = control::rotation::install(draft, &updated, roots)?;
+                updated = control::ca::rotation::install(draft, &updated, roots)?;
             }
             Ok(api::UpdateClusterResponse {
                 cluster: Some(cluster::shown(&updated)),
@@ -375,7 +377,7 @@ impl Control for ControlApi {
         let version = crud::version(request.secret_version).or_status()?;
         let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
-            let updated = objects::update_secret(draft, &request.secret_id, version, spec)?;
+            let updated = secret::update(draft, &request.secret_id, version, spec)?;
             Ok(api::UpdateSecretResponse {
                 secret: Some(redacted_secret(&updated)),
             })
@@ -404,7 +406,7 @@ impl Control for ControlApi {
     ) -> Reply<api::CreateSecretResponse> {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
-            let created = objects::create_secret(draft, spec, &mut SystemEntropy)?;
+            let created = secret::create(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateSecretResponse {
                 secret: Some(redacted_secret(&created)),
             })
@@ -418,7 +420,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveSecretResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            objects::remove_secret(draft, &request.secret_id)?;
+            secret::remove(draft, &request.secret_id)?;
             Ok(api::RemoveSecretResponse {})
         })
         .await
@@ -446,7 +448,7 @@ impl Control for ControlApi {
         let version = crud::version(request.config_version).or_status()?;
         let spec = crud::spec(request.spec).or_status()?;
         self.edit(|draft| {
-            let updated = objects::update_config(draft, &request.config_id, version, spec)?;
+            let updated = config::update(draft, &request.config_id, version, spec)?;
             Ok(api::UpdateConfigResponse {
                 config: Some(updated.as_ref().into()),
             })
@@ -460,7 +462,7 @@ impl Control for ControlApi {
     ) -> Reply<api::ListConfigsResponse> {
         let filters = request.into_inner().filters.unwrap_or_default();
         self.view(|state| {
-            let found = objects::configs(state, &filters).into_iter();
+            let found = config::list(state, &filters).into_iter();
             check_size(api::ListConfigsResponse {
                 configs: found.map(|row| row.as_ref().into()).collect(),
             })
@@ -474,7 +476,7 @@ impl Control for ControlApi {
     ) -> Reply<api::CreateConfigResponse> {
         let spec = crud::spec(request.into_inner().spec).or_status()?;
         self.edit(|draft| {
-            let created = objects::create_config(draft, spec, &mut SystemEntropy)?;
+            let created = config::create(draft, spec, &mut SystemEntropy)?;
             Ok(api::CreateConfigResponse {
                 config: Some(created.as_ref().into()),
             })
@@ -488,7 +490,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveConfigResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            objects::remove_config(draft, &request.config_id)?;
+            config::remove(draft, &request.config_id)?;
             Ok(api::RemoveConfigResponse {})
         })
         .await
@@ -515,12 +517,8 @@ impl Control for ControlApi {
         let request = request.into_inner();
         let annotations = Annotations::from(request.annotations.unwrap_or_default());
         self.edit(|draft| {
-            let created = objects::create_extension(
-                draft,
-                annotations,
-                request.description,
-                &mut SystemEntropy,
-            )?;
+            let created =
+                extension::create(draft, annotations, request.description, &mut SystemEntropy)?;
             Ok(api::CreateExtensionResponse {
                 extension: Some(created.as_ref().into()),
             })
@@ -534,7 +532,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveExtensionResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            objects::remove_extension(draft, &request.extension_id)?;
+            extension::remove(draft, &request.extension_id)?;
             Ok(api::RemoveExtensionResponse {})
         })
         .await
@@ -560,7 +558,7 @@ impl Control for ControlApi {
     ) -> Reply<api::UpdateResourceResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            let updated = objects::update_resource(draft, request)?;
+            let updated = extension::update_resource(draft, request)?;
             Ok(api::UpdateResourceResponse {
                 resource: Some(updated.as_ref().into()),
             })
@@ -592,7 +590,7 @@ impl Control for ControlApi {
     ) -> Reply<api::CreateResourceResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            let created = objects::create_resource(draft, request, &mut SystemEntropy)?;
+            let created = extension::create_resource(draft, request, &mut SystemEntropy)?;
             Ok(api::CreateResourceResponse {
                 resource: Some(created.as_ref().into()),
             })
@@ -606,7 +604,7 @@ impl Control for ControlApi {
     ) -> Reply<api::RemoveResourceResponse> {
         let request = request.into_inner();
         self.edit(|draft| {
-            objects::remove_resource(draft, &request.resource_id)?;
+            extension::remove_resource(draft, &request.resource_id)?;
             Ok(api::RemoveResourceResponse {})
         })
         .await

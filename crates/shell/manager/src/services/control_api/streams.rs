@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use control::check::Checker;
-use control::pages::Pages;
-use control::{objects, service};
+use control::service::check::Checker;
+use control::task::pages::Pages;
+use control::{config, service};
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status, Streaming};
 use types::Config;
@@ -56,7 +56,7 @@ impl ControlApi {
         request: api::ListConfigsRequest,
     ) -> Result<Response<BoxStream<api::Config>>, Status> {
         let state = self.read().await?;
-        let found = objects::configs(&state, &request.filters.unwrap_or_default());
+        let found = config::list(&state, &request.filters.unwrap_or_default());
         let found: Vec<_> = found.into_iter().cloned().collect();
         Ok(streamed(found.into_iter().map(without_data)))
     }

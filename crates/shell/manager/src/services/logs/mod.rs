@@ -245,7 +245,7 @@ mod tests {
     use types::node::{Availability, Certificate};
 
     use super::*;
-    use control::certificate::new_node;
+    use control::ca::certificate::new_node;
     use manager_store::{Leadership, Log, Proposal, ProposeFailure};
 
     struct NoLog;
