@@ -40,7 +40,7 @@ impl Faketime {
             // the thread would spin.
             variable("_RJEM_MALLOC_CONF", "background_thread:false".into()),
         ];
-        cluster.turn_clock(node, offset)
+        cluster.set_clock_offset(node, offset)
     }
 }
 
@@ -53,8 +53,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the offset file cannot be written.
-    // RENAME: set_clock_offset
-    pub fn turn_clock(&self, node: usize, offset: &str) -> anyhow::Result<()> {
+    pub fn set_clock_offset(&self, node: usize, offset: &str) -> anyhow::Result<()> {
         let file = self.clock_file(node);
         let new = file.with_extension("new");
         fs::write(&new, offset)?;

@@ -101,8 +101,7 @@ impl Node {
     }
 
     /// Returns the standard output of the current process.
-    // RENAME: stdout_text
-    pub fn said(&self) -> String {
+    pub fn stdout_text(&self) -> String {
         read_regular_file(&self.stdout)
     }
 
@@ -232,8 +231,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If no node has the name.
-    // RENAME: index_of
-    pub fn named(&self, name: &str) -> anyhow::Result<usize> {
+    pub fn index_of(&self, name: &str) -> anyhow::Result<usize> {
         let found = self.nodes.iter().position(|node| node.name == name);
         found.with_context(|| format!("no node is named {name:?}"))
     }
@@ -460,7 +458,11 @@ impl Cluster {
             &format!("{} to be ready", shown.name),
             READY_TIME_MAX,
             || {
-                if let Some(line) = shown.said().lines().find(|l| l.starts_with("node ready")) {
+                if let Some(line) = shown
+                    .stdout_text()
+                    .lines()
+                    .find(|l| l.starts_with("node ready"))
+                {
                     return Ok(Some(Ok(line.to_owned())));
                 }
                 let child = shown.child.as_mut().context("it was not started")?;
@@ -693,7 +695,7 @@ impl Cluster {
             .into_iter()
             .find(leads)
             .context("nobody leads")?;
-        self.named(&found.hostname)
+        self.index_of(&found.hostname)
     }
 
     /// Returns the task processes whose environment variable `MARK` has this value.

@@ -190,8 +190,7 @@ impl Rig {
     ///
     /// # Errors
     /// If the script fails.
-    // RENAME: drop_packets
-    pub fn lose(&self, from: usize, to: usize, percent: u64) -> anyhow::Result<()> {
+    pub fn drop_packets(&self, from: usize, to: usize, percent: u64) -> anyhow::Result<()> {
         let (from, to, percent) = (from.to_string(), to.to_string(), percent.to_string());
         self.hosts(&["loss", &from, &to, &percent]).map(drop)
     }

@@ -81,7 +81,7 @@ pub(crate) async fn leader(cluster: &Cluster, via: usize) -> anyhow::Result<usiz
     let status = status(cluster.node(via)).await?;
     let leads = |m: &&wire::swarm::v1::Member| m.node_id == status.leader_node_id;
     let found = status.members.iter().find(leads).context("nobody leads")?;
-    cluster.named(&found.hostname)
+    cluster.index_of(&found.hostname)
 }
 
 /// Returns the spec of a service whose containers sleep.

@@ -13,7 +13,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use scheduler::Scheduler;
 use serde::Serialize;
-use store::{Draft, Image, ImageItem, Object, State};
+use store::{Draft, Object, SnapshotItem, State, StateBuilder};
 use types::entropy::SeededEntropy;
 use types::network::NetworkAttachment;
 use types::node::{EngineDescription, NodeDescription, NodeStatus, Platform, PluginDescription};
@@ -270,7 +270,7 @@ fn print_table(r: &Report) {
 /// A state with ready nodes and PENDING tasks.
 fn cluster(args: &Args) -> anyhow::Result<State> {
     let mut entropy = SeededEntropy::new(7);
-    let mut image = Image::new();
+    let mut image = StateBuilder::new();
     for n in 0..args.nodes {
         let id = NodeId::random(&mut entropy);
         let has_plugin = args.plugin_filter && n % PLUGIN_EVERY == 0;
@@ -279,7 +279,7 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
             let labels = &mut node.spec.annotations.labels;
             labels.insert("rack".into(), (n % 10).to_string());
         }
-        image.add(ImageItem::Object(node.into()))?;
+        image.add(SnapshotItem::Object(node.into()))?;
     }
     let network = args
         .plugin_filter
@@ -302,13 +302,13 @@ fn cluster(args: &Args) -> anyhow::Result<State> {
                 configure_placement(&mut created, args);
                 let created = Arc::new(created);
                 let object = Object::Service(created.clone());
-                image.add(ImageItem::Object(object))?;
+                image.add(SnapshotItem::Object(object))?;
                 shared = Some(created.clone());
                 Some(created)
             }
         };
         let task = task(id, n, service.as_deref(), network.as_ref());
-        image.add(ImageItem::Object(task.into()))?;
+        image.add(SnapshotItem::Object(task.into()))?;
     }
     Ok(image.finish(1))
 }

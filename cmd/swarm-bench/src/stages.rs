@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use leadership::stages::{self, Stage};
 use orchestrator::Orchestrator;
 use serde::Serialize;
-use store::{Action, Draft, Image, ImageItem, Plan, State, Step};
+use store::{Action, Draft, Plan, SnapshotItem, State, StateBuilder, Step};
 use types::entropy::SeededEntropy;
 use types::{
     Entropy, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
@@ -136,7 +136,7 @@ pub(crate) fn leader_start(args: &LeaderArgs, format: Format) -> anyhow::Result<
     let mut entropy = SeededEntropy::new(1);
     let cpu_before = cpu_time()?;
     let began = Instant::now();
-    let mut stages = stages::make(&state, NOW);
+    let mut stages = stages::create(&state, NOW);
     let make = began.elapsed();
     let (mut slowest, mut slowest_time) = ("", Duration::ZERO);
     for stage in &mut stages {
@@ -230,21 +230,21 @@ fn apply(state: &mut State, steps: Vec<Step>) -> anyhow::Result<store::Commit> {
 /// Builds a state whose services each have `slots` running tasks, spread over the nodes.
 fn cluster(services: u64, slots: u64, nodes: u64) -> anyhow::Result<State> {
     let mut entropy = SeededEntropy::new(7);
-    let mut image = Image::new();
+    let mut image = StateBuilder::new();
     let mut ids = Vec::new();
     for n in 0..nodes.max(1) {
         let id = NodeId::random(&mut entropy);
         ids.push(id);
-        image.add(ImageItem::Object(node(id, n, false).into()))?;
+        image.add(SnapshotItem::Object(node(id, n, false).into()))?;
     }
     let mut on = ids.iter().cycle();
     for n in 0..services {
         let service = replicated(ServiceId::random(&mut entropy), n, slots);
-        image.add(ImageItem::Object(service.clone().into()))?;
+        image.add(SnapshotItem::Object(service.clone().into()))?;
         for slot in 0..slots {
             let id = TaskId::random(&mut entropy);
             let task = running(id, slot, &service, on.next().copied());
-            image.add(ImageItem::Object(task.into()))?;
+            image.add(SnapshotItem::Object(task.into()))?;
         }
     }
     Ok(image.finish(1))

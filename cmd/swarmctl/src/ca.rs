@@ -7,8 +7,8 @@ use clap::Args;
 use manager_client::root_ca;
 use wire::api;
 
-use crate::client::{Client, afresh, call};
-use crate::cluster::the_cluster;
+use crate::client::{Client, call, retry_on_conflict};
+use crate::cluster::current_cluster;
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::parse::scalar;
@@ -55,7 +55,8 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
         node_cert_expiry: args.cert_expiry.map(scalar::wire_duration),
         force_rotate: 0,
     };
-    let outgoing = afresh(async || change(client, args.abort, given.clone()).await).await?;
+    let outgoing =
+        retry_on_conflict(async || change(client, args.abort, given.clone()).await).await?;
     if outgoing.is_some() && args.rotate && !args.wait.quiet {
         out::note(BACKUPS_OUTDATED);
     }
@@ -67,7 +68,7 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
 
 /// Starts or aborts a rotation. Returns the root that is being replaced, if any.
 async fn change(client: &Client, abort: bool, mut new: api::CaConfig) -> Result<Option<Vec<u8>>> {
-    let cluster = the_cluster(client).await?;
+    let cluster = current_cluster(client).await?;
     let (roots, mut spec) = (
         cluster.root_ca.unwrap_or_default(),
         cluster.spec.unwrap_or_default(),

@@ -13,7 +13,7 @@ use clap::Subcommand;
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::inspect::{self, InspectArgs};
-pub(crate) use crate::resolve::the_cluster;
+pub(crate) use crate::resolve::current_cluster;
 use crate::{out, resolve, show};
 
 /// Commands about the cluster.
@@ -47,7 +47,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Inspect(args) => {
-            let cluster = the_cluster(client).await?;
+            let cluster = current_cluster(client).await?;
             inspect::print(vec![Ok(show::cluster::cluster(&cluster))], &args)
         }
         Command::Update(args) => update::run(client, &args).await,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use web_console::{Local, Visitor};
+use web_console::{LocalConsole, Visitor};
 use wire::swarm::v1::{GetOverviewRequest, PublishConsoleRequest, PublishedConsole, WhoAmIRequest};
 
 use crate::client::{Client, call};
@@ -70,7 +70,7 @@ async fn serve(client: &Client, port: u16) -> Result<()> {
     // For an unknown user, the console offers all actions. The manager still enforces permissions.
     let user = tokio::time::timeout(LOOKUP_TIMEOUT, user).await.ok();
     let user = user.and_then(Result::ok).unwrap_or_default();
-    let console = Local::bind(Visitor::new(client.clone(), user), port).await;
+    let console = LocalConsole::bind(Visitor::new(client.clone(), user), port).await;
     let console = console.map_err(|error| {
         CliError::Failed(format!(
             "cannot listen on loopback: {error}\nhint: choose another port with --port"

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use types::Timestamp;
 use wire::swarm::v1::{Event, EventFilter, EventId, WatchEventsRequest};
 
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::template::Template;
 use crate::out::{self, escape};
@@ -92,7 +92,7 @@ pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
         let error = match read(client, &mut request, args, &mut failing_since).await {
             Ok(()) if !args.follow => return Ok(()),
             Ok(()) => CliError::Failed("the manager ended the stream of events".into()),
-            Err(error) if args.follow && error.is_passing() => error,
+            Err(error) if args.follow && error.is_transient() => error,
             Err(error) => return Err(error),
         };
         if failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_TIMEOUT {
@@ -113,7 +113,7 @@ async fn read(
     let template = template.map(|text| Template::parse(&out::listing::unescape(text)));
     let template = template.transpose()?;
     let mut stream = call(ATTEMPT, client.events().watch(request.clone())).await?;
-    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(batch) = stream.message().await.map_err(stream_error)? {
         *failing_since = None;
         if batch.missed {

@@ -15,7 +15,7 @@ use wire::swarm::v1::{ExecCommand, ExecInput};
 
 use self::streams::{OutputStream, OutputWriter, StdinForwarder};
 use self::terminal::RawMode;
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::list;
 use crate::resolve::{self, Named, ServiceOrTask};
@@ -96,7 +96,7 @@ pub(crate) async fn run(client: &Client, args: &ExecArgs) -> Result<()> {
         };
         let output = match message {
             Ok(message) => message.and_then(|message| message.output),
-            Err(status) => break Err(CliError::call(&attempt, &lost(status))),
+            Err(status) => break Err(CliError::call(&attempt, &map_transport_error(status))),
         };
         let is_open = match output {
             Some(Output::Stdout(data)) => writer.write(OutputStream::Stdout, data).await,

@@ -4,8 +4,8 @@ use clap::Args;
 use wire::api::{self, Cluster};
 use wire::swarm::v1::StatusRequest;
 
-use crate::client::{Client, afresh, call};
-use crate::cluster::the_cluster;
+use crate::client::{Client, call, retry_on_conflict};
+use crate::cluster::current_cluster;
 use crate::error::Result;
 use crate::out;
 
@@ -27,8 +27,8 @@ pub(crate) struct JoinTokenArgs {
 pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
     let manager = args.role == "manager";
     let cluster = match args.rotate {
-        true => afresh(async || rotate(client, manager).await).await?,
-        false => the_cluster(client).await?,
+        true => retry_on_conflict(async || rotate(client, manager).await).await?,
+        false => current_cluster(client).await?,
     };
     let tokens = cluster
         .root_ca
@@ -65,7 +65,7 @@ pub(crate) async fn run(client: &Client, args: &JoinTokenArgs) -> Result<()> {
 }
 
 async fn rotate(client: &Client, manager: bool) -> Result<Cluster> {
-    let cluster = the_cluster(client).await?;
+    let cluster = current_cluster(client).await?;
     let rotation = api::KeyRotation {
         worker_join_token: !manager,
         manager_join_token: manager,

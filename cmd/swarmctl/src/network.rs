@@ -9,7 +9,7 @@ use wire::{Refusal, api};
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::out::inspect::{self, InspectArgs, all_of};
+use crate::out::inspect::{self, InspectArgs, combine_errors};
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
 use crate::parse::keyed;
@@ -120,7 +120,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                     Err(error) => errors.push(error),
                 }
             }
-            all_of(errors)
+            combine_errors(errors)
         }
     }
 }
@@ -156,7 +156,7 @@ fn shown(network: &api::Network) -> Value {
 }
 
 async fn create(client: &Client, args: CreateArgs) -> Result<()> {
-    out::print(&network::make(client, spec(args)?).await?)
+    out::print(&network::create(client, spec(args)?).await?)
 }
 
 /// Builds the spec from the flags.
@@ -228,7 +228,7 @@ async fn prune(client: &Client, args: &PruneArgs) -> Result<()> {
             Err(error) => errors.push(error),
         }
     }
-    all_of(errors)
+    combine_errors(errors)
 }
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {

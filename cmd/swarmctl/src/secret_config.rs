@@ -7,13 +7,13 @@ use serde_json::json;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use crate::out::inspect::{self, InspectArgs, all_of};
+use crate::out::inspect::{self, InspectArgs, combine_errors};
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::out::{self, human, object};
 use crate::parse::filter::Filters;
 use crate::parse::keyed;
 use crate::{input, show};
-pub(crate) use manager_client::secret_config::{Entry, Kind, New};
+pub(crate) use manager_client::secret_config::{Entry, Kind, NewEntry};
 
 /// The client's size limit, which is above the cluster's limits for secrets and configs.
 const DATA_BYTES_MAX: usize = 2 << 20;
@@ -89,7 +89,7 @@ pub(crate) async fn run(client: &Client, kind: Kind, command: Command) -> Result
                     Err(error) => errors.push(error),
                 }
             }
-            all_of(errors)
+            combine_errors(errors)
         }
     }
 }
@@ -116,7 +116,7 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
         }
     };
     let refuse = |why| CliError::flag("label", &args.labels.join(" "), why);
-    let new = New {
+    let new = NewEntry {
         name: args.name.clone(),
         labels: keyed::labels(&args.labels).map_err(refuse)?,
         data,

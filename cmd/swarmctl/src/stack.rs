@@ -13,7 +13,7 @@ use compose::STACK_LABEL;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
 use crate::resolve::Named;
@@ -97,7 +97,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                     errors.push(error);
                 }
             }
-            all_of(errors)
+            combine_errors(errors)
         }
     }
 }

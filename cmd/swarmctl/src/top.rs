@@ -76,7 +76,7 @@ pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
         notice = String::new();
         match read(client, &scope, args.sort).await {
             Ok(figures) => shown = figures,
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 notice = out::escape::line(&format!("out of date: {error}")) + "\n\n";
             }
             Err(error) => return Err(error),

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use executor::Executor;
-use executor_docker::{DockerConfig, DockerExecutor, EngineAddress, PatientDocker, PullPolicy};
+use executor_docker::{
+    DockerConfig, DockerExecutor, EngineAddress, LazyDockerExecutor, PullPolicy,
+};
 use executor_process::{ProcessConfig, ProcessExecutor};
 use executor_sim::{SimConfig, SimExecutor};
 use node::{ExecutorSettings, LazyPlane, SavedState, Start};
@@ -67,7 +69,7 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
     let plane = Arc::new(LazyPlane::default());
     let executor: Arc<dyn Executor> = match kind(args, before.as_ref()) {
         ExecutorKind::Docker => match start {
-            Start::Run { .. } => Arc::new(PatientDocker::new(docker()?, plane.clone())),
+            Start::Run { .. } => Arc::new(LazyDockerExecutor::new(docker()?, plane.clone())),
             _ => Arc::new(DockerExecutor::connect(docker()?, &plane).await?),
         },
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
@@ -175,7 +177,10 @@ pub(crate) async fn of_stopped(
     let before = saved_executor(state_dir).unwrap_or_default();
     let host = host.or(before.docker_host.as_deref());
     Ok(match before.executor.as_str() {
-        "docker" => Arc::new(PatientDocker::new(docker(host, false)?, Arc::default())),
+        "docker" => Arc::new(LazyDockerExecutor::new(
+            docker(host, false)?,
+            Arc::default(),
+        )),
         "sim" => Arc::new(SimExecutor::new(SimConfig::default())),
         _ => Arc::new(process(state_dir)?),
     })

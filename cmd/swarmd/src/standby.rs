@@ -10,7 +10,7 @@ use docker_api::ApiError;
 use docker_api::membership::{Command, NodeOptions};
 use docker_server::{Phase, Server};
 use node::{AddressPool, Addresses, Locked, Node, Start};
-use storage::{StateDir, Vault};
+use storage::{KeyStore, StateDir};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -37,7 +37,7 @@ struct Daemon {
     /// The start that waits for the unlock key.
     locked: Option<(Locked, StartOptions)>,
     /// The last node's vault, so that this process asks for the unlock key only once.
-    vault: Option<Vault>,
+    vault: Option<KeyStore>,
 }
 
 struct Running {
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
 
 impl Daemon {
     async fn run(&mut self, start_options: StartOptions) -> anyhow::Result<()> {
-        let mut orders = self.api.orders();
+        let mut orders = self.api.membership_requests();
         self.resume(start_options).await?;
         loop {
             let ended = async { Some((&mut self.node.as_mut()?.task).await) };
@@ -116,7 +116,7 @@ impl Daemon {
             return self.idle(Phase::Inactive, NO_CLUSTER);
         }
         // Release the directory, because waiting for the key locks it again.
-        self.lock.take_if(|dir| dir.vault().is_locked());
+        self.lock.take_if(|dir| dir.key_store().is_locked());
         start_options.unlock_key = start_options.unlock_key.or_else(|| self.unlock_key());
         if let Some(locked) = unlock::find(&self.args, &start_options).await? {
             unlock::announce(&locked, &self.args.state_dir, &self.api);

@@ -84,7 +84,7 @@ impl BugLayer {
         let stale_api = Arc::new(NoReadBarrier(manager.quorum().clone()));
         Self {
             bug,
-            stale_api: ControlServer::new(ControlApi::new(manager.ledger().clone(), stale_api)),
+            stale_api: ControlServer::new(ControlApi::new(manager.store().clone(), stale_api)),
             passed: Arc::default(),
         }
     }
@@ -304,7 +304,7 @@ impl Quorum for NoReadBarrier {
         self.0.transfer(to)
     }
 
-    fn reports(&self) -> manager::report::Reports {
+    fn reports(&self) -> manager::report::ManagerReports {
         self.0.reports()
     }
 }
@@ -339,7 +339,7 @@ impl ClusterView for BugView {
         self.view.cluster_id()
     }
 
-    fn membership(&self, node_id: NodeId) -> transport::Standing {
+    fn membership(&self, node_id: NodeId) -> transport::NodeMembership {
         self.view.membership(node_id)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use invariants::as_desired;
+use invariants::check_converged;
 use tokio::time::{sleep, timeout};
 use torture::{ApiClient, Client, ConnectFuture, Endpoints, Workload};
 use transport::Dialer;
@@ -79,5 +79,5 @@ async fn has_converged(testbed: &Testbed, workload: &Workload, via: usize) -> bo
         .hosts
         .iter()
         .map(|h| h.executor.engine().running_count());
-    as_desired(&state).is_ok() && running.count() == engines.sum::<usize>()
+    check_converged(&state).is_ok() && running.count() == engines.sum::<usize>()
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use manager::clock::{self, Steady};
+use manager::clock::{self, MonotonicClock};
 use manager::{Environment, ThreadWork, Threads};
 
 /// Runs each thread as a task of the simulated host. A write to the log blocks all of them.
@@ -19,7 +19,7 @@ impl Threads for Tasks {
 
 /// The environment of a manager that starts now.
 pub(crate) fn simulated() -> Environment {
-    let wall = Steady::at(clock::now());
+    let wall = MonotonicClock::at(clock::now());
     Environment {
         threads: Arc::new(Tasks),
         wall: Arc::new(move || wall.now()),

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use transport::{Accepts, Network, Soon, Wire};
+use transport::{IoFuture, Network, SimulatedListener, SimulatedStream};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The network of the simulation that runs on this thread.
@@ -22,32 +22,32 @@ impl Network for Simulated {
         Ok(vec![SocketAddr::new(ip, port)])
     }
 
-    fn connect(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Wire>> {
+    fn connect(&self, addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedStream>> {
         Box::pin(async move {
             let stream = TcpStream::connect(addr).await?;
-            Ok(Box::new(stream) as Box<dyn Wire>)
+            Ok(Box::new(stream) as Box<dyn SimulatedStream>)
         })
     }
 
-    fn listen(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Accepts>> {
+    fn listen(&self, addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedListener>> {
         Box::pin(async move {
             let port = TcpListener::bind(addr).await?;
-            Ok(Box::new(Port(port)) as Box<dyn Accepts>)
+            Ok(Box::new(Port(port)) as Box<dyn SimulatedListener>)
         })
     }
 }
 
 struct Port(TcpListener);
 
-impl Accepts for Port {
+impl SimulatedListener for Port {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
 
-    fn accept(&self) -> Soon<'_, (Box<dyn Wire>, SocketAddr)> {
+    fn accept(&self) -> IoFuture<'_, (Box<dyn SimulatedStream>, SocketAddr)> {
         Box::pin(async move {
             let (stream, from) = self.0.accept().await?;
-            Ok((Box::new(stream) as Box<dyn Wire>, from))
+            Ok((Box::new(stream) as Box<dyn SimulatedStream>, from))
         })
     }
 }

@@ -16,14 +16,16 @@ use executor::BoxFuture;
 use executor_sim::{SimConfig, SimExecutor};
 use manager::quorum::Quorum;
 use manager::seed::Seed;
-use manager::{FeedItem, Ledger};
+use manager::{FeedItem, ReplicatedStore};
 use manager::{Manager, ManagerConfig, Origin};
 use pki::files::NodeCredentials;
 use storage::StateDir;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
-use transport::{Credentials, Dialer, GateLayer, Leader, Listener, Network, server_builder};
+use transport::{
+    AuthorizationLayer, Credentials, Dialer, Leader, Listener, Network, server_builder,
+};
 use types::NodeRole;
 use types::cluster::JoinTokens;
 use types::node::Availability;
@@ -119,7 +121,7 @@ impl Testbed {
         let hosts: Vec<Host> = managers.chain(workers).collect();
         let first = hosts.first().context("a cluster has a manager")?;
         let dir = StateDir::open(&disks.join("founder"))?;
-        let created = node::found(&dir, Availability::Active)?;
+        let created = node::create_cluster(&dir, Availability::Active)?;
         first.node_credentials.get_or_init(|| created.node);
         Ok(Self {
             hosts,
@@ -187,13 +189,13 @@ pub(crate) async fn manager(testbed: Arc<Testbed>, number: usize) -> HostResult 
     let incoming = Listener::bind(any, credentials.clone()).await?.incoming();
     let closer = incoming.closer();
     let layer = BugLayer::new(testbed.bug, &manager);
-    let gate = GateLayer::new(credentials, BugView::new(testbed.bug, &manager));
+    let gate = AuthorizationLayer::new(credentials, BugView::new(testbed.bug, &manager));
     let server = server_builder()
         .layer(layer.outside())
         .layer(gate)
         .layer(layer.inside());
     let routes = manager.routes();
-    let tokens = publish_tokens(testbed.clone(), manager.ledger().clone());
+    let tokens = publish_tokens(testbed.clone(), manager.store().clone());
     let leader = track_leader(testbed.clone(), number, manager.leader());
     let addresses = track_addresses(testbed.clone(), manager.quorum().clone());
     let watchers = [
@@ -232,7 +234,7 @@ async fn start(
         let seed = (number == 0).then(|| testbed.seed.clone());
         let origin = match (known, seed) {
             (true, seed) => Origin::Resume(seed),
-            (false, Some(seed)) => Origin::Found(seed),
+            (false, Some(seed)) => Origin::Init(seed),
             (false, None) => Origin::Join(vec![testbed.hosts[0].address()]),
         };
         let joins = matches!(origin, Origin::Join(_));
@@ -245,7 +247,7 @@ async fn start(
             image_dir: raft_dir.join("images"),
             // Joining managers encrypt their logs and the first one does not, so snapshots are
             // tested in both directions.
-            vault: storage::Vault::open(&raft_dir)?,
+            vault: storage::KeyStore::open(&raft_dir)?,
             origin,
             root_pem: testbed.seed.root_cert.clone(),
             environment: crate::environment::simulated(),
@@ -259,7 +261,7 @@ async fn start(
 }
 
 /// Publishes the join tokens to the other hosts as soon as they exist.
-async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<Ledger>) {
+async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<ReplicatedStore>) {
     let (mut state, mut cursor) = ledger.subscribe();
     loop {
         if let Some(cluster) = state.cluster() {
@@ -267,7 +269,7 @@ async fn publish_tokens(testbed: Arc<Testbed>, ledger: Arc<Ledger>) {
             testbed.tokens.send_replace(Some(tokens));
             return;
         }
-        let Some(FeedItem::Commits(_, newest) | FeedItem::Afresh(newest)) = cursor.next().await
+        let Some(FeedItem::Commits(_, newest) | FeedItem::Resync(newest)) = cursor.next().await
         else {
             return;
         };

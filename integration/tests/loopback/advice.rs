@@ -79,8 +79,7 @@ pub(crate) fn advice(quote: &'static str) -> Advice {
 
 impl Advice {
     /// Finds the fragment in real output, which fills in the placeholders in braces.
-    // RENAME: printed_in
-    pub(crate) fn heard(mut self, output: &str) -> Result<Self> {
+    pub(crate) fn printed_in(mut self, output: &str) -> Result<Self> {
         let missing = || format!("{:?} is not in: {output}", self.text);
         let mut fixed = self.text.split(['{', '}']).step_by(2);
         let first = fixed.next().unwrap_or_default();
@@ -148,14 +147,13 @@ fn run(cluster: &mut Cluster, node: usize, line: &[&str]) -> Result<String> {
 }
 
 /// Returns the `swarmd join` arguments for joining the first node's cluster as a worker.
-// RENAME: worker_join_args
-pub(crate) fn as_worker(cluster: &Cluster) -> Result<[String; 2]> {
+pub(crate) fn worker_join_args(cluster: &Cluster) -> Result<[String; 2]> {
     let token = format!("--token={}", cluster.token(0, Role::Worker)?);
     Ok([token, cluster.node(0).endpoint()])
 }
 
 /// Rejoins a node as a worker, for hints that end in "and join again".
 pub(crate) fn join_again(cluster: &mut Cluster, node: usize) -> Result<()> {
-    let [token, seed] = as_worker(cluster)?;
+    let [token, seed] = worker_join_args(cluster)?;
     run(cluster, node, &["swarmd", "join", &token, &seed]).map(drop)
 }

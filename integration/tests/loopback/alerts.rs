@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use integration::Cluster;
 use serde_json::Value;
 
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::support::reserve_port;
 
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
@@ -177,11 +177,11 @@ fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Re
         );
     }
     test("chat", &format!("127.0.0.1:{port}"))?.ok()?;
-    has(requests.recv_timeout(TIMEOUT)?, "/hook?key=canary {");
+    assert_has(requests.recv_timeout(TIMEOUT)?, "/hook?key=canary {");
     break_a_service(&cluster)?;
     let report = requests.recv_timeout(TIMEOUT)?;
-    has(&report, "replicas-missing service web");
-    has(&report, "swarmctl task explain web");
+    assert_has(&report, "replicas-missing service web");
+    assert_has(&report, "swarmctl task explain web");
     assert!(leaked.try_recv().is_err());
     Ok(())
 }

@@ -58,7 +58,7 @@ fn workers_keep_their_tasks_after_a_restore_on_another_node() -> anyhow::Result<
     logged(&cluster, last, "node admit")?;
     let admit = advice("let it in with `swarmctl node admit {node_id}`");
     admit
-        .heard(&cluster.node(last).logged())?
+        .printed_in(&cluster.node(last).logged())?
         .run(&mut cluster, new)?;
     cluster.ready(last)?;
     sleepers(&cluster, new, "more", 1)?;

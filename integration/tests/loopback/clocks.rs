@@ -3,7 +3,7 @@
 use integration::{Cluster, Faketime, Role, wait_for};
 
 use crate::advice::advice;
-use crate::managers::lead;
+use crate::managers::make_leader;
 use crate::support::{SOON, processes, sleepers};
 
 /// Returns libfaketime, or reports the test as skipped.
@@ -112,12 +112,12 @@ fn scheduling_survives_clock_steps_and_a_leader_change() -> anyhow::Result<()> {
         cluster.join(first, Role::Manager, &[])?;
     }
     cluster.wait_voters(first, 3)?;
-    lead(&cluster, first)?;
+    make_leader(&cluster, first)?;
     sleepers(&cluster, first, "steady", 3)?;
     let before = processes(&cluster, "steady");
 
     for (earlier, offset) in ["+5h", "-5h"].into_iter().enumerate() {
-        cluster.turn_clock(first, offset)?;
+        cluster.set_clock_offset(first, offset)?;
         cluster.wait(
             "the node to say that its clock was turned",
             SOON,
@@ -199,7 +199,7 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     cluster.wait("the worker to be back", SOON * 5, |cluster| {
         Ok(cluster
             .node(early)
-            .said()
+            .stdout_text()
             .contains("node ready")
             .then_some(()))
     })?;
@@ -210,7 +210,7 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
     cluster.ctl_ok(0, &["cluster", "update", "--cert-grace=24h"])?;
     let stderr = cluster.swarmd(late, &["run"])?.refused(1)?;
     anyhow::ensure!(stderr.contains("allows 1 d 0 h"), "{stderr}");
-    let longer = advice("`swarmctl cluster update --cert-grace` changes").heard(&stderr)?;
+    let longer = advice("`swarmctl cluster update --cert-grace` changes").printed_in(&stderr)?;
     longer.with(&["480h"]).run(&mut cluster, 0)?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "--detach", "n5"])?;
     cluster.resume(late)?;
@@ -232,7 +232,7 @@ fn a_cluster_restarts_after_all_certificates_expired() -> anyhow::Result<()> {
         log.matches("certificate renewed").count()
     };
     let before: Vec<_> = (0..5).map(|node| renewals(&cluster, node)).collect();
-    (0..5).try_for_each(|node| cluster.turn_clock(node, "+200d"))?;
+    (0..5).try_for_each(|node| cluster.set_clock_offset(node, "+200d"))?;
     cluster.wait("all to have new certificates", SOON * 9, |cluster| {
         let renewed = |node| renewals(cluster, node) > before[node];
         Ok((0..5).all(renewed).then_some(()))

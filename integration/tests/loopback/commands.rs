@@ -16,8 +16,7 @@ pub(crate) fn ctl(cluster: &Cluster, line: &str) -> Result<Output> {
 }
 
 #[track_caller]
-// RENAME: assert_has
-pub(crate) fn has(output: impl AsRef<str>, part: &str) {
+pub(crate) fn assert_has(output: impl AsRef<str>, part: &str) {
     let output = output.as_ref();
     assert!(output.contains(part), "no {part:?} in: {output}");
 }
@@ -41,7 +40,7 @@ fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
         format!("node update {} self", many("label-add")),
         format!("service create -d {} a", many("env")),
     ] {
-        has(ctl(&cluster, &line)?.refused(1)?, "the most is 4096");
+        assert_has(ctl(&cluster, &line)?.refused(1)?, "the most is 4096");
     }
     let ports = |range: &str| {
         ctl(
@@ -49,12 +48,12 @@ fn long_lists_are_refused_and_large_configs_are_listed() -> Result<()> {
             &format!("{CREATE} -d --replicas=0 -p {range}:{range} a"),
         )
     };
-    has(
+    assert_has(
         ports("1-65535")?.refused(1)?,
         "65535 entries: the most is 16384 (set by --publish)",
     );
     ports("10000-11000")?.ok()?;
-    has(ports("10000-11000")?.refused(1)?, "choose another; and 9");
+    assert_has(ports("10000-11000")?.refused(1)?, "choose another; and 9");
 
     for n in 0..63 {
         ctl(&cluster, &format!("config create c{n} {file}"))?.ok()?;
@@ -84,13 +83,13 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
     })?;
     assert!(!output.contains("--constraint-rm"), "{output}");
     let activate = advice("`swarmctl node update --availability active {host}` lets");
-    activate.heard(&output)?.run(&mut cluster, 0)?;
+    activate.printed_in(&output)?.run(&mut cluster, 0)?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
     let paused = ctl(&cluster, "service update --args=/no/such/program db")?.refused(1)?;
-    has(ctl(&cluster, "service ls")?.ok()?, "(update paused)");
+    assert_has(ctl(&cluster, "service ls")?.ok()?, "(update paused)");
     let back = advice("; `swarmctl service rollback {name}` goes back");
-    back.heard(&paused)?.run(&mut cluster, 0)?;
+    back.printed_in(&paused)?.run(&mut cluster, 0)?;
 
     let run = |line: &str| ctl(&cluster, line);
     run("service update --env-add=V=bad db")?.ok()?;
@@ -98,7 +97,7 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
     run("service rollback db")?.ok()?;
     let spec = cluster.ctl_ok(0, &["service", "inspect", "-f", "{{json .Spec}}", "db"])?;
     assert!(!spec.contains("V=bad"), "{spec}");
-    has(spec, r#""Replicas":2"#);
+    assert_has(spec, r#""Replicas":2"#);
     Ok(())
 }
 
@@ -108,9 +107,9 @@ fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()>
     cluster.form(1, 0)?;
     let line = "service create --name=loop --restart-delay=100ms a date +%s%N";
     let stderr = ctl(&cluster, line)?.refused(1)?;
-    has(&stderr, "its tasks keep ending");
+    assert_has(&stderr, "its tasks keep ending");
     let logs = advice("`swarmctl service logs --tail 20 {name}` shows");
-    let output = logs.heard(&stderr)?.run(&mut cluster, 0)?;
+    let output = logs.printed_in(&stderr)?.run(&mut cluster, 0)?;
     let times: Vec<_> = output.lines().map(|line| line.rsplit(' ').next()).collect();
     assert!(times.len() > 1 && times.is_sorted(), "{output}");
     Ok(())
@@ -243,7 +242,7 @@ fn a_crash_loop_that_is_scaled_to_0_keeps_its_error_and_its_output() -> Result<(
     wait_for(2)?;
     ctl(&cluster, "service scale web=0")?.ok()?;
     wait_for(1)?;
-    has(
+    assert_has(
         ctl(&cluster, "service ps --no-trunc web")?.ok()?,
         "exit (3)",
     );
@@ -259,7 +258,7 @@ fn reports_pool_and_path_problems_and_expands_templates() -> Result<()> {
     assert_eq!(create("10.0.0.0/9")?.err, "");
     ctl(&cluster, "network rm a")?.ok()?;
     let whole = create("10.0.0.0/8")?;
-    has(&whole.err, "takes the cluster's whole address pool");
+    assert_has(&whole.err, "takes the cluster's whole address pool");
     whole.ok()?;
 
     let file = cluster.dir().join("none/today").display().to_string();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use integration::{Cluster, Output};
 
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -62,13 +62,13 @@ fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
     shop.write(".env", "PW='first word'")?;
     shop.write("site.conf", "one")?;
     let preview = format!("{UP} --dry-run");
-    has(
+    assert_has(
         shop.deploy(&preview, &file)?.ok()?,
         "+ service shop_web (a)\n+ service shop_db (a)\n",
     );
     assert_eq!(shop.run("service ls -q")?.ok()?, "");
     shop.run(UP)?.ok()?;
-    has(shop.spec("shop_web")?, "PW=first word");
+    assert_has(shop.spec("shop_web")?, "PW=first word");
     assert_eq!(
         shop.run(UP)?.ok()?,
         "unchanged service shop_web\nunchanged service shop_db\n"
@@ -100,25 +100,25 @@ fn a_project_is_previewed_deployed_changed_and_removed() -> Result<()> {
         "    + Env: PW=(hidden)\n",
         "Replicas: 2\n",
     ] {
-        has(&diff, line);
+        assert_has(&diff, line);
     }
     assert!(
         !diff.contains("second") && !diff.contains("Image"),
         "{diff}"
     );
     let changed = shop.run(UP)?;
-    has(&changed.err, "the files do not declare shop_db");
-    has(
+    assert_has(&changed.err, "the files do not declare shop_db");
+    assert_has(
         changed.ok()?,
         ".v2\nupdated service shop_web\ncreated service shop_cache",
     );
 
-    has(shop.run("compose -f FILE down")?.err, "are kept for db");
+    assert_has(shop.run("compose -f FILE down")?.err, "are kept for db");
     shop.run("compose -f FILE down --remove-orphans")?.ok()?;
     for kind in ["service", "config", "network"] {
         assert_eq!(shop.run(&format!("{kind} ls -q"))?.ok()?, "", "{kind}");
     }
-    has(shop.run("compose -f FILE down")?.err, "nothing to remove");
+    assert_has(shop.run("compose -f FILE down")?.err, "nothing to remove");
     Ok(())
 }
 
@@ -135,7 +135,7 @@ fn migrated(version: u32, exit_code: u32, run_ms: u32) -> String {
 fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> Result<()> {
     for (line, detached) in [(UP, "--no-wait"), (DEPLOY, "--detach")] {
         let shop = Shop::new()?;
-        has(
+        assert_has(
             shop.deploy(line, &migrated(1, 1, 50))?.refused(1)?,
             "service shop_migrate: ",
         );
@@ -143,7 +143,7 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
         let old = shop.0.wait_running(0, "shop_app", 1, SOON)?;
         for line in [line.to_owned(), format!("{line} {detached}")] {
             let output = shop.deploy(&line, &migrated(2, 1, 50))?.refused(1)?;
-            has(output, "left as they were: shop_app");
+            assert_has(output, "left as they were: shop_app");
         }
         assert_eq!(
             shop.0.wait_running(0, "shop_app", 1, SOON)?[0].id,
@@ -157,11 +157,11 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
 
         // A job that is still running is not restarted.
         let line = format!("{line} {detached}");
-        has(
+        assert_has(
             shop.deploy(&line, &migrated(2, 0, 600_000))?.ok()?,
             "updated service shop_migrate",
         );
-        has(shop.run(&line)?.ok()?, "unchanged service shop_migrate");
+        assert_has(shop.run(&line)?.ok()?, "unchanged service shop_migrate");
     }
     Ok(())
 }
@@ -193,13 +193,13 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
         ),
     ] {
         let before = shop.spec("shop_a")?;
-        has(
+        assert_has(
             shop.deploy(&up, &file.replace(old, new))?.refused(1)?,
             output,
         );
         assert_eq!(shop.spec("shop_a")?, before);
         let deployed = shop.run(&deploy)?;
-        has(&deployed.err, output);
+        assert_has(&deployed.err, output);
         deployed.ok()?;
     }
     Ok(())
@@ -223,7 +223,7 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
     assert!(!shop.spec("shop_a")?.contains("swarm.volume.external"));
     shop.deploy(&deploy, &file.replace("image: a", "image: b"))?
         .ok()?;
-    has(shop.spec("shop_a")?, "swarm.volume.external");
+    assert_has(shop.spec("shop_a")?, "swarm.volume.external");
     Ok(())
 }
 
@@ -241,7 +241,7 @@ fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     };
     shop.deploy(UP, file)?.ok()?;
     ended(1)?;
-    has(
+    assert_has(
         shop.run(&format!("{UP} --dry-run"))?.ok()?,
         "~ service shop_once (started again)",
     );

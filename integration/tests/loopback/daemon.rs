@@ -46,16 +46,16 @@ fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let node = cluster.add(&[]);
-    let (init_output, mut detached) = (cluster.node(0).said(), Detached(cluster, node));
+    let (init_output, mut detached) = (cluster.node(0).stdout_text(), Detached(cluster, node));
     let cluster = &mut detached.0;
     let token_output = cluster.ctl_ok(0, &["join-token", "worker"])?;
     let join = advice("    swarmd join --token {token} --detach {address}");
-    join.heard(&token_output)?.run(cluster, node)?;
+    join.printed_in(&token_output)?.run(cluster, node)?;
     cluster.swarmd(node, &["stop"])?.ok()?;
     cluster.swarmd(node, &["leave"])?.ok()?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
     let join = advice("to add a worker:  swarmd join --token {worker} --detach {addr}");
-    join.heard(&init_output)?.run(cluster, node)?;
+    join.printed_in(&init_output)?.run(cluster, node)?;
     let page = cluster.swarmd(node, &["status"])?.ok()?;
     assert!(
         page.contains(&cluster.row(0, node)?.id) && page.contains("worker"),
@@ -90,13 +90,13 @@ fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
 
     cluster.ended(0, SOON)?;
     cluster.resume(0)?;
-    let name = advice("name them with `swarmd run --manager`").heard(&missed)?;
+    let name = advice("name them with `swarmd run --manager`").printed_in(&missed)?;
     name.with(&[&cluster.node(0).endpoint()])
         .run(cluster, node)?;
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave"])?.ok()?;
     let join = advice("to add a manager: swarmd join --token {manager} --detach {addr}");
-    join.heard(&init_output)?.run(cluster, node)?;
+    join.printed_in(&init_output)?.run(cluster, node)?;
     cluster.wait_voters(0, 2)
 }
 

@@ -8,7 +8,7 @@ use integration::{Cluster, Faketime, Role};
 use serde_json::Value;
 
 use crate::advice::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
 
 fn sim_cluster(managers: usize, workers: usize) -> Result<Cluster> {
@@ -110,7 +110,7 @@ fn a_bundle_is_private_has_no_secrets_and_replaces_no_file() -> Result<()> {
     std::fs::write(cluster.node(0).state_dir.join("swarmd.log"), log)?;
     let file = cluster.dir().join("a bundle: 1.tar.gz");
     let path = file.to_string_lossy();
-    has(cluster.ctl(0, &["doctor", "--bundle", &path])?.err, "Wrote");
+    assert_has(cluster.ctl(0, &["doctor", "--bundle", &path])?.err, "Wrote");
     assert_eq!(file.metadata()?.permissions().mode() & 0o077, 0);
     let mut unpack = Command::new("tar");
     let unpacked = unpack
@@ -124,7 +124,7 @@ fn a_bundle_is_private_has_no_secrets_and_replaces_no_file() -> Result<()> {
     for secret in ["hunter2", &token[token.len() - 20..], "PRIVATE KEY"] {
         assert!(!all.contains(secret), "{secret}");
     }
-    has(
+    assert_has(
         cluster.ctl(0, &["doctor", "--bundle", &path])?.refused(1)?,
         "it exists",
     );

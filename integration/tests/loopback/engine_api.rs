@@ -207,7 +207,7 @@ fn a_locked_daemon_says_so_and_is_unlocked_or_leaves() -> Result<()> {
     docker.refuses(&unlock(&old), "not the unlock key")?;
     let key = cluster.dir().join("key");
     std::fs::write(&key, &new)?;
-    let give = advice("the key with `docker swarm unlock`").heard(&locked)?;
+    let give = advice("the key with `docker swarm unlock`").printed_in(&locked)?;
     give.with(&[&format!("<{}", key.display())])
         .run(&mut cluster, 0)?;
     docker.ok("docker node ls")?;
@@ -257,7 +257,7 @@ fn a_standby_daemon_inits_and_leaves_repeatedly_and_rejects_bad_flags() -> Resul
     )?;
     docker.prints("docker node ls --format '{{.Availability}}'", "Drain")?;
     ensure!(
-        !cluster.node(0).said().contains("SWMTKN"),
+        !cluster.node(0).stdout_text().contains("SWMTKN"),
         "a token is in the daemon's output"
     );
     ensure!(cluster.stop(0)?.success());

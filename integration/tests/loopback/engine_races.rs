@@ -67,7 +67,7 @@ fn a_create_that_the_engine_refuses_frees_the_name_at_once() -> Result<()> {
 #[test]
 fn a_container_whose_creation_was_not_answered_is_found() -> Result<()> {
     let node = Node::start()?;
-    node.engine.lose_answer(CREATE);
+    node.engine.lose_response(CREATE);
     let refusal = node.create("web", 503)?;
     ensure!(refusal.to_string().contains("may exist"), "{refusal}");
     node.wait_adopted("web")
@@ -77,7 +77,7 @@ fn a_container_whose_creation_was_not_answered_is_found() -> Result<()> {
 fn a_create_is_completed_although_its_client_goes_away() -> Result<()> {
     let node = Node::start()?;
     // The task is placed by then, and the container is not created yet.
-    let image = node.engine.hold_answer("GET /images/app/json");
+    let image = node.engine.hold_response("GET /images/app/json");
     let mut client = UnixStream::connect(&node.socket.0)?;
     let head = format!(
         "Content-Type: application/json\r\nContent-Length: {}",
@@ -134,7 +134,7 @@ fn a_container_that_is_pruned_as_it_starts_is_created_again_for_the_same_task() 
     let removing = "container is marked for removal and cannot be started";
     let start = "POST /containers/*/start";
     node.engine.refuse(start, 409, removing);
-    let inspection = node.engine.hold_answer("GET /containers/*/json");
+    let inspection = node.engine.hold_response("GET /containers/*/json");
     let create = "service create --detach --no-resolve-image --name=web app";
     crate::commands::ctl(&node.cluster, create)?.ok()?;
     inspection.wait_reached();

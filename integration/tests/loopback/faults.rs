@@ -213,7 +213,7 @@ fn graceful_shutdown_is_timely_and_leaves_tasks_running() -> anyhow::Result<()> 
         Ok((cluster.leader(witness)? != leader).then_some(()))
     })?;
     assert_eq!(pids(&processes(&cluster, SERVICE)), running);
-    let output = cluster.node(leader).said();
+    let output = cluster.node(leader).stdout_text();
     let ready = output
         .lines()
         .filter(|line| line.starts_with("node ready"))

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use integration::Cluster;
 
 use crate::advice::{advice, join_again};
-use crate::managers::{configs, copy, lead, logged, resume_all, wait_status, write};
+use crate::managers::{configs, copy, logged, make_leader, resume_all, wait_status, write};
 use crate::support::{SOON, processes, sleepers};
 
 const FORCE: [&str; 2] = ["run", "--force-new-cluster"];
@@ -70,7 +70,7 @@ fn a_majority_keeps_what_a_forced_manager_never_had() -> anyhow::Result<()> {
         cluster.node(1).state_dir.join("raft"),
         cluster.dir().join("given-up"),
     )?;
-    let join = advice("and `swarmd run --manager ADDR`").heard(&output)?;
+    let join = advice("and `swarmd run --manager ADDR`").printed_in(&output)?;
     join.with(&[&cluster.node(0).endpoint()])
         .run(&mut cluster, 1)?;
     ensure!(configs(&cluster, 1)?.contains("kept"));
@@ -85,7 +85,7 @@ fn two_managers_believed_dead_come_back_and_join_the_forced_one() -> anyhow::Res
     sleepers(&cluster, 0, "web", 3)?;
     let before = processes(&cluster, "web");
     // Force the leader, because its log contains every entry that the others have.
-    lead(&cluster, 2)?;
+    make_leader(&cluster, 2)?;
     (0..3).try_for_each(|node| cluster.kill(node))?;
     cluster.start(2, &FORCE)?;
     cluster.ready(2)?;
@@ -123,7 +123,7 @@ fn a_cloned_manager_exits_without_affecting_the_original() -> anyhow::Result<()>
     )?;
     let leave = advice("of this machine, `swarmd leave --force`");
     leave
-        .heard(&cluster.node(twin).logged())?
+        .printed_in(&cluster.node(twin).logged())?
         .run(&mut cluster, twin)?;
     join_again(&mut cluster, twin)?;
     wait_status(&cluster, 0, &original)?;
@@ -141,7 +141,7 @@ fn a_diverged_log_is_logged_once_and_shown_on_every_manager() -> anyhow::Result<
         cluster.dir().join("earlier"),
     );
     write(&cluster, 0, "common")?;
-    lead(&cluster, 0)?;
+    make_leader(&cluster, 0)?;
     cluster.stop(1)?;
     copy(&dir, &earlier)?;
     cluster.resume(1)?;
@@ -170,7 +170,9 @@ fn a_diverged_log_is_logged_once_and_shown_on_every_manager() -> anyhow::Result<
         advice("then `swarmctl node demote` it"),
         advice("`swarmctl node promote` it again"),
     ] {
-        step.heard(&output)?.with(&["n1"]).run(&mut cluster, 1)?;
+        step.printed_in(&output)?
+            .with(&["n1"])
+            .run(&mut cluster, 1)?;
     }
     cluster.wait_voters(1, 3)?;
     wait_status(&cluster, 0, "Tables:    as the leader's")?;

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Release, Role, program_or_skip};
 
 use crate::advice::ingress::{PORTS, sh};
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::managers::{raise_level, wait_newest_level};
 use crate::support::reserve_port;
 
@@ -78,7 +78,7 @@ fn only_entry_nodes_accept_clients_and_only_a_trusted_proxy_may_name_one() -> Re
         curl(cluster, 1, &words)
     };
     wait_printed(cluster, &claim("127.0.0.9"), "for=198.18.0.9, 127.0.0.9;")?;
-    has(sh(cluster, &claim("127.0.0.7"))?, "for=127.0.0.7;");
+    assert_has(sh(cluster, &claim("127.0.0.7"))?, "for=127.0.0.7;");
     let is_open = |node| TcpStream::connect((cluster.node(node).address.as_str(), 18_443)).is_ok();
     ensure!(!is_open(0));
     the_access_log_is_rotated(cluster, &claim("127.0.0.7"))?;
@@ -149,10 +149,10 @@ async fn a_grpc_client_gets_answers_errors_and_streams_through_the_hop() -> Resu
     wait_printed(cluster, &routes, "api.localhost")?;
     let (file, method) = ("docker/swarmkit/v1/control", "docker.swarmkit.v1.Control");
     let nodes = call(file, "{}", &format!("{method}/ListNodes"));
-    has(sh(cluster, &nodes)?, r#""hostname": "n2""#);
+    assert_has(sh(cluster, &nodes)?, r#""hostname": "n2""#);
     let unknown = r#"{"node_id": "0000000000000000000000000"}"#;
     let unknown = call(file, unknown, &format!("{method}/GetNode"));
-    has(
+    assert_has(
         sh(cluster, &format!("{unknown} || true"))?,
         "Code: NotFound",
     );
@@ -195,10 +195,10 @@ fn nodes_of_0_2_0_get_no_routes_and_no_routed_tasks_until_they_are_upgraded() ->
     cluster.install(&old);
     cluster.form(1, 1)?;
     cluster.install(&new);
-    has(ctl(&cluster, "ingress enable")?.refused(1)?, "not offered");
+    assert_has(ctl(&cluster, "ingress enable")?.refused(1)?, "not offered");
     cluster.join(0, Role::Worker, &[])?;
     upgrade(&mut cluster, 0)?;
-    has(
+    assert_has(
         ctl(&cluster, "ingress enable")?.refused(1)?,
         "feature level",
     );

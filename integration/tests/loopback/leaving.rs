@@ -49,7 +49,7 @@ fn a_removed_node_stops_its_tasks_and_exits_with_code_4() -> anyhow::Result<()> 
     // A restart fails with the same exit code.
     let again = cluster.swarmd(1, &["run"])?.refused(REMOVED)?;
     let leave = advice("`swarmd leave` makes it forget it");
-    leave.heard(&again)?.run(&mut cluster, 1)?;
+    leave.printed_in(&again)?.run(&mut cluster, 1)?;
     join_again(&mut cluster, 1)?;
     let unit = include_str!("../../../packaging/swarmd.service");
     assert!(unit.contains(&format!("RestartPreventExitStatus=2 {REMOVED} ")));
@@ -139,7 +139,7 @@ fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Re
         let output = log.contains("not ready yet") && log.contains(&nobody);
         Ok((output && log.contains("--advertise-addr")).then_some(()))
     })?;
-    assert_eq!(cluster.node(joiner).said(), "", "it is not ready");
+    assert_eq!(cluster.node(joiner).stdout_text(), "", "it is not ready");
     // The reachable manager keeps serving.
     cluster.ctl_ok(0, &["node", "ls"]).map(drop)
 }
@@ -200,7 +200,7 @@ fn managers_are_started_in_the_background_one_after_the_other() -> anyhow::Resul
     // start the next one.
     cluster.start(0, &["run", "--detach"])?;
     let first = cluster.ended(0, SOON);
-    let output = cluster.node(0).said();
+    let output = cluster.node(0).stdout_text();
     let second = cluster.swarmd(1, &["run", "--detach"]);
     let formed = cluster.wait_voters(0, 2);
     stop_detached(&cluster, 1)?;

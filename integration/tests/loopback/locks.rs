@@ -26,7 +26,11 @@ fn save_key(cluster: &Cluster, name: &str, text: &str) -> Result<String> {
 fn start_locked(cluster: &mut Cluster, node: usize, verb: &[&str]) -> Result<()> {
     cluster.start(node, verb)?;
     cluster.wait("it to be locked", SOON, |cluster| {
-        Ok(cluster.node(node).said().contains(LOCKED).then_some(()))
+        Ok(cluster
+            .node(node)
+            .stdout_text()
+            .contains(LOCKED)
+            .then_some(()))
     })
 }
 
@@ -69,7 +73,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     let first = cluster.add(&[]);
     cluster.start(first, &["init", "--autolock"])?;
     cluster.ready(first)?;
-    let init_output = cluster.node(first).said();
+    let init_output = cluster.node(first).stdout_text();
     let key = save_key(&cluster, "key", &init_output)?;
     let wrong = save_key(&cluster, "wrong", &format!("SWMKEY-1-{}", "A".repeat(43)))?;
     write(&cluster, first, "canary")?;
@@ -92,7 +96,10 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     ensure!(unlock(&cluster, first, &wrong)?.contains("not the unlock key"));
     ensure!(unlock(&cluster, first, &backup)?.contains("not an unlock key"));
     let give = advice("give it the unlock key with `swarmctl cluster unlock`");
-    let (give, input) = (give.heard(&cluster.node(first).said())?, format!("<{key}"));
+    let (give, input) = (
+        give.printed_in(&cluster.node(first).stdout_text())?,
+        format!("<{key}"),
+    );
     give.with(&[&input]).run(&mut cluster, first)?;
     ensure!(configs(&cluster, first)?.contains("canary"));
     cluster.ready(first)?;
@@ -114,8 +121,8 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     fs::write(dir.join("keys"), "junk")?;
     let output = cluster.swarmd(first, &["run"])?.refused(5)?;
     let leave = advice("back, or `swarmd leave --force`");
-    leave.heard(&output)?.run(&mut cluster, first)?;
-    let from_backup = advice("a backup with `swarmd restore FILE`").heard(&output)?;
+    leave.printed_in(&output)?.run(&mut cluster, first)?;
+    let from_backup = advice("a backup with `swarmd restore FILE`").printed_in(&output)?;
     let restore = ["restore", &backup, "--unlock-key-file"];
     let output = cluster.swarmd(first, &restore[..2])?.refused(1)?;
     ensure!(output.contains("it is encrypted"), "{output}");
@@ -129,7 +136,7 @@ fn a_locked_manager_waits_for_its_key_and_so_do_its_backup_and_its_recovery() ->
     cluster.kill(first)?;
     ensure!(!is_readable(&cluster, first)?);
     start_locked(&mut cluster, first, &["run"])?;
-    let give = advice("after a restart, `swarmctl cluster unlock`").heard(&init_output)?;
+    let give = advice("after a restart, `swarmctl cluster unlock`").printed_in(&init_output)?;
     give.with(&[&input]).run(&mut cluster, first)?;
     cluster.ready(first).map(drop)
 }
@@ -140,7 +147,7 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
     cluster.form(3, 1)?;
     write(&cluster, 0, "canary")?;
     let stderr = cluster.ctl(0, &["cluster", "unlock-key"])?.refused(1)?;
-    let lock = advice("`swarmctl cluster update --autolock` makes one").heard(&stderr)?;
+    let lock = advice("`swarmctl cluster update --autolock` makes one").printed_in(&stderr)?;
     let locked = lock.with(&["--snapshot-interval=2"]).run(&mut cluster, 0)?;
     let old = save_key(&cluster, "old", &locked)?;
     (0..3).try_for_each(|node| wait_resealed(&cluster, node, 1))?;
@@ -150,7 +157,7 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
 
     start_locked(&mut cluster, 2, &["run"])?;
     ensure!(unlock(&cluster, 2, &new)?.contains("needs the key from before"));
-    let give = advice("locked until `swarmctl cluster unlock`").heard(&locked)?;
+    let give = advice("locked until `swarmctl cluster unlock`").printed_in(&locked)?;
     give.with(&[&format!("<{old}")]).run(&mut cluster, 2)?;
     wait_resealed(&cluster, 2, 2)?;
     cluster.kill(2)?;
@@ -199,7 +206,7 @@ fn raising_the_feature_level_encrypts_the_state_of_0_1_0() -> Result<()> {
     cluster.resume(0)?;
     let output = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
     let hint = advice("{SEALED_STORAGE}; `swarmctl cluster status` shows");
-    let status = hint.heard(&output.refused(1)?)?.run(&mut cluster, 0)?;
+    let status = hint.printed_in(&output.refused(1)?)?.run(&mut cluster, 0)?;
     ensure!(status.contains("level 1, rises when"), "{status}");
     let dir = cluster.node(0).state_dir.clone();
     ensure!(!dir.join("keys").exists());

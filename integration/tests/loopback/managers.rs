@@ -69,8 +69,7 @@ pub(crate) fn logged(cluster: &Cluster, node: usize, text: &str) -> anyhow::Resu
 }
 
 /// Transfers leadership to this manager.
-// RENAME: make_leader
-pub(crate) fn lead(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
+pub(crate) fn make_leader(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
     cluster.wait("the chosen leader", SOON, |cluster| {
         if cluster.leader(node)? == node {
             return Ok(Some(()));

@@ -115,7 +115,7 @@ fn two_of_three_managers_that_move_at_once_find_the_third_and_are_found() -> any
     for node in [1, 2] {
         let what = format!("{} to be ready", cluster.node(node).name);
         cluster.wait(&what, Duration::from_secs(90), |cluster| {
-            let output = cluster.node(node).said();
+            let output = cluster.node(node).stdout_text();
             Ok(output.contains("node ready").then_some(()))
         })?;
     }

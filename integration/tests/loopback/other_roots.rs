@@ -36,7 +36,7 @@ fn a_backup_from_before_a_rotation_is_not_restored_beside_its_cluster() -> Resul
     // After one rotation, the manager rejects the backup's root. After two, the restoring node
     // rejects the manager's.
     for _ in 0..2 {
-        let again = advice("run `swarmctl cluster backup FILE`").heard(&rotate(&cluster)?)?;
+        let again = advice("run `swarmctl cluster backup FILE`").printed_in(&rotate(&cluster)?)?;
         again.with(&[&new]).run(&mut cluster, 0)?;
         let stderr = refusal(&mut cluster, spare, &["restore", &old], 1)?;
         ensure!(stderr.contains(OTHER_ROOT), "{stderr}");
@@ -65,7 +65,7 @@ fn a_manager_that_missed_a_rotation_says_so_and_is_not_forced() -> Result<()> {
     let output = start_outdated(&mut cluster, 2)?;
     cluster.stop(2)?;
     let leave = advice("stop this node, run `swarmd leave --force`");
-    leave.heard(&output)?.run(&mut cluster, 2)?;
+    leave.printed_in(&output)?.run(&mut cluster, 2)?;
     join_again(&mut cluster, 2)
 }
 
@@ -84,7 +84,7 @@ fn a_worker_that_missed_a_rotation_says_so_and_so_does_the_manager() -> Result<(
     assert_eq!(processes(&cluster, "web"), before);
     cluster.stop(1)?;
     let leave = advice("stop this node, run `swarmd leave --force`");
-    leave.heard(&output)?.run(&mut cluster, 1)?;
+    leave.printed_in(&output)?.run(&mut cluster, 1)?;
     assert_eq!(processes(&cluster, "web"), []);
     join_again(&mut cluster, 1)
 }

@@ -54,7 +54,7 @@ fn a_single_manager_accepts_a_truncated_log_only_on_request() -> anyhow::Result<
     );
     assert_eq!(refusal(&mut cluster, 0, 5)?, stderr);
     let resume = advice("what is missing: `rm {}` and `swarmd run{}`");
-    resume.heard(&stderr)?.run(&mut cluster, 0)?;
+    resume.printed_in(&stderr)?.run(&mut cluster, 0)?;
     assert!((1..20).contains(&cluster.list_services(0)?.len()));
 
     for (lost, give_up) in [
@@ -70,7 +70,7 @@ fn a_single_manager_accepts_a_truncated_log_only_on_request() -> anyhow::Result<
         cluster.stop(0)?;
         fs::remove_dir_all(cluster.node(0).state_dir.join(lost))?;
         let stderr = refusal(&mut cluster, 0, 5)?;
-        give_up.heard(&stderr)?.run(&mut cluster, 0)?;
+        give_up.printed_in(&stderr)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.list_services(0)?, []);
     }
     Ok(())
@@ -85,7 +85,7 @@ fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
     let again = || advice("`mv {} {}` and `swarmd run` make this one join again");
     truncate_log(&mut cluster, 1)?;
     let stderr = refusal(&mut cluster, 1, 5)?;
-    again().heard(&stderr)?.run(&mut cluster, 1)?;
+    again().printed_in(&stderr)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     assert_eq!(cluster.row(1, 1)?.id, id);
 
@@ -93,7 +93,7 @@ fn one_of_three_managers_gets_its_log_again() -> anyhow::Result<()> {
     fs::remove_file(cluster.node(1).state_dir.join("keys"))?;
     let stderr = refusal(&mut cluster, 1, 5)?;
     assert!(stderr.contains("keys is lost"), "{stderr}");
-    again().heard(&stderr)?.run(&mut cluster, 1)?;
+    again().printed_in(&stderr)?.run(&mut cluster, 1)?;
     cluster.wait_voters(0, 3)?;
     Ok(())
 }
@@ -123,7 +123,7 @@ fn a_manager_rebuilds_lost_metadata_and_init_does_not_overwrite_it() -> anyhow::
         }
         let stderr = cluster.swarmd(0, &["init"])?.refused(1)?;
         let start = advice("start it with `swarmd run`,");
-        start.heard(&stderr)?.run(&mut cluster, 0)?;
+        start.printed_in(&stderr)?.run(&mut cluster, 0)?;
         assert_eq!(cluster.ready(0)?, ready, "{lost:?}");
         assert_eq!(cluster.list_services(0)?.len(), 7, "{lost:?}");
     }
@@ -155,7 +155,7 @@ fn hints_for_a_worker_with_lost_files_work() -> anyhow::Result<()> {
     let no_engine = format!("--docker-host=unix://{}/none", dir.display());
     cluster.node_mut(1).flags = vec!["--executor".into(), "auto".into(), no_engine];
     let stderr = refusal(&mut cluster, 1, 2)?;
-    let name = advice("name one with `swarmd run --manager HOST:PORT`").heard(&stderr)?;
+    let name = advice("name one with `swarmd run --manager HOST:PORT`").printed_in(&stderr)?;
     name.with(&[&cluster.node(0).endpoint()])
         .run(&mut cluster, 1)?;
     cluster.stop(1)?;
@@ -167,7 +167,7 @@ fn hints_for_a_worker_with_lost_files_work() -> anyhow::Result<()> {
     fs::remove_dir_all(dir.join("certificates"))?;
     let stderr = refusal(&mut cluster, 1, 1)?;
     let leave = advice("restore it, or leave with `swarmd leave`");
-    leave.heard(&stderr)?.run(&mut cluster, 1)?;
+    leave.printed_in(&stderr)?.run(&mut cluster, 1)?;
     join_again(&mut cluster, 1)?;
     assert!(!processes(&cluster, "steady").contains(&before[0]));
     Ok(())
@@ -186,7 +186,7 @@ fn a_cloned_worker_is_refused_and_the_original_keeps_its_session() -> anyhow::Re
     assert!(!cluster.node(1).logged().contains("session replaced"));
     assert!(cluster.node(0).logged().contains("refused a copy"));
     let leave = advice("leave here with `swarmd leave --force`");
-    leave.heard(&stderr)?.run(&mut cluster, clone)?;
+    leave.printed_in(&stderr)?.run(&mut cluster, clone)?;
     join_again(&mut cluster, clone)?;
     let shown = cluster.ctl_ok(0, &["node", "inspect", "n2"])?;
     assert!(shown.contains("a copy of this node at 127."), "{shown}");

@@ -66,7 +66,7 @@ fn a_manager_that_lost_its_log_is_restored_in_place_and_keeps_its_tasks() -> Res
         cluster.stop(0)?;
         lose(&dir)?;
         let stderr = refusal(&mut cluster, 0, &["run"], 5)?;
-        let remedy = advice("from a backup with `swarmd restore FILE`").heard(&stderr)?;
+        let remedy = advice("from a backup with `swarmd restore FILE`").printed_in(&stderr)?;
         remedy.with(&[&file]).run(&mut cluster, 0)?;
         sleepers(&cluster, 0, "later", 1)?;
         let rows: Vec<_> = cluster.list_nodes(0)?.into_iter().map(|n| n.id).collect();
@@ -93,14 +93,14 @@ fn intact_state_is_replaced_only_by_force_and_is_kept_until_the_node_leaves() ->
         .swarmd(0, &["restore", "--detach", &file])?
         .refused(1)?;
     let resume = advice("hint: `swarmd run` continues with that state");
-    resume.heard(&stderr)?.run(&mut cluster, 0)?;
+    resume.printed_in(&stderr)?.run(&mut cluster, 0)?;
     ensure!(configs(&cluster, 0)?.contains("newer"));
 
     cluster.stop(0)?;
     restore(&mut cluster, 0, &["--force", &file])?;
     ensure!(configs(&cluster, 0)?.is_empty());
     let kept = cluster.node(0).state_dir.join("state.replaced-1");
-    ensure!(cluster.node(0).said().contains("state.replaced-1"));
+    ensure!(cluster.node(0).stdout_text().contains("state.replaced-1"));
     let mut recover = Command::new(Binaries::built()?.swarmd());
     let shown = recover
         .args(["recover", "--state-dir"])
@@ -137,18 +137,18 @@ fn a_restore_on_a_worker_promotes_it_and_lists_the_changes_to_repeat() -> Result
 
     cluster.kill(0)?;
     restore(&mut cluster, 1, &[&file])?;
-    let (row, stderr) = (cluster.row(1, 1)?, cluster.node(1).said());
+    let (row, stderr) = (cluster.row(1, 1)?, cluster.node(1).stdout_text());
     ensure!(row.id == id && row.manager_status == "Leader", "{row:?}");
     ensure!(
         cluster
             .ctl_ok(1, &["node", "inspect", "n2"])?
             .contains("ssd")
     );
-    let remove = advice("Remove each with `swarmctl node rm --force NODE`").heard(&stderr)?;
+    let remove = advice("Remove each with `swarmctl node rm --force NODE`").printed_in(&stderr)?;
     remove.with(&["n3"]).run(&mut cluster, 1)?;
     let rotate =
         advice("`swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`");
-    rotate.heard(&stderr)?.run(&mut cluster, 1)?;
+    rotate.printed_in(&stderr)?.run(&mut cluster, 1)?;
     ensure!(tokens(&cluster, 1)?.iter().all(|new| !leaked.contains(new)));
     let addr = cluster.node(1).endpoint();
     refusal(&mut cluster, 2, &["run", "--manager", &addr], 4)?;
@@ -180,7 +180,7 @@ fn a_restore_that_was_killed_can_be_repeated() -> Result<()> {
         fs::remove_file(dir.join("certificates/swarm-root-ca.crt"))?;
         cluster.start(0, &["restore", &file])?;
         let deadline = std::time::Instant::now() + SOON;
-        while !dir.join(step).exists() && cluster.node(0).said().is_empty() {
+        while !dir.join(step).exists() && cluster.node(0).stdout_text().is_empty() {
             ensure!(std::time::Instant::now() < deadline, "no {step}");
             std::thread::yield_now();
         }
@@ -188,7 +188,7 @@ fn a_restore_that_was_killed_can_be_repeated() -> Result<()> {
         if marker.exists() {
             interrupted += 1;
             let stderr = refusal(&mut cluster, 0, &["run"], 5)?;
-            let again = advice("hint: run `swarmd restore FILE` again").heard(&stderr)?;
+            let again = advice("hint: run `swarmd restore FILE` again").printed_in(&stderr)?;
             again.with(&[&file]).run(&mut cluster, 0)?;
         } else {
             cluster.resume(0)?;
@@ -239,7 +239,7 @@ fn rejoin_former(cluster: &mut Cluster, former: &[usize], recovered: usize) -> R
     for &node in former {
         let dir = &cluster.node(node).state_dir;
         fs::rename(dir.join("raft"), dir.with_extension("raft"))?;
-        let join = advice("and `swarmd run --manager ADDR`").heard(&output)?;
+        let join = advice("and `swarmd run --manager ADDR`").printed_in(&output)?;
         let addr = cluster.node(recovered).endpoint();
         join.with(&[&addr]).run(cluster, node)?;
     }

@@ -7,7 +7,7 @@ use integration::{Binaries, Cluster, Release, Role};
 use serde_json::json;
 
 use crate::advice::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::managers::raise_level;
 use crate::support::SOON;
 
@@ -38,7 +38,7 @@ fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently(
         &cluster,
         "service update --container-label-add swarmd.run.pids=host vpn",
     )?;
-    has(misspelt.refused(1)?, "there is no such option");
+    assert_has(misspelt.refused(1)?, "there is no such option");
 
     let docker = cluster.docker(0);
     let labels = "/Spec/TaskTemplate/ContainerSpec/Labels";
@@ -62,7 +62,7 @@ fn a_task_waits_for_consent_and_the_engine_api_never_drops_its_options_silently(
     assert_eq!(service.pointer(labels), Some(&kept));
     let warnings =
         update(&|service| service["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"] = json!({}))?;
-    has(warnings, "swarmd.run.device, swarmd.run.privileged");
+    assert_has(warnings, "swarmd.run.device, swarmd.run.privileged");
     Ok(())
 }
 
@@ -112,7 +112,7 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
         "{stderr}"
     );
     let hint = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
-    has(hint.heard(&stderr)?.run(&mut cluster, 0)?, "level 2");
+    assert_has(hint.printed_in(&stderr)?.run(&mut cluster, 0)?, "level 2");
     cluster.stop(0)?;
     cluster.resume(0)?;
     let container = json!({"Image": "a", "Labels": {"swarmd.run.shm-size": "1"}});
@@ -120,7 +120,7 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
     let (_, answer) = cluster
         .docker(0)
         .http("POST /services/create", &spec.to_string())?;
-    has(answer.to_string(), "needs feature level 3");
+    assert_has(answer.to_string(), "needs feature level 3");
 
     raise_level(&cluster, 0)?;
     ctl(&cluster, create)?.ok()?;
@@ -134,7 +134,7 @@ fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
             .status
             .success()
     );
-    has(
+    assert_has(
         ctl(
             &cluster,
             "service inspect db -f {{.Spec.TaskTemplate.ContainerSpec.Labels}}",

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use integration::{Cluster, Output};
 
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 
 const SHOP: &str = "
 services:
@@ -69,7 +69,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         ),
     ] {
         for flags in ["shop", "--dry-run shop"] {
-            has(
+            assert_has(
                 deploy(&cluster, SHOP.replace(good, bad), flags)?.refused(1)?,
                 reason,
             );
@@ -79,7 +79,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
     assert_eq!(everything(&cluster)?, "");
 
     deploy(&cluster, SHOP, "shop")?.ok()?;
-    has(
+    assert_has(
         deploy(&cluster, SHOP, "--dry-run other")?.refused(1)?,
         "published by service shop_a",
     );
@@ -89,7 +89,7 @@ fn a_stack_with_a_part_that_is_refused_changes_nothing() -> Result<()> {
         ("b: {image: busybox", "c: {image: UPPER", "service shop_c"),
         ("welcome", "bye", "config site exists with another value"),
     ] {
-        has(
+        assert_has(
             deploy(&cluster, changed.replace(good, bad), "--prune shop")?.refused(1)?,
             reason,
         );
@@ -108,7 +108,7 @@ fn redeploy_ignores_formatting_and_versions_changed_secrets() -> Result<()> {
     cluster.form(2, 0)?;
     deploy(&cluster, SHOP, "shop")?.ok()?;
     let labelled = "service ls -f label=swarm.cronjob.enable --format {{.Labels}}";
-    has(ctl(&cluster, labelled)?.ok()?, ",swarm.cronjob.enable=true");
+    assert_has(ctl(&cluster, labelled)?.ok()?, ",swarm.cronjob.enable=true");
 
     let same = SHOP
         .replace("A=1, B=2", "B=2, A=1")
@@ -123,18 +123,18 @@ fn redeploy_ignores_formatting_and_versions_changed_secrets() -> Result<()> {
     );
 
     let second = SHOP.replace("first", "second");
-    has(
+    assert_has(
         deploy(&cluster, &second, "shop")?.ok()?,
         "created secret shop_key.v2\nupdated service shop_a",
     );
-    has(
+    assert_has(
         ctl(&cluster, "service inspect shop_a")?.ok()?,
         "shop_key.v2",
     );
     assert!(!deploy(&cluster, &second, "shop")?.ok()?.contains("created"));
 
     // The port of a service that is pruned is free for its successor.
-    has(
+    assert_has(
         deploy(&cluster, SHOP.replace("  a:", "  c:"), "--prune shop")?.ok()?,
         "created secret shop_key.v3",
     );

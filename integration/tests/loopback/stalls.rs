@@ -6,7 +6,7 @@ use anyhow::ensure;
 use integration::{Cluster, Role};
 
 use crate::disks::{DISK_MIB, Disk, run};
-use crate::managers::{PAYLOAD, configs, lead, logged, wait_status, write};
+use crate::managers::{PAYLOAD, configs, logged, make_leader, wait_status, write};
 
 /// A file system that can be frozen to simulate a stalled disk.
 struct FreezableDisk(PathBuf);
@@ -65,13 +65,13 @@ fn a_leader_reports_a_stalled_disk_and_steps_down_if_possible() -> anyhow::Resul
 
     cluster.join(0, Role::Manager, &[])?;
     cluster.join(0, Role::Manager, &[])?;
-    lead(&cluster, 0)?;
+    make_leader(&cluster, 0)?;
     volume.freeze(true)?;
     write(&cluster, 1, "meanwhile")?;
     ensure!(cluster.leader(1)? != 0);
     wait_status(&cluster, 2, "n1: a write to the disk of this manager hangs")?;
     volume.freeze(false)?;
-    lead(&cluster, 0)?;
+    make_leader(&cluster, 0)?;
     ensure!(configs(&cluster, 0)?.contains("meanwhile"));
     Ok(())
 }
@@ -85,7 +85,7 @@ fn the_leader_reports_the_full_disk_of_a_follower() -> anyhow::Result<()> {
     cluster.form(1, 0)?;
     let metrics = format!("{}:9323", cluster.node(0).address);
     cluster.join(0, Role::Manager, &["--metrics-addr", &metrics])?;
-    lead(&cluster, 0)?;
+    make_leader(&cluster, 0)?;
     disk.fill()?;
     let problem = "n2: the disk of this manager is full";
     ensure!(wait_status(&cluster, 0, problem)?.contains("disk-full"));

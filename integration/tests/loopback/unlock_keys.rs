@@ -56,7 +56,7 @@ fn a_manager_that_dies_as_it_stores_a_new_key_opens_with_the_one_that_was_shown(
         unlock_with(&mut cluster, &shown)?;
         let mut read = advice("run `swarmctl cluster unlock-key` before any manager restarts");
         if !done.status.success() {
-            read = read.heard(&String::from_utf8(done.stderr)?)?;
+            read = read.printed_in(&String::from_utf8(done.stderr)?)?;
         }
         assert_eq!(key_in(&read.run(&mut cluster, 0)?)?, key_in(&shown)?);
     }

@@ -10,9 +10,9 @@ use integration::{Binaries, Cluster, Release, Role};
 use types::level::NEWEST;
 
 use crate::advice::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::managers::{
-    PAYLOAD, configs, lead, logged, raise_level, wait_newest_level, wait_status, write,
+    PAYLOAD, configs, logged, make_leader, raise_level, wait_newest_level, wait_status, write,
 };
 use crate::support::{SOON, processes, sleepers};
 
@@ -63,7 +63,7 @@ fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
     cluster.join(0, Role::Worker, &[])?;
     sleepers(&cluster, 0, "web", 5)?;
     let before = processes(&cluster, "web");
-    lead(&cluster, 0)?;
+    make_leader(&cluster, 0)?;
     let sockets: Vec<_> = cluster.nodes()[..3]
         .iter()
         .map(|n| n.socket.clone())
@@ -140,10 +140,10 @@ fn managers_of_0_3_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result
 fn advice_about_holding_the_level_works(cluster: &mut Cluster, level: u32) -> anyhow::Result<()> {
     let output = wait_status(cluster, 0, &format!("level {level}, held;"))?;
     let rise = advice("`swarmctl cluster update --feature-level auto` lets it rise");
-    rise.heard(&output)?.run(cluster, 0)?;
+    rise.printed_in(&output)?.run(cluster, 0)?;
     let output = wait_status(cluster, 0, &format!("level {level}, rises when"))?;
     let hold = advice("`swarmctl cluster update --feature-level hold` keeps");
-    hold.heard(&output)?.run(cluster, 0).map(drop)
+    hold.printed_in(&output)?.run(cluster, 0).map(drop)
 }
 
 fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -161,7 +161,7 @@ fn advice_about_features_of_level_2_works(cluster: &mut Cluster) -> anyhow::Resu
         if line.starts_with("service") {
             assert!(output.contains("level 2; upgrade"), "{output}");
         }
-        has(look.heard(&output)?.run(cluster, 0)?, "level 1, held;");
+        assert_has(look.printed_in(&output)?.run(cluster, 0)?, "level 1, held;");
     }
     Ok(())
 }
@@ -210,12 +210,12 @@ fn downgrade_is_refused_after_the_rise(
     cluster.install(new);
     let output = cluster.node(1).logged();
     let look = advice("the managers run (`swarmctl cluster status`)");
-    has(
-        look.heard(&output)?.run(cluster, 0)?,
+    assert_has(
+        look.printed_in(&output)?.run(cluster, 0)?,
         env!("CARGO_PKG_VERSION"),
     );
     advice("), then `swarmd run`")
-        .heard(&output)?
+        .printed_in(&output)?
         .run(cluster, 1)?;
     cluster.wait_voters(0, 2)?;
 
@@ -285,10 +285,10 @@ fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -
 
     replace(&mut cluster, 0, &new)?;
     let early = ctl(&cluster, "cluster update --volumes=pin")?.refused(1)?;
-    has(early, "needs feature level 3");
+    assert_has(early, "needs feature level 3");
     raise_level(&cluster, 0)?;
     shows(&cluster, volumes, "data,n2,unprotected")?;
-    has(
+    assert_has(
         ctl(&cluster, "cluster status")?.err,
         "volume pinning is off",
     );
@@ -317,14 +317,14 @@ fn a_manager_of_0_2_0_is_sent_nothing_that_it_would_ignore() -> anyhow::Result<(
     let output = ctl(&cluster, &format!("{create} --route a.internal:80 busybox"))?.refused(1)?;
     assert!(output.contains("route needs feature level 3;"), "{output}");
     let look = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
-    has(look.heard(&output)?.run(&mut cluster, 0)?, "level 2");
+    assert_has(look.printed_in(&output)?.run(&mut cluster, 0)?, "level 2");
     for line in [
         format!("{create} --privileged busybox"),
         "route ls".to_owned(),
         "cluster update --encrypt-traffic".to_owned(),
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        has(cluster.ctl(0, &words)?.refused(1)?, "upgrade all managers");
+        assert_has(cluster.ctl(0, &words)?.refused(1)?, "upgrade all managers");
     }
     ensure!(cluster.ctl_ok(0, &["service", "ls", "-q"])?.is_empty());
     Ok(())

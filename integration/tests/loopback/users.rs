@@ -185,11 +185,11 @@ fn a_node_that_runs_host_processes_gets_no_session_where_deployers_have_deployed
         "as ci service create -d --name shop_all --mode global busybox touch $PWD/ran",
     )?;
     let node = site.cluster.add(&["--executor", "process"]);
-    let [token, seed] = crate::advice::as_worker(&site.cluster)?;
+    let [token, seed] = crate::advice::worker_join_args(&site.cluster)?;
     site.cluster.start(node, &["join", &token, &seed])?;
     let refused = "root node inspect $(root node ls -q) | grep 'does not isolate'";
     site.eventually(refused)?;
-    assert!(site.cluster.node(node).said().is_empty());
+    assert!(site.cluster.node(node).stdout_text().is_empty());
 
     // The deployer's command outlives the deployer.
     site.ok("root user rm ci")?;
@@ -226,7 +226,7 @@ fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> 
         archive(&site.cluster, &[b"second"])?
     );
     let error = site.run(&push)?.refused(1)?;
-    let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").heard(&error)?;
+    let adopt = advice("ask them to run: swarmctl stack grant STACK --adopt").printed_in(&error)?;
     adopt.with(&["shop"]).run(&mut site.cluster, 0)?;
     site.eventually(&push)
 }

@@ -5,7 +5,7 @@ use policy::{CONSOLE_TABLE, CallerKind, console_row};
 use types::access::Role;
 
 use crate::advice::advice;
-use crate::commands::has;
+use crate::commands::assert_has;
 use crate::users::Site;
 
 pub(crate) const URL: &str = "https://console.internal:18443";
@@ -21,19 +21,19 @@ impl Published {
         let mut site = Site::new()?;
         let worker = site.cluster.join(0, integration::Role::Worker, &[])?;
         let output = site.run("root user link eye")?.refused(1)?;
-        let publish = advice("run `swarmctl console publish HOST` first").heard(&output)?;
+        let publish = advice("run `swarmctl console publish HOST` first").printed_in(&output)?;
         let output = site.run("root console publish a.internal")?.refused(1)?;
         // A simulated node does not say that it has a proxy, so the command waits for none.
         site.eventually("root ingress enable --http-port=18080 --https-port=18443")?;
         advice("needs the ingress\nhint: run `swarmctl ingress enable`")
-            .heard(&output)?
+            .printed_in(&output)?
             .run(&mut site.cluster, 0)?;
         let url = publish
             .with(&["console.internal"])
             .run(&mut site.cluster, 0)?;
         assert_eq!(url.trim(), URL);
         let link = advice("to let a user log in, run `swarmctl user link NAME`");
-        has(link.with(&["eye"]).run(&mut site.cluster, 0)?, URL);
+        assert_has(link.with(&["eye"]).run(&mut site.cluster, 0)?, URL);
         site.eventually("root ingress ca > ca.pem")?;
         let entry = site.cluster.node(worker).address.clone();
         let this = Self { site, entry };
@@ -75,7 +75,7 @@ impl Published {
         self.site.eventually(&open)?;
         let form = path.replace("/login?", "");
         let answer = self.post(user, "/login", &form)?;
-        has(&answer, " 303");
+        assert_has(&answer, " 303");
         Ok((form, answer))
     }
 
@@ -97,13 +97,13 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
     let site = &console.site;
     let (spent, answer) = console.log_in("boss")?;
     let cookie = answer.lines().find(|l| l.contains("__Host-swarm-console="));
-    has(
+    assert_has(
         cookie.context("no cookie")?,
         "; Path=/; Secure; HttpOnly; SameSite=Strict",
     );
-    has(console.get("boss", "/")?, "Cluster map");
-    has(console.post("other", "/login", &spent)?, "not logged in");
-    has(site.ok("root route ls")?, "console.internal");
+    assert_has(console.get("boss", "/")?, "Cluster map");
+    assert_has(console.post("other", "/login", &spent)?, "not logged in");
+    assert_has(site.ok("root route ls")?, "console.internal");
 
     let form = console.scale_form("other")?;
     for origin in [
@@ -112,13 +112,13 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
         "http://console.internal:18443",
     ] {
         let forged = format!("/service/scale -H 'Origin: {origin}' -d '{form}'");
-        has(
+        assert_has(
             site.ok(&console.curl("boss", &forged))?,
             "wrong host or origin",
         );
     }
-    has(console.post("boss", "/service/scale", &form)?, " 303");
-    has(
+    assert_has(console.post("boss", "/service/scale", &form)?, " 303");
+    assert_has(
         console.post("boss", "/service/scale", &form)?,
         "out of date",
     );
@@ -129,8 +129,8 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
 
     // A copy of the cookie is invalid after the logout.
     site.ok("cp boss.jar copy.jar")?;
-    has(console.post("boss", "/logout", "")?, "logged out");
-    has(console.get("copy", "/")?, "not logged in");
+    assert_has(console.post("boss", "/logout", "")?, "logged out");
+    assert_has(console.get("copy", "/")?, "not logged in");
 
     console.log_in("eye")?;
     let follow = console.curl("eye", "/changes -N > changes");
@@ -138,7 +138,7 @@ fn a_user_logs_in_once_with_a_link_and_stays_until_the_login_is_ended() -> Resul
         "{follow} & pid=$!; timeout 20 sh -c 'until grep -q data changes; do sleep 0.1; done'
         root user rm eye; wait $pid"
     ))?;
-    has(console.get("eye", "/")?, "not logged in");
+    assert_has(console.get("eye", "/")?, "not logged in");
 
     console.log_in("ci")?;
     site.ok("root console unpublish; ! root user ls | grep session")?;
@@ -184,19 +184,19 @@ fn every_role_gets_the_routes_of_the_table_and_only_its_own_stack() -> Result<()
     }
 
     let (form, other) = (console.scale_form("other")?, "service inspect other");
-    has(
+    assert_has(
         console.post("ci", "/service/scale", &form)?,
         "does not belong",
     );
-    has(
+    assert_has(
         console.post("ci", "/service/restart", &form)?,
         "does not belong",
     );
     let logs = format!("/logs/service?id={}", console.inspect(other, ".ID")?);
-    has(console.get("ci", &logs)?, "does not belong");
+    assert_has(console.get("ci", &logs)?, "does not belong");
     assert_eq!(console.scale_form("other")?, form);
     let form = console.scale_form("shop_web")?;
-    has(console.post("ci", "/service/scale", &form)?, " 303");
+    assert_has(console.post("ci", "/service/scale", &form)?, " 303");
     let replicas = ".Spec.Mode.Replicated.Replicas";
     assert_eq!(console.inspect("service inspect shop_web", replicas)?, "2");
     Ok(())
@@ -215,15 +215,15 @@ fn a_login_outlasts_a_manager_and_shows_the_loss_of_the_quorum() -> Result<()> {
     console.site.cluster.kill(0)?;
     console.site.eventually("root service scale -d other=1")?;
     let form = console.scale_form("other")?;
-    has(console.post("boss", "/service/scale", &form)?, " 303");
+    assert_has(console.post("boss", "/service/scale", &form)?, " 303");
 
     console.site.cluster.kill(third)?;
     let overview = console.curl("boss", "/ | grep 'No quorum'");
     console.site.eventually(&overview)?;
-    has(console.get("boss", "/services")?, "other");
+    assert_has(console.get("boss", "/services")?, "other");
     // Only the second manager has an audit log, and nobody else is left.
     let form = "id=none&version=1";
-    has(console.post("boss", "/service/promote", form)?, " 503");
+    assert_has(console.post("boss", "/service/promote", form)?, " 503");
     console
         .site
         .ok("grep user:boss audit | grep Scaling/Promote")

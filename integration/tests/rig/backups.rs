@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Output, S3Server, program_or_skip, wait_for};
 use nix::sys::signal::Signal;
 
-use crate::support::{IMAGE, cluster, prepared};
+use crate::support::{IMAGE, cluster, empty_cluster};
 
 pub(crate) const SLOW: Duration = Duration::from_secs(180);
 
@@ -146,7 +146,7 @@ fn a_database_under_load_comes_back_from_a_lost_node_and_from_a_lost_cluster() -
             return Ok(());
         }
     }
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     let s3 = S3Server::start(cluster.rig()?, &cluster.dir().join("s3"))?;

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, anyhow, ensure};
 use integration::{Cluster, Role};
 
-use crate::support::{SOON, prepared};
+use crate::support::{SOON, empty_cluster};
 
 const CREATE: &str = "docker service create -q --no-resolve-image --stop-signal KILL \
                       --update-monitor 1s --network front";
@@ -63,7 +63,7 @@ fn wait_for_answer(cluster: &Cluster, expected: &str) -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn traefik_finds_a_service_and_routes_to_it_through_an_update() -> Result<()> {
-    let (Some(traefik), Some(mut cluster)) = (traefik()?, prepared(2)?) else {
+    let (Some(traefik), Some(mut cluster)) = (traefik()?, empty_cluster(2)?) else {
         return Ok(());
     };
     let (docker, discovery) = (cluster.dir().join("api"), cluster.dir().join("discovery"));
@@ -135,7 +135,7 @@ fn play(cluster: &Cluster, flags: &[&str], changes: usize) -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines, and installs Ansible"]
 fn ansible_sets_up_a_cluster_and_its_second_run_changes_nothing() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     for _ in 0..2 {

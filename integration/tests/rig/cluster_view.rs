@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use anyhow::{Context, Result, ensure};
 use integration::{Cluster, Docker, Role};
 
-use crate::support::{SOON, prepared, service};
+use crate::support::{SOON, empty_cluster, service};
 
 /// Prints `up`, then echoes everything that is appended to `/say`.
 const ECHO: [&str; 3] = ["sh", "-c", "echo up; touch /say; exec tail -f /say"];
@@ -15,7 +15,7 @@ const ECHO: [&str; 3] = ["sh", "-c", "echo up; touch /say; exec tail -f /say"];
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn containers_of_other_nodes_behave_like_local_ones() -> Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     let [view, reader] = ["view", "reader"].map(|name| Docker(cluster.dir().join(name)));

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use integration::Cluster;
 
 use crate::overlay::{create, in_task};
-use crate::support::{IMAGE, SOON, cluster, prepared};
+use crate::support::{IMAGE, SOON, cluster, empty_cluster};
 
 /// Delays its responses, so that a task always has a request in flight.
 const SLOW_SERVER: &str = "mkdir -p /www/cgi-bin; echo served >/www/index.html; cd /www/cgi-bin; \
@@ -347,7 +347,7 @@ fn none_of_100_000_requests_fails_with_encryption() -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: takes minutes"]
 fn none_of_100_000_requests_fails_over_ipv6() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     crate::ipv6::form_without_ipv4(&mut cluster, 3)?;

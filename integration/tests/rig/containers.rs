@@ -46,7 +46,7 @@ fn containers_are_created_scaled_updated_drained_and_removed() -> anyhow::Result
     let blue = cluster.wait_running(0, "web", 3, SOON)?;
     wait_containers_match(&cluster, "web", &blue)?;
     for task in &blue {
-        let host = cluster.named(&task.node)? + 1;
+        let host = cluster.index_of(&task.node)? + 1;
         let name = cluster.rig()?.containers(host, "web")?.remove(0);
         let env = cluster.rig()?.docker(host, &["exec", &name, "env"])?.ok()?;
         assert!(env.lines().any(|line| line == "COLOUR=blue"), "{env}");

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
 
 use crate::overlay::{create, in_task};
-use crate::support::{SOON, cluster, prepared};
+use crate::support::{SOON, cluster, empty_cluster};
 
 const PAYLOAD: &str = "a-known-payload";
 
@@ -340,7 +340,7 @@ fn connections_outlast_packets_outside_the_tcp_window() -> Result<()> {
 #[ignore = "soak: boots hosts with their own engines"]
 fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireguard() -> Result<()>
 {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     sh(&cluster, 1, "ip addr add 198.18.0.101/24 dev eth0")?;
@@ -407,7 +407,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgraded() -> Result<()> {
-    let (Some(old), Some(mut cluster)) = (Release::V0_2_0.programs()?, prepared(2)?) else {
+    let (Some(old), Some(mut cluster)) = (Release::V0_2_0.programs()?, empty_cluster(2)?) else {
         return Ok(());
     };
     cluster.form(1, 0)?;

@@ -3,14 +3,14 @@
 use anyhow::{Result, anyhow, ensure};
 use integration::{Cluster, Docker, Output, missing_keys};
 
-use crate::support::{SOON, prepared};
+use crate::support::{SOON, empty_cluster};
 
 const QUICK: &str =
     "--no-resolve-image --stop-signal KILL --update-monitor 10ms --rollback-monitor 10ms";
 
 #[test]
 fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     let node = cluster.add(&[]);

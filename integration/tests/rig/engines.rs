@@ -46,7 +46,7 @@ fn wait_until_ready(cluster: &Cluster) -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow::Result<()> {
-    let Some(mut cluster) = crate::support::prepared(2)? else {
+    let Some(mut cluster) = crate::support::empty_cluster(2)? else {
         return Ok(());
     };
     cluster.form_with(1, 0, &["--executor", "auto"])?;
@@ -59,7 +59,10 @@ fn a_node_that_had_docker_waits_for_it_instead_of_running_processes() -> anyhow:
     wait_for_engine_error(&cluster, SOON)?;
     let log = cluster.node(NODE).log_tail(20);
     ensure!(log.contains("waits for its executor"), "{log}");
-    ensure!(cluster.node(NODE).said().is_empty(), "it is not ready");
+    ensure!(
+        cluster.node(NODE).stdout_text().is_empty(),
+        "it is not ready"
+    );
     // Its tasks move to the node that has an engine.
     cluster.wait("the tasks to run elsewhere", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "web", 4, Duration::ZERO)?;

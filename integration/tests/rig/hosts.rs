@@ -4,7 +4,7 @@ use anyhow::ensure;
 use integration::{Cluster, Role};
 
 use crate::overlay::{SERVER, create};
-use crate::support::{SOON, prepared};
+use crate::support::{SOON, empty_cluster};
 
 /// Lists all state that cluster networks may leave on a host.
 const LIST_NETWORK_STATE: &str = "nft list tables | grep swarmd; iptables -S | sort; ip rule; \
@@ -48,7 +48,7 @@ fn wait_reported(cluster: &Cluster, node: usize, task: &str, words: &str) -> any
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn network_problems_are_reported_and_leaving_cleans_up_the_host() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(4)? else {
+    let Some(mut cluster) = empty_cluster(4)? else {
         return Ok(());
     };
     let before = [network_state(&cluster, 0)?, network_state(&cluster, 1)?];

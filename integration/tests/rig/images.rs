@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use integration::{Cluster, Engine, Role, program_or_skip, rig_with_or_skip};
 
-use crate::support::prepared;
+use crate::support::empty_cluster;
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -138,7 +138,7 @@ fn builds_and_fetches_only_new_layers(
 #[test]
 #[ignore = "soak: pulls images on hosts"]
 fn a_credential_helper_logs_in_and_the_managers_copy_replaces_the_registry() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     let rig = cluster.rig()?;

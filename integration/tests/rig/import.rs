@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Output, Role};
 
-use crate::support::{SOON, prepared};
+use crate::support::{SOON, empty_cluster};
 
 /// Populates the source swarm. `web` serves its secret and its config. It also has a host-mode
 /// port, because dockerd's routing mesh needs IPVS, which the kernel may lack.
@@ -30,7 +30,7 @@ $create --name once --mode replicated-job --replicas 0 busybox true
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_swarm_migrates_machine_by_machine_and_one_rolls_back() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     // Node 0 is on host 1, the swarm's worker. The swarm's manager migrates last.

@@ -7,7 +7,7 @@ use integration::{Cluster, Engine, Role, rig_with_or_skip};
 
 use crate::backups::{assert_has, ctl};
 use crate::overlay::{WHOAMI_SERVER, create, in_task};
-use crate::support::{IMAGE, SOON, prepared};
+use crate::support::{IMAGE, SOON, empty_cluster};
 
 /// The benchmarking prefix (RFC 5180). The rig's switch has no uplink, so traffic stays inside.
 const PREFIX: &str = "2001:2::";
@@ -189,7 +189,7 @@ fn a_dual_stack_network_serves_ipv6_on_nodes_that_meet_over_ipv4() -> Result<()>
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn nodes_without_ipv4_carry_networks_and_the_mesh_with_and_without_encryption() -> Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     form_without_ipv4(&mut cluster, 3)?;
@@ -217,7 +217,7 @@ fn nodes_without_ipv4_carry_networks_and_the_mesh_with_and_without_encryption() 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn nodes_of_different_ip_versions_say_so_and_send_each_other_nothing() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     add_ipv6(&cluster, 2)?;

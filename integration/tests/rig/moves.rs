@@ -6,7 +6,7 @@ use integration::{Cluster, program_or_skip};
 use crate::backups::{
     SLOW, assert_has, ctl, exec, file, import_postgres, transactions, wait_listed,
 };
-use crate::support::{IMAGE, prepared};
+use crate::support::{IMAGE, empty_cluster};
 
 const DATABASE: &str = r#"
 services:
@@ -67,7 +67,7 @@ const STATE: &str = "backup ps --format={{.State}}";
 
 /// A manager that takes no tasks, and two workers. The stack starts on `n2`.
 fn deployed(compose: &str) -> Result<Option<Cluster>> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(None);
     };
     if compose == DATABASE {

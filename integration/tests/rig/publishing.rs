@@ -6,7 +6,7 @@ use integration::Cluster;
 use crate::backups::{assert_has, ctl, file};
 use crate::ipv6::add_ipv6;
 use crate::overlay::{SERVER, create};
-use crate::support::{SOON, cluster, prepared};
+use crate::support::{SOON, cluster, empty_cluster};
 
 const PROJECT: &str = r#"
 services:
@@ -52,7 +52,7 @@ fn wait_open_at(cluster: &Cluster, port: u16, open: &[usize]) -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     add_ipv6(&cluster, 2)?;

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
 
 use crate::overlay::{SERVER, create};
-use crate::support::{SOON, cluster, prepared};
+use crate::support::{SOON, cluster, empty_cluster};
 
 const APP: &str = "localhost:5000/app";
 
@@ -114,7 +114,7 @@ fn a_health_check_reaches_its_task_by_the_name_of_the_service() -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_full_disk_is_reported_and_costs_only_unused_images_that_were_pulled_for_tasks() -> Result<()> {
-    let Some(mut cluster) = prepared(1)? else {
+    let Some(mut cluster) = empty_cluster(1)? else {
         return Ok(());
     };
     cluster.rig()?.kill_engine(1)?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::{Cluster, Docker, Engine, Role, rig_with_or_skip};
 
-use crate::support::prepared;
+use crate::support::empty_cluster;
 
 /// Lists the node of each container. Append `docker ps` flags to filter.
 const NODES: &str = r#"docker ps --format '{{.Label "com.docker.swarm.node.name"}}'"#;
@@ -51,7 +51,7 @@ fn a_placed_container_stays_while_its_node_is_down() -> Result<()> {
 
 /// Runs a scenario on the cluster socket of the follower n2. The worker n3 has the label `size`.
 fn on_three_hosts(scenario: impl FnOnce(&mut Cluster, &Docker) -> Result<()>) -> Result<()> {
-    on_hosts(prepared(3)?, scenario)
+    on_hosts(empty_cluster(3)?, scenario)
 }
 
 fn on_hosts(

@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use integration::{Cluster, Role, TaskRow};
 
-use crate::support::{IMAGE, SOON, cluster, count_on, prepared, sleepers, wait_containers_match};
+use crate::support::{
+    IMAGE, SOON, cluster, count_on, empty_cluster, sleepers, wait_containers_match,
+};
 
 /// A job that runs every minute is due within one minute.
 const NEXT_MINUTE: Duration = Duration::from_secs(90);
@@ -199,7 +201,7 @@ fn a_preempted_task_shows_the_reason_and_is_rescheduled_later() -> anyhow::Resul
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn rebalance_moves_containers_to_a_new_host_and_a_dry_run_does_not() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     cluster.form(1, 1)?;

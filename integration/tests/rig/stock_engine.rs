@@ -9,7 +9,7 @@ use pki::csr::CheckedCsr;
 use pki::{CertificateOrder, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
 use types::{NodeRole, Timestamp};
 
-use crate::support::{IMAGE, SOON, count_on, prepared, sleepers};
+use crate::support::{IMAGE, SOON, count_on, empty_cluster, sleepers};
 
 /// A stock engine that has joined the cluster.
 struct Engine {
@@ -142,7 +142,7 @@ fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<Strin
 
 #[test]
 fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(3)? else {
+    let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };
     // Hosts 1 and 2 run swarmd; host 3 is the engine alone.
@@ -190,7 +190,7 @@ fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     cluster.form(1, 0)?;
@@ -246,7 +246,7 @@ fn an_engine_receives_task_dependencies_and_reports_task_status() -> anyhow::Res
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     cluster.form(1, 0)?;
@@ -277,7 +277,7 @@ fn an_engine_is_never_a_manager() -> anyhow::Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_survives_a_leader_change_a_restart_and_an_aging_certificate() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(4)? else {
+    let Some(mut cluster) = empty_cluster(4)? else {
         return Ok(());
     };
     let (first, root_key) = init_with_root_key(&mut cluster)?;
@@ -326,7 +326,7 @@ fn an_engine_survives_a_leader_change_a_restart_and_an_aging_certificate() -> an
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     cluster.form(1, 0)?;

@@ -15,7 +15,7 @@ pub(crate) const IMAGE: &str = "busybox:latest";
 
 /// Forms a cluster with one host per node. Returns `None` if the test is skipped.
 pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<Cluster>> {
-    let Some(mut cluster) = prepared(managers + workers)? else {
+    let Some(mut cluster) = empty_cluster(managers + workers)? else {
         return Ok(None);
     };
     cluster.form(managers, workers)?;
@@ -23,8 +23,7 @@ pub(crate) fn cluster(managers: usize, workers: usize) -> anyhow::Result<Option<
 }
 
 /// Boots hosts without starting any nodes. Returns `None` if the test is skipped.
-// RENAME: empty_cluster
-pub(crate) fn prepared(hosts: usize) -> anyhow::Result<Option<Cluster>> {
+pub(crate) fn empty_cluster(hosts: usize) -> anyhow::Result<Option<Cluster>> {
     rig_or_skip(hosts)?.map(Cluster::on_rig).transpose()
 }
 

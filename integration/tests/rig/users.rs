@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Result;
 use integration::{Role, program_or_skip};
 
-use crate::support::prepared;
+use crate::support::empty_cluster;
 
 const PROJECT: &str = "
 services:
@@ -34,7 +34,7 @@ CMD ["sh", "-c", "echo started; exec httpd -f -p 80 -h /home"]
 #[test]
 #[ignore = "soak: builds an image and backs up a volume on hosts"]
 fn a_deployer_builds_deploys_backs_up_and_removes_a_project() -> Result<()> {
-    let (Some(_), Some(mut cluster)) = (program_or_skip("restic")?, prepared(2)?) else {
+    let (Some(_), Some(mut cluster)) = (program_or_skip("restic")?, empty_cluster(2)?) else {
         return Ok(());
     };
     cluster.form_with(1, 0, &["--api", "tcp://0.0.0.0:2376"])?;

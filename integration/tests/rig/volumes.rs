@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration::Cluster;
 
-use crate::support::{IMAGE, SOON, cluster, prepared, service};
+use crate::support::{IMAGE, SOON, cluster, empty_cluster, service};
 
 /// Appends a row at every start, so the row count shows whether the volume was preserved.
 const COUNTS_STARTS: [&str; 3] = ["sh", "-c", "echo row >> /data/rows; exec sleep 900"];
@@ -113,7 +113,7 @@ fn a_pruned_volume_is_not_replaced_by_an_empty_one_until_it_is_removed() -> Resu
     ctl(&cluster, "volume rm data")?.ok()?;
     let host = cluster.wait("the task to start empty", SOON, |cluster| {
         let tasks = cluster.wait_running(0, "db", 1, SOON)?;
-        Ok(Some(cluster.named(&tasks[0].node)? + 1))
+        Ok(Some(cluster.index_of(&tasks[0].node)? + 1))
     })?;
     wait_rows(&cluster, host, 1)?;
 
@@ -161,7 +161,7 @@ fn an_external_volume_is_never_created_and_a_copied_one_can_be_pinned() -> Resul
 #[test]
 #[ignore = "soak: compares with swarm mode"]
 fn swarm_mode_starts_the_same_task_on_an_empty_volume() -> Result<()> {
-    let Some(cluster) = prepared(2)? else {
+    let Some(cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     let rig = cluster.rig()?;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use linearizability::models::{ObjectsInput, ObjectsOutput, Seen};
-use store::{Image, ImageItem, Object, State};
+use linearizability::models::{ObjectsInput, ObjectsOutput, ObservedObject};
+use store::{Object, SnapshotItem, State, StateBuilder};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -150,7 +150,7 @@ impl ApiClient {
         &mut self,
         kind: ObjectKind,
         name: &str,
-    ) -> Result<Vec<(String, Seen)>, Status> {
+    ) -> Result<Vec<(String, ObservedObject)>, Status> {
         let names: Vec<_> = [name.to_owned()]
             .into_iter()
             .filter(|n| !n.is_empty())
@@ -225,7 +225,7 @@ impl ApiClient {
         let services = control.list_services(request).await?.into_inner().services;
         let request = api::ListTasksRequest::default();
         let tasks = control.list_tasks(request).await?.into_inner().tasks;
-        let mut image = Image::new();
+        let mut image = StateBuilder::new();
         for node in nodes {
             image.add(item(types::Node::try_from(node)?))?;
         }
@@ -244,8 +244,8 @@ impl ApiClient {
     }
 }
 
-fn item(object: impl Into<Object>) -> ImageItem {
-    ImageItem::Object(object.into())
+fn item(object: impl Into<Object>) -> SnapshotItem {
+    SnapshotItem::Object(object.into())
 }
 
 fn config(name: &str, value: &str) -> api::ConfigSpec {
@@ -278,11 +278,11 @@ fn seen(
     id: String,
     meta: Option<api::Meta>,
     annotations: Option<api::Annotations>,
-) -> (String, Seen) {
+) -> (String, ObservedObject) {
     let mut annotations = annotations.unwrap_or_default();
     let value = annotations.labels.remove(VALUE).unwrap_or_default();
     let version = version(meta);
-    (annotations.name, Seen { id, version, value })
+    (annotations.name, ObservedObject { id, version, value })
 }
 
 /// Classifies an error. Only an error about the object proves that nothing changed. An error about

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use integration::TaskProcess;
-use invariants::{as_desired, history_is_bounded};
+use invariants::{check_converged, history_is_bounded};
 use store::State;
 use tokio::time::timeout;
 use types::TaskState;
@@ -48,7 +48,7 @@ pub(crate) fn wait_converged(testbed: &Testbed, workload: &Workload) -> anyhow::
         CONVERGED_TIME_MAX,
         |cluster| {
             let state = state(testbed, workload, 0)?;
-            as_desired(&state)?;
+            check_converged(&state)?;
             history_is_bounded(&state)?;
             check_processes(&state, &cluster.task_processes(&testbed.mark()))?;
             Ok(Some(state))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use linearizability::Outcome;
-use linearizability::models::{ObjectsInput, ObjectsOutput, Seen};
+use linearizability::models::{ObjectsInput, ObjectsOutput, ObservedObject};
 
 use crate::api_client::{ApiClient, CallOutcome};
 use crate::history::{Call, ObjectKind};
@@ -31,7 +31,7 @@ pub struct Client {
     /// The delay between two calls, in milliseconds.
     pause_ms: RangeInclusive<u64>,
     api_clients: BTreeMap<usize, ApiClient>,
-    last_seen: BTreeMap<String, Seen>,
+    last_seen: BTreeMap<String, ObservedObject>,
     values: u64,
     /// The number of configs that this client created and never removes.
     kept: u64,
@@ -166,7 +166,7 @@ impl Client {
         };
         match output {
             ObjectsOutput::Stored { id, version } => {
-                let seen = Seen {
+                let seen = ObservedObject {
                     id: id.clone(),
                     version: *version,
                     value: value.to_owned(),

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::Context;
-use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, Touch};
+use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, VersionWriters};
 use linearizability::{Model, Operation};
 
 /// A call of a client.
@@ -33,10 +33,12 @@ impl ObjectKind {
     /// Returns the linearizability model for this kind of object.
     pub fn model(self) -> Objects {
         let touch = match self {
-            Self::Config => Touch::OnlyClients,
-            Self::Service => Touch::ClusterToo,
+            Self::Config => VersionWriters::OnlyClients,
+            Self::Service => VersionWriters::ClusterToo,
         };
-        Objects { touch }
+        Objects {
+            version_writers: touch,
+        }
     }
 
     fn word(self) -> &'static str {

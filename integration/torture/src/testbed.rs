@@ -187,7 +187,7 @@ impl Testbed {
             let status = client.status(StatusRequest {}).await?.into_inner();
             let leads = |m: &&wire::swarm::v1::Member| m.node_id == status.leader_node_id;
             let leader = status.members.iter().find(leads).context("nobody leads")?;
-            self.cluster.named(&leader.hostname)
+            self.cluster.index_of(&leader.hostname)
         };
         let answer = self
             .runtime
@@ -257,7 +257,7 @@ impl Testbed {
             }
             Fault::SkewClock(target, secs) => {
                 let node = self.find(target);
-                self.cluster.turn_clock(node, &format!("{secs:+}"))?;
+                self.cluster.set_clock_offset(node, &format!("{secs:+}"))?;
                 vec![Repair::SetClock(node)]
             }
             Fault::Slow(target) => self.slow(target)?,
@@ -343,8 +343,8 @@ impl Testbed {
     fn lose(&self, node: usize, percent: u64) -> anyhow::Result<()> {
         let rig = self.cluster.rig()?;
         for other in (0..self.running.len()).filter(|other| *other != node) {
-            rig.lose(node + 1, other + 1, percent)?;
-            rig.lose(other + 1, node + 1, percent)?;
+            rig.drop_packets(node + 1, other + 1, percent)?;
+            rig.drop_packets(other + 1, node + 1, percent)?;
         }
         Ok(())
     }
@@ -374,7 +374,7 @@ impl Testbed {
             Repair::GoOn(node) if self.running[node] => self.cluster.freeze(node, false),
             Repair::GoOn(_) => Ok(()),
             Repair::FreeDisk => self.disk.as_ref().context("there is no small disk")?.free(),
-            Repair::SetClock(node) => self.cluster.turn_clock(node, "+0"),
+            Repair::SetClock(node) => self.cluster.set_clock_offset(node, "+0"),
             Repair::Demote(node) => {
                 self.set_role(node, api::NodeRole::Worker, history);
                 Ok(())

@@ -11,8 +11,8 @@ use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 
 use super::unlock_key_change::{KeyChange, KeyChangeReason};
-use super::{status, the_cluster};
-use crate::client::{Client, afresh, call};
+use super::{current_cluster, status};
+use crate::client::{Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::out;
 
@@ -93,13 +93,13 @@ pub(super) async fn unlock_key(client: &Client, args: &UnlockKeyArgs) -> Result<
     };
     if !args.rotate {
         let key = match cluster_key(client).await {
-            Err(error) if error.is_passing() => own_key(client).await.ok_or(error)?,
+            Err(error) if error.is_transient() => own_key(client).await.ok_or(error)?,
             key => key?,
         };
         return out::print(&shown(&key));
     }
     let change = KeyChange::begin(client, KeyChangeReason::Rotation, &shown).await?;
-    let rotated = afresh(async || rotate(client, &change).await).await;
+    let rotated = retry_on_conflict(async || rotate(client, &change).await).await;
     change.finish(client, rotated, &shown).await?;
     match args.quiet {
         true => Ok(()),
@@ -140,7 +140,7 @@ pub(super) fn instructions(key: &str) -> String {
 }
 
 async fn rotate(client: &Client, change: &KeyChange) -> Result<()> {
-    let cluster = the_cluster(client).await?;
+    let cluster = current_cluster(client).await?;
     if !locks(cluster.spec.as_ref()) {
         return Err(CliError::Failed(AUTOLOCK_OFF.into()));
     }

@@ -105,7 +105,7 @@ async fn follow(
                 }
             }
             Err(error) => {
-                let is_transient = error.is_passing() || matches!(error, CliError::Failed(_));
+                let is_transient = error.is_transient() || matches!(error, CliError::Failed(_));
                 if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
                     return Err(error);
                 }

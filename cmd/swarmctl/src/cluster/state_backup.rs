@@ -73,7 +73,7 @@ async fn fetch(client: &Client) -> Result<Vec<u8>> {
     {
         bytes.extend_from_slice(&chunk.data);
     }
-    match wire::state_backup::checked(&bytes) {
+    match wire::state_backup::verify_checksum(&bytes) {
         Some(_) => Ok(bytes),
         None => Err(CliError::Failed(format!(
             "cannot {ATTEMPT}: it broke off; try again"

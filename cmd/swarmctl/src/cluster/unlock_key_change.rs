@@ -108,7 +108,7 @@ impl KeyChange {
     }
 
     fn explain(&self, error: CliError) -> CliError {
-        let is_in_doubt = error.is_passing()
+        let is_in_doubt = error.is_transient()
             || matches!(
                 error,
                 CliError::Call {

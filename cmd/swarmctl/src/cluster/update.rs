@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use manager_client::root_ca;
-use types::level::{POLICY_LABEL, Policy};
+use types::level::{LevelPolicy, POLICY_LABEL};
 use types::options::ClusterOptions;
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
@@ -12,8 +12,8 @@ use wire::swarm::v1::{
 };
 
 use super::unlock_key_change::{KeyChange, KeyChangeReason};
-use super::{autolock, the_cluster};
-use crate::client::{Client, afresh, call};
+use super::{autolock, current_cluster};
+use crate::client::{Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::parse::{keyed, scalar};
@@ -81,7 +81,7 @@ pub(crate) struct UpdateArgs {
     /// When the feature level rises: "auto" (ten minutes after all managers support the next one),
     /// "hold" (never, so that you can downgrade), or a number (to that level, once all support it)
     #[arg(long, value_name = "WHEN")]
-    feature_level: Option<Policy>,
+    feature_level: Option<LevelPolicy>,
     /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     autolock: Option<bool>,
@@ -92,7 +92,7 @@ pub(crate) struct UpdateArgs {
 /// # Errors
 /// If the cluster refuses them.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
-    if let Some(Policy::UpTo(level)) = args.feature_level {
+    if let Some(LevelPolicy::UpTo(level)) = args.feature_level {
         check_level(client, level).await?;
     }
     let has_new_policy = set_volume_policy(client, args).await?;
@@ -101,7 +101,8 @@ pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(value) = &args.encrypt_traffic {
         has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
     }
-    let update = async |key: &KeyChange| afresh(async || change(client, args, key).await).await;
+    let update =
+        async |key: &KeyChange| retry_on_conflict(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {
         let done = update(&KeyChange::default()).await?;
         return out::print(if has_new_policy { UPDATED } else { done });
@@ -172,7 +173,7 @@ async fn check_level(client: &Client, level: u32) -> Result<()> {
 }
 
 async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&'static str> {
-    let cluster = the_cluster(client).await?;
+    let cluster = current_cluster(client).await?;
     let spec = changed(cluster.spec.clone().unwrap_or_default(), args)?;
     if cluster.spec.as_ref() == Some(&spec) {
         return Ok("The cluster is as asked for already.");
@@ -259,9 +260,9 @@ fn labels(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     }
     match args.feature_level {
         None => None,
-        Some(Policy::Auto) => labels.remove(POLICY_LABEL),
-        Some(Policy::Hold) => labels.insert(POLICY_LABEL.into(), "hold".into()),
-        Some(Policy::UpTo(level)) => labels.insert(POLICY_LABEL.into(), level.to_string()),
+        Some(LevelPolicy::Auto) => labels.remove(POLICY_LABEL),
+        Some(LevelPolicy::Hold) => labels.insert(POLICY_LABEL.into(), "hold".into()),
+        Some(LevelPolicy::UpTo(level)) => labels.insert(POLICY_LABEL.into(), level.to_string()),
     };
     Ok(())
 }

@@ -15,7 +15,7 @@ use tonic::Code;
 use types::image::{Blob, Manifest, short_name};
 use wire::swarm::v1::{BlobChunk, ImageManifest};
 
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
 
@@ -201,13 +201,14 @@ async fn attempt(
         let (sink, chunks) = mpsc::channel(CHUNKS_MAX);
         tokio::select! {
             stored = Box::pin(store.upload(ReceiverStream::new(chunks))) => {
-                stored.map_err(|status| CliError::call(&what, &lost(status)))?;
+                stored.map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
             }
             Err(why) = send(content, *blob, sink) => return Err(unusable(name, why)),
         }
     }
     let committed = Box::pin(store.commit(ImageManifest::from(manifest))).await;
-    let committed = committed.map_err(|status| CliError::call(&what, &lost(status)))?;
+    let committed =
+        committed.map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
     let layers = manifest.blobs().len() - 1;
     let sent = missing.iter().filter(|b| **b != manifest.config).count();
     out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));

@@ -10,7 +10,7 @@ use wire::swarm::v1::AdmitRequest;
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
-use crate::out::inspect::{self, InspectArgs, all_of};
+use crate::out::inspect::{self, InspectArgs, combine_errors};
 use crate::task::query::{self, Query};
 use crate::{out, resolve, show};
 
@@ -97,7 +97,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             if !query.filters.node_ids.is_empty() {
                 query.print(client, &args).await?;
             }
-            all_of(missing)
+            combine_errors(missing)
         }
         Command::Promote(args) => update::role(client, &args, api::NodeRole::Manager).await,
         Command::Demote(args) => update::role(client, &args, api::NodeRole::Worker).await,
@@ -113,7 +113,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                     Err(error) => errors.push(error),
                 }
             }
-            all_of(errors)
+            combine_errors(errors)
         }
     }
 }

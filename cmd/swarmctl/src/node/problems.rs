@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::network_status::TROUBLE_LABEL;
+use types::network_status::PROBLEM_LABEL;
 use wire::api::{self, Node};
 
 use crate::client::Client;
@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn network_problem(node: &Node) -> Option<&str> {
     let is_up = node.status.as_ref()?.state() != api::node_status::State::Down;
     let labels = &node.description.as_ref()?.engine.as_ref()?.labels;
-    Some(labels.get(TROUBLE_LABEL).filter(|_| is_up)?)
+    Some(labels.get(PROBLEM_LABEL).filter(|_| is_up)?)
 }
 
 /// Warns about the network problems of these nodes.
@@ -54,7 +54,7 @@ pub(crate) fn warn_of_disks(names: &[String]) {
 /// Warns about the network problems of all nodes, unless the leader is slow to respond.
 pub(crate) async fn warn_of_all(client: &Client) {
     let filters = api::list_nodes_request::Filters {
-        labels: [(TROUBLE_LABEL.to_owned(), String::new())].into(),
+        labels: [(PROBLEM_LABEL.to_owned(), String::new())].into(),
         ..Default::default()
     };
     let request = api::ListNodesRequest {

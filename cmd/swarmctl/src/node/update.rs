@@ -8,10 +8,10 @@ use wire::Refusal;
 use wire::api::node_spec::Availability;
 use wire::api::{self, Node, NodeRole, NodeSpec};
 
-use crate::client::{Client, afresh, call};
+use crate::client::{Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::out::human;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 use crate::parse::{keyed, scalar};
 use crate::resolve::{self, Named};
 use crate::wait::{WaitArgs, removal};
@@ -79,7 +79,9 @@ pub(crate) struct DrainArgs {
 
 /// Promotes or demotes nodes, and waits until the new role is in effect.
 pub(super) async fn role(client: &Client, args: &RoleArgs, role: NodeRole) -> Result<()> {
-    let one = async |name: &str| afresh(async || role_one(client, name, args, role).await).await;
+    let one = async |name: &str| {
+        retry_on_conflict(async || role_one(client, name, args, role).await).await
+    };
     each(&args.nodes, one).await
 }
 
@@ -90,7 +92,7 @@ async fn each(nodes: &[String], act: impl AsyncFn(&str) -> Result<()>) -> Result
         for name in nodes {
             errors.extend(act(name).await.err());
         }
-        all_of(errors)
+        combine_errors(errors)
     };
     tokio::select! {
         done = work => done,
@@ -168,7 +170,7 @@ async fn wait_for_node(
                 Some(node) if is_wanted(node).await => return Ok(true),
                 _ => {}
             },
-            Err(error) if error.is_passing() => {}
+            Err(error) if error.is_transient() => {}
             Err(error) => return Err(error),
         }
         sleep(POLL).await;
@@ -269,7 +271,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
 }
 
 async fn update(client: &Client, args: &UpdateArgs) -> Result<Node> {
-    let node = afresh(async || {
+    let node = retry_on_conflict(async || {
         let node = resolve::node(client, &args.node).await?;
         let spec = changed(node.spec.clone().unwrap_or_default(), args)?;
         send(client, &node, spec, "update").await.map(|()| node)

@@ -57,7 +57,7 @@ pub(crate) struct CreateArgs {
 /// Creates the service, prints its ID and waits for it to converge.
 pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     args.read_env_files()?;
-    let generated = || docker_json::names::made_up(args.image(), out::human::now());
+    let generated = || docker_json::names::generate_name(args.image(), out::human::now());
     let name = args.name.clone().unwrap_or_else(generated);
     let credential = args.spec.container.credential_spec.as_deref();
     let ids = ids(client, &args.lists.0, credential).await?;
@@ -171,17 +171,17 @@ fn env_files(paths: &[PathBuf]) -> Result<Vec<String>> {
 /// Resolves the secrets, configs and networks that the flags name.
 pub(crate) async fn ids(client: &Client, edits: &Edits, credential: Option<&str>) -> Result<Ids> {
     let mut ids = Ids::default();
-    for name in edit::wanted(edits, List::Secret)? {
+    for name in edit::referenced_names(edits, List::Secret)? {
         let id = resolve::secret(client, &name).await?.id().to_owned();
         ids.secrets.insert(name, id);
     }
-    let mut configs = edit::wanted(edits, List::Config)?;
+    let mut configs = edit::referenced_names(edits, List::Config)?;
     configs.extend(credential.and_then(credential_config).map(str::to_owned));
     for name in configs {
         let id = resolve::config(client, &name).await?.id().to_owned();
         ids.configs.insert(name, id);
     }
-    let mut networks = edit::wanted(edits, List::Network)?;
+    let mut networks = edit::referenced_names(edits, List::Network)?;
     networks.extend_from_slice(edits.removed(List::Network));
     networks.retain(|name| !NODE_NETWORKS.contains(&name.as_str()));
     for name in networks {

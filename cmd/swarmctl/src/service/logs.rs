@@ -11,10 +11,10 @@ use docker_json::lines::{Assembler, Line};
 use tonic::{Code, Status};
 use types::Timestamp;
 use wire::Refusal;
-use wire::{Seen, api};
+use wire::{LogCursor, api};
 
 use self::names::{Names, Prefix};
-use crate::client::{CALL_TIMEOUT, Client, lost};
+use crate::client::{CALL_TIMEOUT, Client, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::parse::scalar;
@@ -138,7 +138,7 @@ pub(crate) fn since(text: &str) -> std::result::Result<Since, String> {
                    as +02:00 instead of Z";
         return Err(why.into());
     }
-    Ok(Since::At(human::moment(Some(&moment))))
+    Ok(Since::At(human::to_timestamp(Some(&moment))))
 }
 
 const ATTEMPT: &str = "read the logs";
@@ -208,7 +208,7 @@ async fn show(client: &Client, selector: api::LogSelector, args: &LogsArgs) -> R
             escapes_errors: !args.raw && std::io::stderr().is_terminal(),
         },
         assembler: Assembler::default(),
-        seen: Seen::new(human::now(), args.common.tail == Tail::All),
+        seen: LogCursor::new(human::now(), args.common.tail == Tail::All),
         is_first: true,
     };
     let ended = reading.read_to_end().await;
@@ -250,7 +250,7 @@ struct LogReader<'a> {
     args: &'a LogsArgs,
     printer: Printer<'a>,
     assembler: Assembler,
-    seen: Seen,
+    seen: LogCursor,
     is_first: bool,
     /// More output may come.
     follows: bool,
@@ -306,7 +306,7 @@ impl LogReader<'_> {
             .await
             .unwrap_or_else(|_| Err(Status::unavailable("no answer in time")));
         let mut stream = answer
-            .map_err(|e| StreamError::Status(lost(e)))?
+            .map_err(|e| StreamError::Status(map_transport_error(e)))?
             .into_inner();
         self.is_first = false;
         loop {
@@ -318,7 +318,7 @@ impl LogReader<'_> {
                 }
                 continue;
             };
-            let batch = batch.map_err(|e| StreamError::Status(lost(e)))?;
+            let batch = batch.map_err(|e| StreamError::Status(map_transport_error(e)))?;
             let Some(batch) = batch else { return Ok(()) };
             for message in batch.messages {
                 if !self.seen.is_new(&message) {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::client::Client;
 use crate::error::Result;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 use crate::resolve;
 use crate::task::query::{self, Query};
 
@@ -31,5 +31,5 @@ pub(crate) async fn run(client: &Client, args: &PsArgs) -> Result<()> {
     if !query.filters.service_ids.is_empty() {
         query.print(client, &args.query).await?;
     }
-    all_of(missing)
+    combine_errors(missing)
 }

@@ -3,10 +3,10 @@
 use clap::Args;
 
 use super::change::{Update, follow, send};
-use crate::client::{Client, afresh};
+use crate::client::{Client, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::out;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 use crate::resolve::service;
 use crate::spec::mode;
 use crate::wait::{Target, WaitArgs};
@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<()> {
     let mut targets = Vec::new();
     let mut errors = Vec::new();
     for (name, replicas) in &args.scales {
-        match afresh(async || scale_one(client, name, *replicas).await).await {
+        match retry_on_conflict(async || scale_one(client, name, *replicas).await).await {
             Ok(target) => {
                 out::print(&format!("{name} scaled to {replicas}"))?;
                 targets.push(target);
@@ -49,7 +49,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<()> {
     if let Err(error) = follow(client, targets, &args.wait).await {
         errors.push(error);
     }
-    all_of(errors)
+    combine_errors(errors)
 }
 
 async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<Target> {

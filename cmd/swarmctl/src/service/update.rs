@@ -8,7 +8,7 @@ use wire::api::task_spec::Runtime;
 use super::change::{self, Update};
 use super::create::ids;
 use super::plan::{self, PlanArgs};
-use crate::client::{Client, afresh};
+use crate::client::{Client, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::flags::lists::UpdateLists;
 use crate::flags::policy::Policies;
@@ -96,7 +96,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     // Never retry a rollback: if the conflicting change was also one, a retry would undo it.
     let target = match args.rollback {
         true => send().await?,
-        false => afresh(send).await?,
+        false => retry_on_conflict(send).await?,
     };
     out::print(&target.name)?;
     change::follow(client, vec![target], &args.wait).await

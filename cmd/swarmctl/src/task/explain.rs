@@ -66,7 +66,7 @@ async fn most_relevant_task(client: &Client, service: &Service) -> Result<Task> 
     let rank = |task: &Task| {
         let state = task.status.as_ref()?.state();
         let is_over = task.desired_state() > TaskState::Complete || state > TaskState::Running;
-        let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
+        let created = human::to_timestamp(task.meta.as_ref()?.created_at.as_ref());
         Some((
             is_over,
             state == TaskState::Running,

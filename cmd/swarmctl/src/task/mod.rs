@@ -9,7 +9,7 @@ use wire::api;
 
 use crate::client::{Client, call};
 use crate::error::Result;
-use crate::out::inspect::{self, InspectArgs, all_of};
+use crate::out::inspect::{self, InspectArgs, combine_errors};
 use crate::{out, resolve, show};
 
 /// Commands about tasks.
@@ -67,7 +67,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
                     Err(error) => errors.push(error),
                 }
             }
-            all_of(errors)
+            combine_errors(errors)
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::list;
 use crate::out::human;
 use crate::out::listing::Printer;
 use crate::resolve::Named;
-use crate::show::rows::{self, Listed, Served, View};
+use crate::show::rows::{self, ListedService, ListedTask, TaskFormatter};
 
 /// A list of tasks that is being written.
 pub(super) struct Rows<'a> {
@@ -20,13 +20,13 @@ pub(super) struct Rows<'a> {
     /// The name prefixes to match. An empty list matches all tasks.
     names: &'a [String],
     by_ids: bool,
-    view: View,
+    view: TaskFormatter,
     down_nodes: BTreeSet<String>,
     /// The IDs of services and nodes that no longer exist.
     gone: BTreeSet<String>,
     /// The first task of each job's latest run, which gives the run's start time.
     firsts: BTreeMap<String, Task>,
-    held: Vec<Listed>,
+    held: Vec<ListedTask>,
     printer: Printer,
 }
 
@@ -37,7 +37,7 @@ impl<'a> Rows<'a> {
             client,
             names,
             by_ids: args.list.quiet || args.no_resolve,
-            view: View {
+            view: TaskFormatter {
                 services: BTreeMap::new(),
                 nodes: BTreeMap::new(),
                 // `--quiet` output is input for other commands, which may need full IDs.
@@ -63,7 +63,7 @@ impl<'a> Rows<'a> {
     /// Buffers more tasks.
     pub(super) fn extend(&mut self, tasks: impl Iterator<Item = Task>) {
         let rank = |task: &Task| {
-            let created = human::moment(task.meta.as_ref()?.created_at.as_ref());
+            let created = human::to_timestamp(task.meta.as_ref()?.created_at.as_ref());
             Some((task.job_iteration?.index, std::cmp::Reverse(created)))
         };
         for task in tasks {
@@ -81,7 +81,9 @@ impl<'a> Rows<'a> {
         let Some(last) = self.held.last() else {
             return Ok(String::new());
         };
-        let whole = self.held.partition_point(|task| !last.goes_with(task));
+        let whole = self
+            .held
+            .partition_point(|task| !last.is_in_batch_with(task));
         let whole = self.held.drain(..whole).collect();
         self.show(whole).await?;
         Ok(self.printer.take())
@@ -98,7 +100,7 @@ impl<'a> Rows<'a> {
         !self.by_ids || !self.names.is_empty()
     }
 
-    async fn show(&mut self, mut tasks: Vec<Listed>) -> Result<()> {
+    async fn show(&mut self, mut tasks: Vec<ListedTask>) -> Result<()> {
         if self.reads_services() {
             self.load_services(&tasks).await?;
         }
@@ -108,7 +110,7 @@ impl<'a> Rows<'a> {
         }
         self.view.now = human::now();
         if self.by_ids {
-            let nameless = View {
+            let nameless = TaskFormatter {
                 services: BTreeMap::new(),
                 nodes: BTreeMap::new(),
                 ..self.view
@@ -116,14 +118,14 @@ impl<'a> Rows<'a> {
             return Ok(nameless.show(&tasks, &mut self.printer)?);
         }
         self.load_nodes(&tasks).await?;
-        let is_on_down_node = |task: &&mut Listed| self.down_nodes.contains(&task.node_id);
+        let is_on_down_node = |task: &&mut ListedTask| self.down_nodes.contains(&task.node_id);
         let unsure = tasks.iter_mut().filter(is_on_down_node);
-        unsure.for_each(Listed::note_node_down);
+        unsure.for_each(ListedTask::note_node_down);
         Ok(self.view.show(&tasks, &mut self.printer)?)
     }
 
     /// Reads the services of these tasks that are not known yet.
-    async fn load_services(&mut self, tasks: &[Listed]) -> Result<()> {
+    async fn load_services(&mut self, tasks: &[ListedTask]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.service_id);
         let unknown = unknown(ids, &self.view.services, &self.gone);
         if unknown.is_empty() {
@@ -136,7 +138,8 @@ impl<'a> Rows<'a> {
         let take = |service: api::Service| {
             // Do not cache other services, because the first task of their run may arrive later.
             if unknown.contains(&service.id) {
-                let served = Served::of(&service, self.firsts.remove(&service.id).as_slice());
+                let served =
+                    ListedService::of(&service, self.firsts.remove(&service.id).as_slice());
                 self.view.services.insert(service.id, served);
             }
         };
@@ -146,7 +149,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Reads the nodes of these tasks that are not known yet.
-    async fn load_nodes(&mut self, tasks: &[Listed]) -> Result<()> {
+    async fn load_nodes(&mut self, tasks: &[ListedTask]) -> Result<()> {
         let ids = tasks.iter().map(|task| &task.node_id);
         let unknown = unknown(ids, &self.view.nodes, &self.gone);
         if unknown.is_empty() {

@@ -41,8 +41,8 @@ pub(crate) async fn perform(
             Ok(mut found) => {
                 (status, last_contact) = (found.pop().unwrap_or(status), Instant::now())
             }
-            Err(error) if error.is_passing() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
+            Err(error) if error.is_transient() => {
                 let text = format!("{error}; operation {} continues", status.id);
                 return Err(CliError::NotConverged(text));
             }

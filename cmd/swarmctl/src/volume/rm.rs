@@ -14,7 +14,7 @@ use wire::swarm::v1::{EngineRequest, ExecInput, ReleaseVolumeRequest, VolumeLoca
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 
 /// The oldest version of the Engine API that is supported is 1.41.
 const API_MINOR: u32 = 41;
@@ -53,7 +53,7 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
             Err(error) => errors.push(error),
         }
     }
-    all_of(errors)
+    combine_errors(errors)
 }
 
 /// Deletes all copies of some volumes.

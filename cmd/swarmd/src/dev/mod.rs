@@ -90,8 +90,8 @@ async fn show(args: &DevArgs, nodes: &mut Nodes) -> anyhow::Result<ExitCode> {
     nodes.watch().await
 }
 
-async fn console(nodes: &Nodes) -> anyhow::Result<web_console::Local> {
+async fn console(nodes: &Nodes) -> anyhow::Result<web_console::LocalConsole> {
     let client = manager_client::client::Client::connect(&nodes.control_socket()).await?;
     let visitor = web_console::Visitor::new(client, <_>::default());
-    Ok(web_console::Local::bind(visitor, 0).await?)
+    Ok(web_console::LocalConsole::bind(visitor, 0).await?)
 }

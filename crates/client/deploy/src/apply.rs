@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use docker_cli::spec::options;
-use manager_client::client::{Client, afresh};
+use manager_client::client::{Client, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::wait::{self, Target, WaitArgs};
 use manager_client::{network, out, resolve, service};
@@ -45,7 +45,8 @@ impl Plan {
         let mut open = BTreeMap::new();
         for (number, wave) in waves.iter().enumerate() {
             for &at in &wave.send {
-                let mut target = afresh(async || Box::pin(self.send(client, at)).await).await?;
+                let mut target =
+                    retry_on_conflict(async || Box::pin(self.send(client, at)).await).await?;
                 let mut edges = nodes.iter().flat_map(|node| &node.dependencies);
                 target.is_dependency =
                     edges.any(|edge| edge.0 == at && edge.1 != DependencyCondition::Started);
@@ -161,15 +162,15 @@ impl Plan {
 /// Creates a network, but not as attachable if the leader is too old for that: many stack files ask
 /// for it and never use it.
 async fn create_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
-    match network::make(client, spec.clone()).await {
+    match network::create(client, spec.clone()).await {
         Err(refusal)
             if refusal
                 .to_string()
-                .contains(types::network::OLD_LEADERS_REFUSAL) =>
+                .contains(types::network::ATTACHABLE_UNSUPPORTED_ERROR) =>
         {
             out::note("attachable is left out: the leader runs swarmd 0.1.0");
             spec.attachable = false;
-            network::make(client, spec).await
+            network::create(client, spec).await
         }
         made => made,
     }

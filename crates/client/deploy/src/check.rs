@@ -1,11 +1,11 @@
 //! Validates a whole stack before the first change. If the leader does not support that, the client
 //! applies the same rules to the objects that it can list.
 
-use control::service::check::{Checker, Listed};
+use control::service::check::{Checker, ListedObjects};
 use manager_client::check::check;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
-use manager_client::secret_config::New;
+use manager_client::secret_config::NewEntry;
 use manager_client::{list, out};
 use store::{Action, Draft, State};
 use types::level::SEEDED_VOLUMES;
@@ -25,7 +25,7 @@ pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()>
         answer => return report_result(&answer?),
     }
     name_log_drivers(plan);
-    let listed = Listed {
+    let listed = ListedObjects {
         nodes: list::nodes(client, Vec::new()).await?,
         networks: list::networks(client, <_>::default()).await?,
         services: list::services(client, <_>::default()).await?,
@@ -77,7 +77,7 @@ fn locally(mut checker: Checker, plan: &Plan) -> Result<()> {
     let at = changes.partition_point(|change| !matches!(change, Change::Service(_)));
     changes.splice(at..at, placeholders(plan));
     for change in changes {
-        let taken = checker.take(ProposedChange {
+        let taken = checker.check(ProposedChange {
             change: Some(change),
         });
         taken.map_err(|error| CliError::Failed(error.to_string()))?;
@@ -90,10 +90,10 @@ fn placeholders(plan: &Plan) -> Vec<Change> {
     let file = |(kind, name)| {
         files::change(
             kind,
-            &New {
+            &NewEntry {
                 name,
                 data: vec![0],
-                ..New::default()
+                ..NewEntry::default()
             },
         )
     };

@@ -6,7 +6,7 @@ use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
-use manager_client::secret_config::{Entry, Kind, New};
+use manager_client::secret_config::{Entry, Kind, NewEntry};
 use wire::swarm::v1::proposed_change::Change;
 
 /// Distinguishes a version from an unrelated object with a similar name.
@@ -18,7 +18,7 @@ pub(crate) struct File {
     /// The name that services refer to.
     pub declared: String,
     /// The object to create, with its versioned name.
-    pub new: New,
+    pub new: NewEntry,
     has_fixed_name: bool,
     /// The existing object that has the same value, if any.
     pub found: Option<Entry>,
@@ -29,7 +29,7 @@ impl File {
         Self {
             kind: kind(file.kind),
             declared: file.name.clone(),
-            new: New {
+            new: NewEntry {
                 name: file.name.clone(),
                 labels: file.labels.clone(),
                 data: file.data.clone(),
@@ -97,7 +97,7 @@ pub(crate) fn kind(kind: FileKind) -> Kind {
 }
 
 /// Returns the change that creates a secret or config.
-pub(crate) fn change(kind: Kind, new: &New) -> Change {
+pub(crate) fn change(kind: Kind, new: &NewEntry) -> Change {
     match kind {
         Kind::Secret => Change::Secret(new.secret()),
         Kind::Config => Change::Config(new.config()),

@@ -115,7 +115,7 @@ impl Plan {
         let why = match client {
             Ok(client) => match Box::pin(plan.look_up(client)).await {
                 Ok(()) => return Box::pin(plan.check(client)).await.map(|()| plan),
-                Err(error) if error.is(Refusal::NoManager) || error.is_passing() => {
+                Err(error) if error.is(Refusal::NoManager) || error.is_transient() => {
                     error.to_string()
                 }
                 Err(error) => return Err(error),

@@ -6,7 +6,7 @@ use compose::STACK_LABEL;
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
-use manager_client::out::inspect::all_of;
+use manager_client::out::inspect::combine_errors;
 use manager_client::resolve::Named;
 use manager_client::secret_config::Kind;
 use manager_client::wait::WaitArgs;
@@ -77,7 +77,7 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
             Err(error) => errors.push(error),
         }
     }
-    all_of(errors)
+    combine_errors(errors)
 }
 
 /// A network is free when the last task on it has ended.

@@ -289,8 +289,7 @@ pub fn call<'a, T: 'a>(
 ///
 /// # Errors
 /// Fails on any other error, or if every attempt conflicts.
-// RENAME: retry_on_conflict
-pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
+pub async fn retry_on_conflict<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 1..CHANGE_ATTEMPTS_MAX {
         match change().await {
             Err(error) if error.is(Refusal::Outdated) => {}
@@ -303,8 +302,7 @@ pub async fn afresh<T>(change: impl AsyncFn() -> Result<T>) -> Result<T> {
 const CONNECTION_LOST: &str = "the connection to swarmd broke";
 
 /// Replaces a stream's transport error with a message that users understand.
-// RENAME: map_transport_error
-pub fn lost(status: Status) -> Status {
+pub fn map_transport_error(status: Status) -> Status {
     match is_broken(&status) {
         true => Status::unavailable(CONNECTION_LOST),
         false => status,

@@ -138,8 +138,7 @@ impl CliError {
     }
 
     /// Whether the same call may succeed a little later.
-    // RENAME: is_transient
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         let Self::Call { code, .. } = self else {
             return false;
         };

@@ -91,7 +91,7 @@ async fn check(socket: &Path, args: &LeaveArgs) -> Result<Option<CliError>> {
     };
     match check_is_worker(&client).await {
         Ok(()) => Ok(check_has_no_managers_certificate(&args.state_dir).err()),
-        Err(error) if error.is_passing() => Ok(Some(error)),
+        Err(error) if error.is_transient() => Ok(Some(error)),
         Err(error) => Err(error),
     }
 }

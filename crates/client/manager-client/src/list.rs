@@ -7,7 +7,7 @@ use wire::api::list_tasks_request::Filters;
 use wire::api::{self, Task};
 use wire::swarm::v1::{StreamTasksRequest, StreamTasksResponse};
 
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 
 /// The maximum number of IDs in a filter.
@@ -56,7 +56,7 @@ impl TaskPages {
     /// # Errors
     /// Fails if the stream is interrupted.
     pub async fn next(&mut self) -> Result<Option<StreamTasksResponse>> {
-        let stream_error = |status| CliError::call(Self::ATTEMPT, &lost(status));
+        let stream_error = |status| CliError::call(Self::ATTEMPT, &map_transport_error(status));
         self.0.message().await.map_err(stream_error)
     }
 }
@@ -155,7 +155,7 @@ pub async fn each_service(
         }
         stream => stream?,
     };
-    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(service) = stream.message().await.map_err(stream_error)? {
         take(service);
     }
@@ -199,7 +199,7 @@ pub async fn configs(
         stream => stream?,
     };
     let mut configs = Vec::new();
-    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(config) = stream.message().await.map_err(stream_error)? {
         configs.push(config);
     }

@@ -11,8 +11,7 @@ use crate::{out, resolve};
 ///
 /// # Errors
 /// If the cluster refuses.
-// RENAME: create
-pub async fn make(client: &Client, spec: api::NetworkSpec) -> Result<String> {
+pub async fn create(client: &Client, spec: api::NetworkSpec) -> Result<String> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     let attempt = format!("create network {name}");
     let request = api::CreateNetworkRequest { spec: Some(spec) };
@@ -30,7 +29,7 @@ async fn warn_of_taken_pool(client: &Client, subnet: &str) {
     let Ok(subnet) = subnet.parse::<Subnet>() else {
         return;
     };
-    let Ok(cluster) = resolve::the_cluster(client).await else {
+    let Ok(cluster) = resolve::current_cluster(client).await else {
         return;
     };
     let mut pools = cluster.default_address_pool;

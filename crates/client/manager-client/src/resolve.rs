@@ -215,8 +215,7 @@ async fn tasks(client: &Client, wanted: &str, filters: TaskFilters) -> Result<Ve
 ///
 /// # Errors
 /// Fails if the request fails.
-// RENAME: current_cluster
-pub async fn the_cluster(client: &Client) -> Result<api::Cluster> {
+pub async fn current_cluster(client: &Client) -> Result<api::Cluster> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the settings", client.control().list_clusters(request)).await?;
     let missing = || CliError::NoSuch {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use docker_cli::parse::keyed;
-use pki::rotation::{Goal, Lack, Phase};
+use pki::rotation::{Goal, Phase, RotationBlocker};
 use tokio::time::{Instant, sleep};
 use types::cluster::RootCa;
 use types::{Node, NodeState};
@@ -87,7 +87,7 @@ async fn poll(client: &Client) -> Result<(String, Option<String>)> {
 fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
     let lacks = nodes
         .iter()
-        .filter_map(|node| Some((node, goal.lack(node)?)));
+        .filter_map(|node| Some((node, goal.blocker(node)?)));
     let mut behind: Vec<_> = lacks.collect();
     // List down nodes first, because they block the rotation until an operator acts.
     behind.sort_by_key(|(node, _)| (node.status.state != NodeState::Down, node.hostname()));
@@ -102,9 +102,9 @@ fn report(goal: &Goal<'_>, nodes: &[Node]) -> String {
     );
     for (node, lack) in behind.iter().take(NAMED_MAX) {
         let lack = match lack {
-            Lack::Report => "has not reported its certificate",
-            Lack::Certificate => "has a certificate of another root",
-            Lack::Trust => "trusts the old root",
+            RotationBlocker::Report => "has not reported its certificate",
+            RotationBlocker::Certificate => "has a certificate of another root",
+            RotationBlocker::Trust => "trusts the old root",
         };
         let advice = match node.status.state {
             NodeState::Down => ", and is down: start it, or remove it with `swarmctl node rm`",
@@ -157,7 +157,7 @@ pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -
                 }
                 (last_contact, last) = (Instant::now(), progress);
             }
-            Err(error) if error.is_passing() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
+            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(error),
         }
         if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {

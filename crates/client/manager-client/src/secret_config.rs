@@ -27,8 +27,7 @@ pub enum Kind {
 
 /// The spec of a new secret or config.
 #[derive(Default)]
-// RENAME: NewEntry
-pub struct New {
+pub struct NewEntry {
     /// Name.
     pub name: String,
     /// Labels.
@@ -41,7 +40,7 @@ pub struct New {
     pub templating: Option<String>,
 }
 
-impl New {
+impl NewEntry {
     /// Converts this to a config spec.
     pub fn config(&self) -> api::ConfigSpec {
         api::ConfigSpec {
@@ -92,7 +91,7 @@ macro_rules! entry {
                 let spec = object.spec.unwrap_or_default();
                 let annotations = spec.annotations.clone().unwrap_or_default();
                 let time = |of: fn(&api::Meta) -> Option<&prost_types::Timestamp>| {
-                    human::moment(object.meta.as_ref().and_then(of))
+                    human::to_timestamp(object.meta.as_ref().and_then(of))
                 };
                 Self {
                     id: object.id,
@@ -199,7 +198,7 @@ impl Kind {
     ///
     /// # Errors
     /// If the cluster refuses.
-    pub async fn create(self, client: &Client, new: &New) -> Result<String> {
+    pub async fn create(self, client: &Client, new: &NewEntry) -> Result<String> {
         let attempt = format!("create {} {}", self.name(), new.name);
         match self {
             Self::Secret => {
@@ -225,7 +224,7 @@ impl Kind {
     ///
     /// # Errors
     /// Fails if the request fails.
-    pub async fn has_value(self, client: &Client, found: &Entry, new: &New) -> Result<bool> {
+    pub async fn has_value(self, client: &Client, found: &Entry, new: &NewEntry) -> Result<bool> {
         match self
             .update(client, &found.id, Some(api::Version { index: 0 }), new)
             .await
@@ -240,7 +239,7 @@ impl Kind {
     ///
     /// # Errors
     /// Fails if the values differ, because they are immutable.
-    pub async fn relabel(self, client: &Client, found: &Entry, new: &New) -> Result<()> {
+    pub async fn relabel(self, client: &Client, found: &Entry, new: &NewEntry) -> Result<()> {
         if found.labels == new.labels {
             return Ok(());
         }
@@ -253,7 +252,7 @@ impl Kind {
         client: &Client,
         id: &str,
         version: Option<api::Version>,
-        new: &New,
+        new: &NewEntry,
     ) -> Result<()> {
         let attempt = format!("keep {} {}", self.name(), new.name);
         match self {

@@ -4,7 +4,7 @@ use wire::api::{self, Service, ServiceSpec};
 
 use crate::client::{Client, call};
 use crate::error::Result;
-use crate::out::inspect::all_of;
+use crate::out::inspect::combine_errors;
 use crate::wait::{WaitArgs, removal};
 use crate::{level, out, resolve};
 
@@ -59,7 +59,7 @@ pub async fn remove_all(client: &Client, names: &[String], wait: &WaitArgs) -> R
                 .err(),
         );
     }
-    all_of(errors)
+    combine_errors(errors)
 }
 
 async fn remove(client: &Client, name: &str) -> Result<String> {

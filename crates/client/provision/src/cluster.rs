@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager_client::client::{Client, afresh, call};
+use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::{self, Named};
 use tokio::time::{Instant, sleep};
@@ -73,7 +73,7 @@ pub(crate) async fn poll_until<T>(
         let last = match poll().await {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => String::new(),
-            Err(error) if error.is_passing() => format!(": {error}"),
+            Err(error) if error.is_transient() => format!(": {error}"),
             Err(error) => return Err(error),
         };
         if Instant::now() > deadline {
@@ -112,7 +112,7 @@ pub(crate) async fn change(
     verb: &str,
     edit: impl Fn(&mut NodeSpec),
 ) -> Result<()> {
-    afresh(async || {
+    retry_on_conflict(async || {
         let node = resolve::node(client, id).await?;
         let mut spec = node.spec.clone().unwrap_or_default();
         edit(&mut spec);

@@ -204,7 +204,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let source = args.common.source.load()?;
     let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
-    let settings = resolve::the_cluster(&client).await?;
+    let settings = resolve::current_cluster(&client).await?;
     let mut seed = seed(&endpoint, &status, settings.vxlanudp_port).await?;
     Box::pin(seed.read_features(&client)).await;
     let machines = inspect_all(args).await?;

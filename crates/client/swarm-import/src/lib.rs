@@ -73,7 +73,7 @@ pub struct ImportArgs {
 pub async fn run(client: &Client, args: &ImportArgs) -> Result<()> {
     let source = Source::new(args.from.clone());
     let swarm = source.read().await?;
-    if resolve::the_cluster(client).await?.id == swarm.id {
+    if resolve::current_cluster(client).await?.id == swarm.id {
         return Err(CliError::Failed(format!(
             "{source} belongs to this cluster; name the socket of a dockerd with --from"
         )));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use manager_client::client::{Client, afresh, call};
+use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::Result;
 use manager_client::resolve::{self, Named};
 use manager_client::{list, out};
@@ -38,9 +38,10 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
         .filter(|(name, _)| find(&joined, name).is_none());
     let absent: Vec<_> = absent.collect();
     let waiting = match status.feature_level {
-        level::WAITING_LABELS.. => {
-            refusal(afresh(async || store_pending_labels(client, &absent, is_dry_run).await).await)?
-        }
+        level::WAITING_LABELS.. => refusal(
+            retry_on_conflict(async || store_pending_labels(client, &absent, is_dry_run).await)
+                .await,
+        )?,
         _ => Err(LEVEL_TOO_LOW.to_owned()),
     };
     for (at, (hostname, _)) in absent.iter().enumerate() {
@@ -51,7 +52,8 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     let joined = list::nodes(client, Vec::new()).await?;
     for (hostname, labels) in &wanted {
         if let Some(node) = find(&joined, hostname) {
-            let added = afresh(async || label(client, &node.id, labels, is_dry_run).await);
+            let added =
+                retry_on_conflict(async || label(client, &node.id, labels, is_dry_run).await);
             print_result(hostname, "", refusal(added.await)?)?;
         }
     }
@@ -81,7 +83,7 @@ fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
             .as_ref()
             .is_some_and(|s| s.state() == State::Down);
         let created = node.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
-        (is_down, docker_json::time::moment(created))
+        (is_down, docker_json::time::to_timestamp(created))
     };
     nodes
         .iter()
@@ -92,7 +94,7 @@ fn find<'a>(nodes: &'a [api::Node], hostname: &str) -> Option<&'a api::Node> {
 /// Separates a refusal, which affects one object, from a transient error, which ends the import.
 fn refusal<T>(response: Result<T>) -> Result<Result<T, String>> {
     match response {
-        Err(error) if error.is_passing() => Err(error),
+        Err(error) if error.is_transient() => Err(error),
         response => Ok(response.map_err(|error| error.to_string())),
     }
 }
@@ -128,7 +130,7 @@ async fn store_pending_labels(
     nodes: &[(&String, &Labels)],
     is_dry_run: bool,
 ) -> Result<Vec<bool>> {
-    let cluster = resolve::the_cluster(client).await?;
+    let cluster = resolve::current_cluster(client).await?;
     let mut spec = cluster.spec.unwrap_or_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     let add = |(hostname, wanted): &(&String, &Labels)| {

@@ -91,7 +91,7 @@ impl<'a> Target<'a> {
         let attempt = format!("create {} {}", item.kind, item.name);
         match Box::pin(self.create(&attempt, change)).await {
             Ok(id) => drop(self.ids.insert(item.key(), id.unwrap_or_default())),
-            Err(error) if error.is_passing() => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             Err(error) => {
                 item.verdict = Verdict::Refused(error.to_string());
                 plan.propagate_refusals();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
-use manager_client::client::{CALL_TIMEOUT, Client, call, lost};
+use manager_client::client::{CALL_TIMEOUT, Client, call, map_transport_error};
 use manager_client::error::{CliError, Result};
 use manager_client::out::human;
 use tonic::{Code, Response, Status, Streaming};
@@ -87,7 +87,7 @@ fn failure(error: &CliError) -> (StatusCode, Page) {
                 .into();
             (StatusCode::CONFLICT, "The form is out of date")
         }
-        _ if error.is_passing() => (
+        _ if error.is_transient() => (
             StatusCode::SERVICE_UNAVAILABLE,
             "The cluster did not answer",
         ),
@@ -116,7 +116,7 @@ pub(crate) async fn all<T>(
         match next.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
             Ok(Some(message)) => messages.push(message),
             Ok(None) => return Ok(messages),
-            Err(status) => return Err(CliError::call(READ, &lost(status))),
+            Err(status) => return Err(CliError::call(READ, &map_transport_error(status))),
         }
     }
 }

@@ -24,5 +24,5 @@ mod tests;
 mod view;
 mod visitor;
 
-pub use local::Local;
+pub use local::LocalConsole;
 pub use visitor::Visitor;

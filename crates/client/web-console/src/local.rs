@@ -20,8 +20,7 @@ use crate::{Visitor, app};
 const CONNECTIONS_MAX: usize = 128;
 
 /// A console that listens on loopback. Its login ends with it.
-// RENAME: LocalConsole
-pub struct Local {
+pub struct LocalConsole {
     v4: TcpListener,
     v6: Option<TcpListener>,
     link: String,
@@ -33,7 +32,7 @@ struct Shared {
     login: Mutex<Login>,
 }
 
-impl Local {
+impl LocalConsole {
     /// Listens on `port`, or on a free port if it is 0. The browser that logs in acts as `visitor`.
     ///
     /// # Errors

@@ -63,7 +63,7 @@ pub(crate) async fn logs(client: &Client, selector: api::LogSelector) -> Result<
 pub(crate) fn line(message: &api::LogMessage) -> String {
     let text = String::from_utf8_lossy(&message.data[..message.data.len().min(LINE_BYTES_MAX)]);
     let event = json!({
-        "time": human::moment(message.timestamp.as_ref()).to_string(),
+        "time": human::to_timestamp(message.timestamp.as_ref()).to_string(),
         "task": message.context.as_ref().map(|context| &context.task_id),
         "error": message.stream() == api::LogStream::Stderr,
         "text": escape::lines(text.trim_end()),

@@ -31,7 +31,7 @@ use types::{Service, Task, Timestamp};
 use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
-pub use self::attempt::{Outcome, Replay, attempt};
+pub use self::attempt::{EditOutcome, Replay, attempt};
 pub use self::mask::{Masked, mask_event, masked, masked_commit};
 pub use self::ownership::authorize;
 use crate::error::ControlError;

@@ -12,7 +12,7 @@ use wire::api;
 
 use crate::crud;
 use crate::error::ControlError;
-use crate::filter::Common;
+use crate::filter::CommonFilters;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -24,7 +24,7 @@ pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Cluster>> {
 
 /// Cluster objects that pass the filters; there is one at most.
 pub fn list(state: &State, filters: &api::list_clusters_request::Filters) -> Vec<api::Cluster> {
-    let common = Common {
+    let common = CommonFilters {
         names: &filters.names,
         name_prefixes: &filters.name_prefixes,
         id_prefixes: &filters.id_prefixes,
@@ -33,13 +33,12 @@ pub fn list(state: &State, filters: &api::list_clusters_request::Filters) -> Vec
     common
         .select(state.clusters())
         .into_iter()
-        .map(|c| shown(c))
+        .map(|c| to_api(c))
         .collect()
 }
 
 /// The cluster as API clients see it: join tokens are shown, keys are not.
-// RENAME: to_api
-pub fn shown(cluster: &Cluster) -> api::Cluster {
+pub fn to_api(cluster: &Cluster) -> api::Cluster {
     wire::convert::cluster_without_secrets(cluster)
 }
 

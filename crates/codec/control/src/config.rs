@@ -8,7 +8,7 @@ use wire::api;
 
 use crate::crud;
 use crate::error::ControlError;
-use crate::filter::Common;
+use crate::filter::CommonFilters;
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -65,7 +65,7 @@ pub fn list<'a>(
     state: &'a State,
     filters: &api::list_configs_request::Filters,
 ) -> Vec<&'a Arc<Config>> {
-    let common = Common {
+    let common = CommonFilters {
         names: &filters.names,
         name_prefixes: &filters.name_prefixes,
         id_prefixes: &filters.id_prefixes,

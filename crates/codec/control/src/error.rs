@@ -1,6 +1,6 @@
 //! The errors of the control API. The server maps them to gRPC status codes.
 
-use store::{ApplyError, Dropped, Kind};
+use store::{ApplyError, Kind, StepError};
 use validate::Invalid;
 use wire::convert::ConvertError;
 
@@ -50,7 +50,7 @@ pub enum ControlError {
     Unavailable(String),
     /// The cluster state rejected the change.
     #[error(transparent)]
-    Store(#[from] Dropped),
+    Store(#[from] StepError),
     /// This manager cannot confirm that its state is current.
     #[error("reading the newest state: {0}")]
     Read(String),
@@ -68,6 +68,6 @@ impl ControlError {
 
 impl From<ApplyError> for ControlError {
     fn from(e: ApplyError) -> Self {
-        Self::Store(Dropped::Action(e))
+        Self::Store(StepError::Action(e))
     }
 }

@@ -3,7 +3,7 @@
 mod advice;
 mod network_advice;
 
-use calendar::LeftOut;
+use calendar::SkippedRuns;
 use scheduler::explain as scheduling;
 use store::State;
 use types::{NodeId, SlotKey, Strategy, Task, TaskState, Timestamp};
@@ -81,7 +81,7 @@ fn skipped_runs(state: &State, task: &Task) -> Option<String> {
     let tasks = state.tasks().of_service(service.id);
     let of_run = tasks.filter(|t| t.job_iteration == task.job_iteration);
     let begun = of_run.map(|t| t.meta.created_at).min()?;
-    let skipped_runs = LeftOut::of(schedule, begun, job.last_execution)?;
+    let skipped_runs = SkippedRuns::of(schedule, begun, job.last_execution)?;
     Some(format!(
         "{skipped_runs}; --schedule-concurrency replace ends this run for the next one, allow lets \
          them overlap"
@@ -115,7 +115,7 @@ fn summary(view: &State, task: &Task, now: Timestamp) -> String {
 }
 
 fn stage(state: &State, task: &Task) -> pb::Stage {
-    let held = || allocator::unmet(state, &task.service_spec).is_some();
+    let held = || allocator::unmet_dependency(state, &task.service_spec).is_some();
     match task.status.state {
         _ if state.is_stranded(task) => pb::Stage::Agent,
         TaskState::New if held() => pb::Stage::Orchestrator,

@@ -8,8 +8,7 @@ use types::{Labels, ServiceSpec};
 
 /// The filters that every kind of object has.
 #[derive(Debug, Default)]
-// RENAME: CommonFilters
-pub struct Common<'a> {
+pub struct CommonFilters<'a> {
     /// Exact names, regardless of case.
     pub names: &'a [String],
     /// Name prefixes, regardless of case.
@@ -20,7 +19,7 @@ pub struct Common<'a> {
     pub labels: Option<&'a BTreeMap<String, String>>,
 }
 
-impl Common<'_> {
+impl CommonFilters<'_> {
     /// The objects that pass, in the order of their ids. Names and ids are looked up by index.
     pub fn select<'t, T: Record>(&self, table: &'t Table<T>) -> Vec<&'t Arc<T>> {
         let names: BTreeSet<_> = self.names.iter().map(|n| n.to_lowercase()).collect();
@@ -133,7 +132,7 @@ mod tests {
         let found = |given: [&[&str]; 3]| {
             let [names, name_prefixes, id_prefixes] =
                 &given.map(|texts| texts.iter().map(ToString::to_string).collect::<Vec<_>>());
-            let filter = Common {
+            let filter = CommonFilters {
                 names,
                 name_prefixes,
                 id_prefixes,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use routes::certificate::{Validity, inspect};
 use store::{Action, Draft, State};
-use types::ingress::{Attempts, HostCertificate, Ingress, Proxy, Settings};
+use types::ingress::{Attempts, HostCertificate, Ingress, IngressSettings, Proxy};
 use types::level::INGRESS;
 use types::route::Route;
 use types::service::Protocol;
@@ -92,7 +92,7 @@ fn network(text: &str) -> Option<(IpAddr, u8)> {
     (length <= bits).then_some((address, length))
 }
 
-fn check_settings(state: &State, settings: &Settings) -> Result<()> {
+fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
     let ports = [settings.http_port, settings.https_port];
     if ports.contains(&0) || ports[0] == ports[1] {
         return invalid("HTTP and HTTPS need two different ports from 1 to 65535".to_owned());
@@ -138,7 +138,11 @@ fn check_settings(state: &State, settings: &Settings) -> Result<()> {
 }
 
 /// Enables the ingress with these settings, and lets failed orders be tried again at once.
-pub fn enable(draft: &mut Draft, settings: Settings, entropy: &mut dyn Entropy) -> Result<()> {
+pub fn enable(
+    draft: &mut Draft,
+    settings: IngressSettings,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
     let state = draft.state().clone();
     crud::require_level(&state, INGRESS, "the ingress")?;
     check_settings(&state, &settings)?;

@@ -43,5 +43,4 @@ pub use error::ControlError;
 pub use leadership::member::{self, Member};
 
 /// Maximum size of a response. Our clients accept this much; SwarmKit's accept 4 MiB by default.
-// RENAME: RESPONSE_BYTES_MAX
-pub const ANSWER_BYTES_MAX: usize = 60 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 60 << 20;

@@ -30,7 +30,7 @@ pub fn create(
     if spec.ipv6_enabled {
         crud::require_level(draft.state(), types::level::DUAL_STACK, "an IPv6 network")?;
     }
-    let network = allocator::settle(draft.state(), spec, entropy);
+    let network = allocator::allocate_network(draft.state(), spec, entropy);
     let network = network.map_err(|error| ControlError::Precondition(error.to_string()))?;
     crud::create(draft, network, State::networks)
 }

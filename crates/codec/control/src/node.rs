@@ -4,7 +4,7 @@ pub mod down_nodes;
 
 use std::sync::Arc;
 
-use policy::Standing;
+use policy::NodeMembership;
 use store::{Action, Draft, Key, State};
 use types::node::{IssuanceState, Membership};
 use types::task::message;
@@ -13,8 +13,8 @@ use wire::api;
 
 use crate::crud;
 use crate::error::ControlError;
-use crate::filter::{Common, any, has_labels};
-use crate::member::{Member, member_of, survives_without};
+use crate::filter::{CommonFilters, any, has_labels};
+use crate::member::{Member, has_quorum_without, member_of};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -26,8 +26,7 @@ const BLACKLIST_MARGIN: std::time::Duration = std::time::Duration::from_secs(7 *
 const ORPHANS_MAX: usize = 2_000;
 
 /// Converts a node for API clients, with its raft status.
-// RENAME: to_api
-pub fn shown(node: &Node, members: &[Member]) -> api::Node {
+pub fn to_api(node: &Node, members: &[Member]) -> api::Node {
     let mut shown = api::Node::from(node);
     shown.manager_status = member_of(members, node.id).map(|m| api::ManagerStatus {
         raft_id: m.raft_id,
@@ -46,7 +45,7 @@ pub fn list<'a>(
     state: &'a State,
     filters: &api::list_nodes_request::Filters,
 ) -> Vec<&'a Arc<Node>> {
-    let common = Common {
+    let common = CommonFilters {
         names: &filters.names,
         name_prefixes: &filters.name_prefixes,
         id_prefixes: &filters.id_prefixes,
@@ -93,8 +92,7 @@ pub fn update(
 }
 
 /// Asks a node to renew its certificate. It is notified in its current or next session.
-// RENAME: rotate_certificate
-pub fn rotate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
+pub fn rotate_certificate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
     let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
     node.certificate.state = IssuanceState::Rotate;
     crud::update(draft, node, State::nodes)
@@ -102,8 +100,7 @@ pub fn rotate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
 
 /// Applies a node's desired role, for the role manager. The node is also asked to renew its
 /// certificate, which names the old role.
-// RENAME: apply_role
-pub fn follow_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
+pub fn apply_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
     let Some(node) = draft.state().nodes().get(id) else {
         return Ok(());
     };
@@ -125,16 +122,17 @@ pub fn is_removed(state: &State, id: NodeId) -> bool {
 }
 
 /// Returns a node's membership, for the authorization layer.
-// RENAME: membership
-pub fn standing(state: &State, id: NodeId) -> Standing {
+pub fn membership(state: &State, id: NodeId) -> NodeMembership {
     if state.cluster().is_none() {
-        return Standing::Unknown;
+        return NodeMembership::Unknown;
     }
     if is_removed(state, id) {
-        return Standing::Removed;
+        return NodeMembership::Removed;
     }
     let node = state.nodes().get(id);
-    node.map_or(Standing::Unknown, |node| Standing::Known(node.role))
+    node.map_or(NodeMembership::Unknown, |node| {
+        NodeMembership::Known(node.role)
+    })
 }
 
 /// Rejects the promotion of a stock Docker Engine, whose managers use a different protocol. Its
@@ -148,7 +146,7 @@ fn check_promotion(node: &Node) -> Result<()> {
             "node {} has not reported in yet; promote it when it is ready",
             node.id
         ),
-        Some(d) if d.is_of_own_agent() => return Ok(()),
+        Some(d) if d.runs_swarmd() => return Ok(()),
         Some(_) => format!(
             "node {} runs a stock Docker Engine, which can only be a worker here; run swarmd on \
              that machine and join it with the manager token",
@@ -172,7 +170,7 @@ fn check_demotion(state: &State, node: &Node, members: &[Member]) -> Result<()> 
 
 /// Rejects the removal of a raft member that the quorum needs.
 fn check_quorum(node: &Node, members: &[Member]) -> Result<()> {
-    if member_of(members, node.id).is_some() && !survives_without(members, node.id) {
+    if member_of(members, node.id).is_some() && !has_quorum_without(members, node.id) {
         let text = "can't remove member from the raft: this would result in a loss of quorum; \
                     bring more managers back first";
         return Err(ControlError::Precondition(text.into()));

@@ -12,8 +12,7 @@ use crate::error::ControlError;
 
 /// Evidence that a cluster is still running.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-// RENAME: ClusterAlive
-pub enum Alive {
+pub enum ClusterAlive {
     /// It has a leader.
     #[error("{name:?} at {addr} leads this cluster with a majority")]
     Led {
@@ -49,12 +48,12 @@ pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
 }
 
 /// Returns why the status of the manager at `addr` forbids node `own` to force a new cluster.
-pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<Alive> {
+pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<ClusterAlive> {
     let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
     let leader = member(&status.leader_node_id).filter(|_| status.has_quorum)?;
     Some(match member(&own.to_string()) {
-        None => Alive::Excluded(addr.to_owned()),
-        Some(_) => Alive::Led {
+        None => ClusterAlive::Excluded(addr.to_owned()),
+        Some(_) => ClusterAlive::Led {
             name: leader.hostname.clone(),
             addr: leader.addr.clone(),
         },

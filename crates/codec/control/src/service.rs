@@ -21,7 +21,7 @@ use wire::api;
 
 use crate::crud;
 use crate::error::ControlError;
-use crate::filter::{Common, any, runtime_name};
+use crate::filter::{CommonFilters, any, runtime_name};
 use crate::image::registry_login;
 use crate::volume;
 
@@ -36,8 +36,7 @@ pub fn spec(mut given: Option<api::ServiceSpec>) -> Result<ServiceSpec> {
 }
 
 /// A service as API clients see it.
-// RENAME: to_api
-pub fn shown(service: &Service) -> api::Service {
+pub fn to_api(service: &Service) -> api::Service {
     let mut shown = api::Service::from(service);
     let specs = shown.spec.iter_mut().chain(&mut shown.previous_spec);
     for annotations in specs.filter_map(|spec| spec.annotations.as_mut()) {
@@ -80,8 +79,7 @@ pub fn create(
 
 /// A request to update or roll back a service.
 #[derive(Debug)]
-// RENAME: ServiceUpdate
-pub struct Update {
+pub struct ServiceUpdate {
     /// The service, by id.
     pub id: String,
     /// Version of the object the caller read.
@@ -92,7 +90,7 @@ pub struct Update {
     pub rollback: bool,
 }
 
-impl Update {
+impl ServiceUpdate {
     /// Returns an update of the service's current version to a new spec.
     pub fn to(service: &Service, spec: ServiceSpec) -> Self {
         Self {
@@ -104,8 +102,7 @@ impl Update {
     }
 
     /// Returns a rollback of the service's current version.
-    // RENAME: roll_back
-    pub fn back(service: &Service) -> Self {
+    pub fn roll_back(service: &Service) -> Self {
         Self {
             rollback: true,
             ..Self::to(service, ServiceSpec::clone(&service.spec))
@@ -116,7 +113,7 @@ impl Update {
 /// Updates a service, or rolls it back to its previous spec.
 ///
 /// The result may go to a deployer, so it has no registry login that the caller did not send.
-pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<Service>> {
+pub fn update(draft: &mut Draft, update: ServiceUpdate, now: Timestamp) -> Result<Arc<Service>> {
     let sent = registry_login::of(&update.spec).filter(|_| !update.rollback);
     let sent = sent.map(str::to_owned);
     let mut service = Arc::unwrap_or_clone(apply_update(draft, update, now)?);
@@ -130,7 +127,7 @@ pub fn update(draft: &mut Draft, update: Update, now: Timestamp) -> Result<Arc<S
 /// Like [`update`], but returns the service as it is stored.
 pub(crate) fn apply_update(
     draft: &mut Draft,
-    mut update: Update,
+    mut update: ServiceUpdate,
     now: Timestamp,
 ) -> Result<Arc<Service>> {
     let old = crud::find(draft.state().services(), &update.id)?.clone();
@@ -190,7 +187,7 @@ fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
 /// Returns warnings for settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let problems = validate::service_warnings(spec).into_iter();
-    let problems = problems.chain(validate::doubtful(state, id, spec));
+    let problems = problems.chain(validate::capacity_warnings(state, id, spec));
     let problems = problems.map(|p| p.to_string());
     let problems = problems.chain(crate::ingress::warning(state, spec));
     let problems = problems.chain(scaling::warning(spec));
@@ -247,11 +244,11 @@ pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
 pub fn get(state: &State, request: &api::GetServiceRequest) -> Result<api::Service> {
     let service = crud::find(state.services(), &request.service_id)?;
     if !request.insert_defaults {
-        return Ok(shown(service));
+        return Ok(to_api(service));
     }
     let mut service = Service::clone(service);
     service.spec = Arc::new(with_defaults(&service.spec));
-    Ok(shown(&service))
+    Ok(to_api(&service))
 }
 
 fn with_defaults(spec: &ServiceSpec) -> ServiceSpec {
@@ -275,14 +272,14 @@ fn with_defaults(spec: &ServiceSpec) -> ServiceSpec {
 
 /// Services that pass the filters, as API clients see them.
 pub fn list(state: &State, filters: &api::list_services_request::Filters) -> Vec<api::Service> {
-    select(state, filters).iter().map(|s| shown(s)).collect()
+    select(state, filters).iter().map(|s| to_api(s)).collect()
 }
 
 /// Services that pass the filters.
 pub fn select(state: &State, filters: &api::list_services_request::Filters) -> Vec<Arc<Service>> {
     let mut labels = filters.labels.clone();
     wire::labels::escape(&mut labels);
-    let common = Common {
+    let common = CommonFilters {
         names: &filters.names,
         name_prefixes: &filters.name_prefixes,
         id_prefixes: &filters.id_prefixes,
@@ -321,7 +318,7 @@ fn status(state: &State, id: &str) -> api::list_service_statuses_response::Servi
         .ok()
         .and_then(|id: ServiceId| state.services().get(id));
     let Some(service) = found else { return status };
-    let counts = Counts::of(state, service);
+    let counts = TaskCounts::of(state, service);
     status.desired_tasks = counts.desired;
     status.running_tasks = counts.running;
     status.completed_tasks = counts.completed;
@@ -330,8 +327,7 @@ fn status(state: &State, id: &str) -> api::list_service_statuses_response::Servi
 
 /// The task counts of a service.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-// RENAME: TaskCounts
-pub struct Counts {
+pub struct TaskCounts {
     /// Tasks that should run.
     pub desired: u64,
     /// Observed running.
@@ -340,7 +336,7 @@ pub struct Counts {
     pub completed: u64,
 }
 
-impl Counts {
+impl TaskCounts {
     /// Counts the tasks of a service.
     pub fn of(state: &State, service: &Service) -> Self {
         let mut counts = Self::without_tasks(service);
@@ -419,7 +415,7 @@ mod tests {
         let now = |state: &State| state.services().get(created.id).unwrap().clone();
         let mut broken = web(Vec::new());
         broken.task.force_update = 1;
-        let update = Update::to(&now(&state), broken.clone());
+        let update = ServiceUpdate::to(&now(&state), broken.clone());
         edited(&mut state, |d| super::update(d, update, NOW)).unwrap();
         for status in [
             UpdateState::Updating,
@@ -436,7 +432,7 @@ mod tests {
             edited(&mut state, |d| crud::update(d, service, State::services)).unwrap();
             let replicas = 5 + status as u64;
             broken.mode = ServiceMode::Replicated { replicas };
-            let scale = Update::to(&now(&state), broken.clone());
+            let scale = ServiceUpdate::to(&now(&state), broken.clone());
             edited(&mut state, |d| super::update(d, scale, NOW)).unwrap();
             let scaled = now(&state);
             assert_eq!(scaled.update_status.as_ref().unwrap().state, status);
@@ -444,13 +440,13 @@ mod tests {
             assert_eq!(previous.task.force_update, 0);
             assert_eq!(previous.mode, broken.mode, "it stays scaled");
         }
-        let again = Update::to(&now(&state), broken);
+        let again = ServiceUpdate::to(&now(&state), broken);
         edited(&mut state, |d| super::update(d, again, NOW)).unwrap();
         let resumed = now(&state);
         let course = resumed.update_status.as_ref().unwrap().state;
         assert_eq!(course, UpdateState::RollbackStarted, "it is tried again");
         assert_eq!(resumed.previous_spec.as_ref().unwrap().task.force_update, 0);
-        let update = Update::to(&resumed, web(Vec::new()));
+        let update = ServiceUpdate::to(&resumed, web(Vec::new()));
         edited(&mut state, |d| super::update(d, update, NOW)).unwrap();
         let next = now(&state);
         assert_eq!(next.update_status, None);
@@ -463,7 +459,7 @@ mod tests {
         let mut spec = web(Vec::new());
         let created = edited(&mut state, |d| create(d, spec.clone(), NOW, &mut entropy)).unwrap();
         let mut send = |spec: &ServiceSpec| {
-            let update = Update::to(state.services().get(created.id).unwrap(), spec.clone());
+            let update = ServiceUpdate::to(state.services().get(created.id).unwrap(), spec.clone());
             edited(&mut state, |d| super::update(d, update, NOW)).unwrap();
             state.services().get(created.id).unwrap().clone()
         };
@@ -493,15 +489,17 @@ mod tests {
         }]);
         let created = edited(&mut state, |d| create(d, old, NOW, &mut entropy)).unwrap();
         let to = |state: &State| state.services().get(created.id).unwrap().clone();
-        let bare = Update::to(&to(&state), web(Vec::new()));
+        let bare = ServiceUpdate::to(&to(&state), web(Vec::new()));
         edited(&mut state, |d| super::update(d, bare, NOW)).unwrap();
-        let back = Update::back(&to(&state));
+        let back = ServiceUpdate::roll_back(&to(&state));
         assert!(update(&mut Draft::new(&state, NOW), back, NOW).is_ok());
 
         let gone = site.id.to_string();
         edited(&mut state, |d| config::remove(d, &gone)).unwrap();
         let before = to(&state);
-        let refused = edited(&mut state, |d| update(d, Update::back(&before), NOW));
+        let refused = edited(&mut state, |d| {
+            update(d, ServiceUpdate::roll_back(&before), NOW)
+        });
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains("config not found: site"), "{refused}");
         assert!(refused.contains("update the service instead"), "{refused}");

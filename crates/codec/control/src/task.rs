@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orchestrator::Judge;
+use orchestrator::TaskInspector;
 use prost::Message;
 use store::{Action, Draft, Key, Kind, State};
 use types::naming::task_name;
@@ -49,8 +49,7 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
 
 /// Returns a task for API clients. If its node is down, this adds an error that the node itself
 /// cannot report.
-// RENAME: for_clients
-pub fn shown<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
+pub fn for_clients<'a>(state: &State, task: &'a Arc<Task>) -> Cow<'a, Arc<Task>> {
     let Some(why) = stranded(state, task) else {
         return Cow::Borrowed(task);
     };
@@ -177,9 +176,9 @@ impl TaskFilter {
         let (count, mut bytes) = (found.len(), 0);
         let mut tasks = Vec::with_capacity(count);
         for task in found {
-            let task = api::Task::from(&**shown(state, task));
+            let task = api::Task::from(&**for_clients(state, task));
             bytes += task.encoded_len();
-            if bytes > crate::ANSWER_BYTES_MAX {
+            if bytes > crate::RESPONSE_BYTES_MAX {
                 return Err(ControlError::TooLarge(format!(
                     "{count} tasks do not fit into one answer; narrow the filters down, or read \
                      them in pages with swarm.v1.Cluster/StreamTasks"
@@ -197,7 +196,7 @@ fn one_of<T: Ord>(asked: &[String], known: &BTreeSet<T>, have: Option<T>) -> boo
 
 /// Caches the spec comparison for each service and spec version.
 #[derive(Default)]
-struct SpecComparisons<'a>(BTreeMap<(ServiceId, Option<u64>), Judge<'a>>);
+struct SpecComparisons<'a>(BTreeMap<(ServiceId, Option<u64>), TaskInspector<'a>>);
 
 impl<'a> SpecComparisons<'a> {
     /// Returns whether a task matches its service's spec. Its version may be older, because scaling
@@ -211,7 +210,7 @@ impl<'a> SpecComparisons<'a> {
             return true;
         }
         let judge = self.0.entry((service.id, task.spec_version));
-        let judge = judge.or_insert_with(|| Judge::new(state, service, &[task]));
+        let judge = judge.or_insert_with(|| TaskInspector::new(state, service, &[task]));
         !judge.is_outdated(task)
     }
 }

@@ -12,13 +12,12 @@ use crate::error::ControlError;
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The parsed filters of a watch request.
-// RENAME: WatchFilter
-pub struct Interest {
+pub struct WatchFilter {
     entries: Vec<(Option<Kind>, i32, Vec<api::select_by::By>)>,
     include_old: bool,
 }
 
-impl Interest {
+impl WatchFilter {
     /// Reads a request.
     pub fn new(request: api::WatchRequest) -> Result<Self, ControlError> {
         let entry = |entry: api::watch_request::WatchEntry| {

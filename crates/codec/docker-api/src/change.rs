@@ -114,7 +114,7 @@ impl Input<'_> {
     }
 
     fn update_cluster(&self) -> Result<api::UpdateClusterRequest> {
-        let cluster = control::cluster::shown(find::cluster(self.state)?);
+        let cluster = control::cluster::to_api(find::cluster(self.state)?);
         let present = cluster.spec.unwrap_or_default();
         Ok(api::UpdateClusterRequest {
             cluster_id: cluster.id,

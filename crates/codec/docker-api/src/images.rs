@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use constraint::affinity::Affinity;
 use serde_json::{Value, json};
 use types::Node;
-use types::node::normal_arch;
+use types::node::normalize_arch;
 
 /// The fields of an image that are merged across nodes.
 const NAMES: [&str; 2] = ["RepoTags", "RepoDigests"];
@@ -64,17 +64,17 @@ pub fn satisfy(list: &Value, affinity: &Affinity) -> bool {
         let hex = id.trim_start_matches("sha256:");
         let ids = [id, hex, hex.get(..12).unwrap_or(hex)];
         let mut names = NAMES.iter().flat_map(|key| texts(&row[key]));
-        names.any(|name| affinity.names_image(name)) || ids.iter().any(|id| affinity.names(id))
+        names.any(|name| affinity.matches_image(name)) || ids.iter().any(|id| affinity.matches(id))
     };
-    list.as_array().into_iter().flatten().any(is_named) == affinity.wants()
+    list.as_array().into_iter().flatten().any(is_named) == affinity.is_positive()
 }
 
 /// Returns whether `image` should be copied to `node`, which has `own` under the same name. Both
 /// are inspect responses.
 pub fn supersedes(image: &Value, own: Option<&Value>, node: &Node) -> bool {
-    let arch = normal_arch(image["Architecture"].as_str().unwrap_or_default());
+    let arch = normalize_arch(image["Architecture"].as_str().unwrap_or_default());
     let described = node.description.as_ref();
-    let runs = described.is_some_and(|d| normal_arch(&d.platform.architecture) == arch);
+    let runs = described.is_some_and(|d| normalize_arch(&d.platform.architecture) == arch);
     runs && own.is_none_or(|own| !is_same(own, image))
 }
 

@@ -3,7 +3,7 @@
 use docker_json::lines::{Assembler, Line};
 use store::State;
 use types::{Labels, Timestamp};
-use wire::Seen;
+use wire::LogCursor;
 use wire::api::{self, LogStream};
 
 use crate::route::{Kind, Version};
@@ -28,7 +28,7 @@ pub struct LogReader {
     timestamps: bool,
     details: bool,
     assembler: Assembler,
-    seen: Seen,
+    seen: LogCursor,
 }
 
 impl LogReader {
@@ -55,7 +55,7 @@ impl LogReader {
             &service.spec.task
         };
         Ok(Self {
-            seen: Seen::new(now, options.tail == 0),
+            seen: LogCursor::new(now, options.tail == 0),
             selector,
             options,
             tty: spec.container().is_some_and(|container| container.tty),

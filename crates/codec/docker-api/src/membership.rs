@@ -106,7 +106,7 @@ pub fn join(body: &Value) -> Result<Command> {
 /// # Errors
 /// Fails if the settings are invalid.
 pub fn settings(state: &State, init: &Value) -> Result<api::UpdateClusterRequest> {
-    let cluster = control::cluster::shown(find::cluster(state)?);
+    let cluster = control::cluster::to_api(find::cluster(state)?);
     let (json, current) = (Json::new(init), cluster.spec.unwrap_or_default());
     // Clients send `false` by default, which must not disable autolock.
     let is_locked = current
@@ -167,7 +167,7 @@ fn validate_settings(init: &Value) -> Result<bool> {
     );
     let version = created.map_err(refused)?.meta.version;
     let spec: ClusterSpec = crud::spec(settings(draft.state(), init)?.spec).map_err(refused)?;
-    let sets_root = control::ca::rotation::is_concerned(&Default::default(), &spec.ca);
+    let sets_root = control::ca::rotation::affects_root(&Default::default(), &spec.ca);
     if !spec.ca.external_cas.is_empty() && spec.ca.signing_ca_cert.is_empty() {
         return Err(ApiError::unsupported(
             "Spec.CAConfig.ExternalCAs: an external CA cannot sign for a root that the cluster \

@@ -10,7 +10,7 @@ use docker_json::show::{Fields, each, texts};
 use serde_json::{Map, Value, json};
 use store::{Draft, Record, State};
 use types::naming::task_name;
-use types::network::{IpamConfig, MTU_OPTION, NODE_NETWORKS, OVERLAY, plain_address};
+use types::network::{IpamConfig, MTU_OPTION, NODE_NETWORKS, OVERLAY, ipv4_without_prefix};
 use types::{Attachment, Network, NetworkId, NodeId, Service, Task, TaskState};
 use wire::api;
 
@@ -214,7 +214,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
         let of_task = || Some(task.status.container.as_ref()?.container_id.clone());
         let container = Attachment::of(task).map(|a| a.container).or_else(of_task);
         if let Some(container) = container.filter(|_| node.id == local_node) {
-            let ipv6 = || network.dual_stack()?.cidr_of(plain_address(address)?);
+            let ipv6 = || network.dual_stack()?.cidr_of(ipv4_without_prefix(address)?);
             let endpoint = json!({
                 "Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": address,
                 "IPv6Address": ipv6().unwrap_or_default(),
@@ -223,7 +223,7 @@ pub fn inspect(state: &State, network: &Network, local_node: NodeId, verbose: bo
         }
         if verbose {
             by_service.entry(task.service_id).or_default().push(json!({
-                "Name": name, "EndpointID": id, "EndpointIP": plain_address(address),
+                "Name": name, "EndpointID": id, "EndpointIP": ipv4_without_prefix(address),
                 "Info": {"Host IP": ip},
             }));
         }
@@ -252,7 +252,7 @@ fn service(service: &Service, network: &Network, tasks: Vec<Value>) -> Value {
     let mut ips = service.endpoint.iter().flat_map(|e| &e.virtual_ips);
     let ip = ips
         .find(|ip| ip.network_id == network.id)
-        .and_then(|ip| plain_address(&ip.addr));
+        .and_then(|ip| ipv4_without_prefix(&ip.addr));
     let ports = service
         .endpoint
         .iter()

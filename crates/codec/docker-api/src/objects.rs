@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::filter::Common;
+use control::filter::CommonFilters;
 use control::filter::runtime_name;
-use control::service::Counts;
+use control::service::TaskCounts;
 use control::task::TaskFilter;
 use docker_json::object::printed;
 use docker_json::show::{self, Fields, secret_config};
@@ -46,7 +46,7 @@ impl View {
                 let counted = query.flag("status");
                 items(services(state, filters)?, move |found| {
                     let status = counted.then(|| service_status(&view.state, found));
-                    service(control::service::shown(found))
+                    service(control::service::to_api(found))
                         .maybe("ServiceStatus", status)
                         .done()
                 })
@@ -57,7 +57,7 @@ impl View {
                 found.retain(|found| !is_leftover(state, found));
                 let shown: Vec<_> = found
                     .into_iter()
-                    .map(|t| control::task::shown(state, t))
+                    .map(|t| control::task::for_clients(state, t))
                     .collect();
                 items(shown.iter().map(AsRef::as_ref).collect(), task)
             }
@@ -87,7 +87,10 @@ impl View {
                 };
                 service(control::service::get(state, &request).map_err(ApiError::invalid)?).done()
             }
-            Kind::Task => task(&control::task::shown(state, find::task(state, wanted)?)),
+            Kind::Task => task(&control::task::for_clients(
+                state,
+                find::task(state, wanted)?,
+            )),
             Kind::Secret => secret(find::object(state.secrets(), wanted)?),
             Kind::Config => config(find::object(state.configs(), wanted)?),
         })
@@ -119,7 +122,7 @@ fn named<'a, T: Record>(table: &'a Table<T>, filters: &Filters) -> Vec<&'a Arc<T
     if T::KIND == store::Kind::Service {
         wire::labels::escape(&mut labels);
     }
-    let common = Common {
+    let common = CommonFilters {
         names: filters.get("names"),
         name_prefixes: filters.get("name"),
         id_prefixes: filters.get("id"),
@@ -257,7 +260,7 @@ fn fill(spec: &mut api::TaskSpec) {
 }
 
 fn service_status(state: &State, service: &Service) -> Value {
-    let counts = Counts::of(state, service);
+    let counts = TaskCounts::of(state, service);
     json!({
         "RunningTasks": counts.running,
         "DesiredTasks": counts.desired,

@@ -73,7 +73,7 @@ impl PlacementRequest {
             return Err(ApiError::invalid("Image: an image is required"));
         }
         let name = match query.text("name") {
-            "" => names::made_up(&image, now),
+            "" => names::generate_name(&image, now),
             given => given.strip_prefix('/').unwrap_or(given).to_owned(),
         };
         let mut placement = Self {

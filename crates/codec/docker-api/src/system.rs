@@ -101,7 +101,7 @@ pub fn swarm(state: &State) -> Result<Value> {
 
 fn cluster(cluster: &Cluster) -> Value {
     let tls = control::ca::rotation::tls_info(cluster);
-    let mut cluster = control::cluster::shown(cluster);
+    let mut cluster = control::cluster::to_api(cluster);
     if cluster.default_address_pool.is_empty() {
         cluster.default_address_pool = vec![allocator::POOL_DEFAULT.to_owned()];
     }

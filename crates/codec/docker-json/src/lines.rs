@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::Timestamp;
 use wire::api::{LogContext, LogMessage, LogStream};
 
-use crate::time::moment;
+use crate::time::to_timestamp;
 
 /// Longer lines are split, which bounds the memory for a task that never ends its line.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ impl Assembler {
             .collect();
         let begun = Line {
             context,
-            at: moment(message.timestamp.as_ref()),
+            at: to_timestamp(message.timestamp.as_ref()),
             stderr,
             attrs: attrs.join(","),
             data: Vec::new(),

@@ -53,8 +53,7 @@ pub fn choose<T>(
 
 /// Generates a name from the image's base name and the clock. In the rare case of a collision, the
 /// cluster rejects the second service.
-// RENAME: generate_name
-pub fn made_up(image: &str, now: Timestamp) -> String {
+pub fn generate_name(image: &str, now: Timestamp) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     let base: String = last
         .chars()
@@ -77,7 +76,7 @@ mod tests {
 
     #[test]
     fn generates_a_name_from_the_image() {
-        assert!(made_up("ghcr.io/a/nginx:1.27", Timestamp::ZERO).starts_with("nginx-"));
-        assert!(made_up("/", Timestamp::ZERO).starts_with("service-"));
+        assert!(generate_name("ghcr.io/a/nginx:1.27", Timestamp::ZERO).starts_with("nginx-"));
+        assert!(generate_name("/", Timestamp::ZERO).starts_with("service-"));
     }
 }

@@ -5,16 +5,14 @@ use std::time::Duration;
 use types::Timestamp;
 
 /// Converts a protobuf timestamp. A missing one becomes zero.
-// RENAME: to_timestamp
-pub fn moment(value: Option<&prost_types::Timestamp>) -> Timestamp {
+pub fn to_timestamp(value: Option<&prost_types::Timestamp>) -> Timestamp {
     value.map_or(Timestamp::ZERO, |t| {
         Timestamp::from_parts(t.seconds, t.nanos)
     })
 }
 
 /// Converts a protobuf duration. A negative one becomes zero.
-// RENAME: to_duration
-pub fn span(value: &prost_types::Duration) -> Duration {
+pub fn to_duration(value: &prost_types::Duration) -> Duration {
     let seconds = u64::try_from(value.seconds).unwrap_or(0);
     Duration::new(seconds, u32::try_from(value.nanos).unwrap_or(0))
 }

@@ -8,7 +8,7 @@
 //! crash-safe: a key is stored before it encrypts anything, and is kept until no data uses it.
 
 use crate::key::{KEY_BYTES, Key};
-use crate::protection::Protection;
+use crate::protection::KeyProtection;
 use crate::record::{Opener, Sealer};
 
 const FORMAT: u8 = 1;
@@ -16,15 +16,14 @@ const HEADER_BYTES: usize = 11;
 
 /// The content of the key file. An empty ring has no file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: KeyRing
-pub struct Ring {
+pub struct KeyRing {
     keys: Vec<Key>,
-    protection: Protection,
+    protection: KeyProtection,
     /// Some data may still be in plaintext, or encrypted with an old key.
     is_resealing: bool,
 }
 
-impl Ring {
+impl KeyRing {
     /// Encodes the key file.
     pub fn encode(&self) -> Vec<u8> {
         let unlock_key = self.protection.unlock_key.as_ref();
@@ -61,7 +60,7 @@ impl Ring {
         let keys = keys.chunks(KEY_BYTES).map(Key::from_slice);
         Some(Self {
             keys: keys.collect::<Option<_>>()?,
-            protection: Protection {
+            protection: KeyProtection {
                 unlock_key: unlock_key.cloned(),
                 version: u64::from_be_bytes(version),
             },
@@ -72,7 +71,7 @@ impl Ring {
     /// Returns whether `wanted` overrides the stored configuration. A follower that is catching up
     /// passes through outdated states. A leader's state always wins, because versions can decrease
     /// when a cluster is recovered from a shorter log.
-    fn is_superseded_by(&self, wanted: &Protection, leads: bool) -> bool {
+    fn is_superseded_by(&self, wanted: &KeyProtection, leads: bool) -> bool {
         let held = &self.protection;
         match wanted.unlock_key == held.unlock_key {
             _ if self.keys.is_empty() => true,
@@ -98,7 +97,7 @@ impl Ring {
     #[must_use]
     pub fn adopt(
         mut self,
-        wanted: &Protection,
+        wanted: &KeyProtection,
         has_data: bool,
         fresh: impl FnOnce() -> Key,
     ) -> Self {
@@ -114,10 +113,9 @@ impl Ring {
 
     /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
     #[must_use]
-    // RENAME: reconcile
-    pub fn follow(
+    pub fn reconcile(
         self,
-        wanted: &Protection,
+        wanted: &KeyProtection,
         leads: bool,
         has_data: bool,
         fresh: impl FnOnce() -> Key,

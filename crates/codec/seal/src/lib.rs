@@ -8,6 +8,6 @@ mod protection;
 mod record;
 
 pub use key::{InvalidUnlockKey, KEY_BYTES, KEY_ID_BYTES, Key, KeyId};
-pub use key_ring::Ring;
-pub use protection::{Protection, set_unlock_key, unlock_key};
+pub use key_ring::KeyRing;
+pub use protection::{KeyProtection, set_unlock_key, unlock_key};
 pub use record::{OVERHEAD_BYTES, OpenError, Opener, Sealer};

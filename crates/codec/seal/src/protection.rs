@@ -11,8 +11,7 @@ const SUBSYSTEM: &str = "swarm-manager";
 
 /// How managers must protect their data keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: KeyProtection
-pub struct Protection {
+pub struct KeyProtection {
     /// The key that encrypts the data keys. Without it, they are stored in plaintext.
     pub unlock_key: Option<Key>,
     /// The version of the cluster object that this was read from.
@@ -36,7 +35,7 @@ pub fn set_unlock_key(cluster: &mut Cluster, key: Option<&Key>) {
     }));
 }
 
-impl Protection {
+impl KeyProtection {
     /// Returns the cluster's configuration, or `None` if its feature level predates encryption at
     /// rest.
     pub fn of(cluster: &Cluster) -> Option<Self> {

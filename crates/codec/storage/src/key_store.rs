@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use seal::{Key, Protection, Ring};
+use seal::{Key, KeyProtection, KeyRing};
 
 use crate::disk::{self, SmallFileError};
 use crate::keys::Keys;
@@ -21,8 +21,7 @@ const SEALED_FORMAT: u32 = 2;
 
 /// The data keys of a state directory. Clones share their state.
 #[derive(Debug, Clone)]
-// RENAME: KeyStore
-pub struct Vault(Arc<Shared>);
+pub struct KeyStore(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -37,7 +36,7 @@ struct Shared {
 enum Content {
     /// The encrypted file, which needs the unlock key.
     Locked(Vec<u8>),
-    Open(Ring),
+    Open(KeyRing),
 }
 
 /// The unlock key does not match the key file.
@@ -54,7 +53,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 // === impl KeyStore ===
 
-impl Vault {
+impl KeyStore {
     /// Reads the key file in `root`. A damaged file is treated as missing, so the error appears
     /// when encrypted data is opened.
     pub fn open(root: &Path) -> Result<Self, StateDirError> {
@@ -72,9 +71,9 @@ impl Vault {
 
     fn read(path: &Path) -> Result<Content, StateDirError> {
         let ring = match disk::read_small_file(path) {
-            Ok(None) => Some(Ring::default()),
-            Ok(Some(file)) if Ring::is_locked(&file) => return Ok(Content::Locked(file)),
-            Ok(Some(file)) => Ring::decode(&file, None),
+            Ok(None) => Some(KeyRing::default()),
+            Ok(Some(file)) if KeyRing::is_locked(&file) => return Ok(Content::Locked(file)),
+            Ok(Some(file)) => KeyRing::decode(&file, None),
             Err(SmallFileError::Damaged { .. }) => None,
             Err(SmallFileError::Io { path, source }) => {
                 return Err(StateDirError::Io { path, source });
@@ -102,7 +101,7 @@ impl Vault {
     pub fn unlock(&self, key: &Key) -> Result<(), WrongKey> {
         let mut content = lock(&self.0.content);
         if let Content::Locked(file) = &*content {
-            let ring = Ring::decode(file, Some(key)).ok_or(WrongKey)?;
+            let ring = KeyRing::decode(file, Some(key)).ok_or(WrongKey)?;
             self.0.keys.set(ring.keys().to_vec());
             *content = Content::Open(ring);
         }
@@ -115,18 +114,17 @@ impl Vault {
     }
 
     /// Applies an encryption configuration that is known to be current.
-    pub fn adopt(&self, wanted: &Protection) -> io::Result<()> {
+    pub fn adopt(&self, wanted: &KeyProtection) -> io::Result<()> {
         self.change(|ring| ring.adopt(wanted, state_dir::has_logs(self.root()), Key::generate))
             .map(drop)
     }
 
     /// Applies the configuration from this manager's cluster state, unless the stored one is newer.
     /// Returns whether anything changed.
-    // RENAME: reconcile
-    pub fn follow(&self, wanted: &Protection, leads: bool) -> io::Result<bool> {
+    pub fn reconcile(&self, wanted: &KeyProtection, leads: bool) -> io::Result<bool> {
         self.change(|ring| {
             let has_data = state_dir::has_logs(self.root());
-            ring.follow(wanted, leads, has_data, Key::generate)
+            ring.reconcile(wanted, leads, has_data, Key::generate)
         })
     }
 
@@ -142,7 +140,7 @@ impl Vault {
 
     /// Removes the file, locked or not. What is sealed with its keys is lost.
     pub fn remove(&self) -> io::Result<()> {
-        let _guard = self.turn();
+        let _guard = self.write_lock();
         let path = self.root().join(KEYS_FILE);
         for path in [disk::temporary(&path), path] {
             // On a read-only file system, removing even a missing file fails.
@@ -151,25 +149,24 @@ impl Vault {
                 disk::sync_dir(self.root())?;
             }
         }
-        self.publish(Ring::default());
+        self.publish(KeyRing::default());
         Ok(())
     }
 
     /// Blocks key changes and other writers while the caller encrypts and writes a small file.
-    // RENAME: write_lock
-    pub fn turn(&self) -> MutexGuard<'_, ()> {
+    pub fn write_lock(&self) -> MutexGuard<'_, ()> {
         lock(&self.0.writer)
     }
 
-    fn ring(&self) -> io::Result<Ring> {
+    fn ring(&self) -> io::Result<KeyRing> {
         match &*lock(&self.0.content) {
             Content::Open(ring) => Ok(ring.clone()),
             Content::Locked(_) => Err(io::Error::other("the keys of this manager are locked")),
         }
     }
 
-    fn change(&self, change: impl FnOnce(Ring) -> Ring) -> io::Result<bool> {
-        let _guard = self.turn();
+    fn change(&self, change: impl FnOnce(KeyRing) -> KeyRing) -> io::Result<bool> {
+        let _guard = self.write_lock();
         let before = self.ring()?;
         let after = change(before.clone());
         if after == before {
@@ -183,7 +180,7 @@ impl Vault {
         Ok(true)
     }
 
-    fn publish(&self, ring: Ring) {
+    fn publish(&self, ring: KeyRing) {
         self.0.keys.set(ring.keys().to_vec());
         *lock(&self.0.content) = Content::Open(ring);
     }

@@ -15,7 +15,7 @@ mod state_dir;
 pub use disk::{
     SmallFileError, available_bytes, read_small_file, sync_dir, unused_name, write_atomic,
 };
-pub use key_store::{KEYS_FILE, Vault, WrongKey};
+pub use key_store::{KEYS_FILE, KeyStore, WrongKey};
 pub use keys::Keys;
 pub use local_db::{Batch, LocalDb, LocalDbError, OpenOutcome, Tree};
 pub use log::{

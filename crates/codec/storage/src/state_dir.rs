@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::disk::{self, SmallFileError};
-use crate::key_store::{KEYS_FILE, Vault};
+use crate::key_store::{KEYS_FILE, KeyStore};
 
 /// The newest format of a state directory that this release reads. A directory has the feature
 /// level of the log in it as its format.
@@ -117,7 +117,7 @@ pub enum StateDirError {
 #[derive(Debug)]
 pub struct StateDir {
     root: PathBuf,
-    vault: Vault,
+    vault: KeyStore,
     _lock: Flock<File>,
 }
 
@@ -137,7 +137,7 @@ impl StateDir {
         }
         disk::sync_dir(&root).map_err(|source| io_error(&root, source))?;
         Ok(Self {
-            vault: Vault::open(&root)?,
+            vault: KeyStore::open(&root)?,
             root,
             _lock: lock,
         })
@@ -173,8 +173,7 @@ impl StateDir {
     }
 
     /// Returns the store of the data encryption keys.
-    // RENAME: key_store
-    pub fn vault(&self) -> &Vault {
+    pub fn key_store(&self) -> &KeyStore {
         &self.vault
     }
 

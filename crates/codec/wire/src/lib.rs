@@ -21,7 +21,7 @@ pub mod testgen;
 mod tests;
 
 pub use docker::swarmkit::v1 as api;
-pub use log_cursor::Seen;
+pub use log_cursor::LogCursor;
 pub use record::RecordError;
 pub use record::volumes::operation;
 pub use refusal::Refusal;

@@ -27,8 +27,7 @@ struct Position {
 
 /// A reader's position in the output of each task.
 #[derive(Debug, Clone)]
-// RENAME: LogCursor
-pub struct Seen {
+pub struct LogCursor {
     began: Timestamp,
     wants_all: bool,
     count: u64,
@@ -37,7 +36,7 @@ pub struct Seen {
     repeated: Option<BTreeMap<Key, Position>>,
 }
 
-impl Seen {
+impl LogCursor {
     /// Creates a cursor for a stream that was opened at `began`. Unless `wants_all` is set, a
     /// resumed stream skips the earlier output of tasks that have not been seen.
     pub fn new(began: Timestamp, wants_all: bool) -> Self {
@@ -131,7 +130,7 @@ mod tests {
         }
     }
 
-    fn shown(seen: &mut Seen, messages: &[LogMessage]) -> String {
+    fn shown(seen: &mut LogCursor, messages: &[LogMessage]) -> String {
         let new = messages.iter().filter(|p| seen.is_new(p));
         new.map(|p| String::from_utf8_lossy(&p.data).into_owned())
             .collect()
@@ -149,7 +148,7 @@ mod tests {
             message("a", 5, "5"),
         ];
         for broken in 0..=all.len() {
-            let mut seen = Seen::new(at(0), true);
+            let mut seen = LogCursor::new(at(0), true);
             let first = shown(&mut seen, &all[..broken]);
             seen.interrupted();
             let from = seen.resume_from();
@@ -173,7 +172,7 @@ mod tests {
             message("a", 1, "2"),
             message("a", 1, "3"),
         ];
-        let mut seen = Seen::new(at(0), true);
+        let mut seen = LogCursor::new(at(0), true);
         let mut text = shown(&mut seen, &all[..1]);
         seen.interrupted();
         text += &shown(&mut seen, &all[..2]);
@@ -184,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_resumed_stream_skips_history_that_was_not_requested() {
-        let mut seen = Seen::new(at(10), false);
+        let mut seen = LogCursor::new(at(10), false);
         assert_eq!(seen.resume_from(), at(10));
         seen.interrupted();
         let messages = [message("a", 9, "old"), message("a", 11, "new")];
@@ -193,7 +192,7 @@ mod tests {
 
     #[test]
     fn an_idle_task_does_not_hold_back_the_resume_time() {
-        let mut seen = Seen::new(at(0), true);
+        let mut seen = LogCursor::new(at(0), true);
         shown(&mut seen, &[message("a", 1, "1"), message("b", 1_000, "x")]);
         assert_eq!(seen.resume_from(), at(940));
     }

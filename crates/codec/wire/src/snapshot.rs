@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
-use store::{Image, ImageItem, LoadError, Object, State};
+use store::{LoadError, Object, SnapshotItem, State, StateBuilder};
 use types::network::Network;
 use types::service::{Endpoint, ServiceSpec};
 use types::{ClusterId, Driver, NetworkId, Service, ServiceId, Task};
@@ -98,7 +98,7 @@ pub enum SnapshotError {
 
 /// Writes a state, frame by frame.
 pub struct Writer<'a> {
-    items: Box<dyn Iterator<Item = ImageItem> + Send + 'a>,
+    items: Box<dyn Iterator<Item = SnapshotItem> + Send + 'a>,
     revisions: BTreeMap<(ServiceId, u64), Arc<ServiceSpec>>,
     next: Next,
     written: u64,
@@ -117,7 +117,7 @@ impl<'a> Writer<'a> {
     pub fn new(state: &'a State) -> Self {
         let cluster = state.cluster();
         Self {
-            items: Box::new(state.image()),
+            items: Box::new(state.snapshot_items()),
             revisions: BTreeMap::new(),
             next: Next::Header(v1::SnapshotHeader {
                 version: state.version(),
@@ -131,13 +131,13 @@ impl<'a> Writer<'a> {
 
     fn next_item(&mut self) -> Option<v1::SnapshotItem> {
         let item = match self.items.next()? {
-            ImageItem::Object(object) => {
+            SnapshotItem::Object(object) => {
                 let revisions = &self.revisions;
                 Item::Object(record::object_with(&object, |task| {
                     has_revision(revisions, task)
                 }))
             }
-            ImageItem::Revision {
+            SnapshotItem::Revision {
                 service,
                 version,
                 spec,
@@ -247,7 +247,7 @@ pub struct Reader {
     buffer: BytesMut,
     begun: bool,
     header: Option<Header>,
-    builder: Image,
+    builder: StateBuilder,
     shared: SharedParts,
     items: u64,
     ended: bool,
@@ -394,12 +394,12 @@ struct SharedParts {
 }
 
 impl SharedParts {
-    fn object(&mut self, record: v1::ObjectRecord) -> Result<ImageItem, RecordError> {
+    fn object(&mut self, record: v1::ObjectRecord) -> Result<SnapshotItem, RecordError> {
         let mut object = record::read_object(record, self)?;
         if let Object::Service(service) = &mut object {
             self.share_specs(Arc::make_mut(service));
         }
-        Ok(ImageItem::Object(object))
+        Ok(SnapshotItem::Object(object))
     }
 
     fn share_specs(&self, service: &mut Service) {
@@ -418,7 +418,7 @@ impl SharedParts {
         }
     }
 
-    fn revision(&mut self, record: v1::RevisionRecord) -> Result<ImageItem, RecordError> {
+    fn revision(&mut self, record: v1::RevisionRecord) -> Result<SnapshotItem, RecordError> {
         let service = record::id(
             "revision.service_id",
             &record.service_id,
@@ -428,7 +428,7 @@ impl SharedParts {
         let spec = Arc::new(ServiceSpec::try_from(*spec)?);
         self.revisions
             .insert((service, record.version), Arc::clone(&spec));
-        Ok(ImageItem::Revision {
+        Ok(SnapshotItem::Revision {
             service,
             version: record.version,
             spec,

@@ -121,7 +121,7 @@ pub fn read(
     }
     file.read_to_end(&mut bytes)?;
     // Verify the checksum first, so that damage is not mistaken for a newer format.
-    let content = checked(&bytes).ok_or(BackupError::Damaged)?;
+    let content = verify_checksum(&bytes).ok_or(BackupError::Damaged)?;
     let line_end = content.iter().position(|byte| *byte == b'\n');
     let (line, stream) = content.split_at(line_end.ok_or(BackupError::Damaged)? + 1);
     let (header, is_sealed) = read_header(line).ok_or(BackupError::Newer)?;
@@ -160,8 +160,7 @@ fn open(line: &[u8], mut records: &[u8], key: Option<&Key>) -> Result<Vec<u8>, B
 }
 
 /// Verifies the trailing checksum, and returns the file's content without it.
-// RENAME: verify_checksum
-pub fn checked(file: &[u8]) -> Option<&[u8]> {
+pub fn verify_checksum(file: &[u8]) -> Option<&[u8]> {
     let (content, checksum) = file.split_last_chunk::<CHECKSUM_BYTES>()?;
     (crc32c::crc32c(content) == u32::from_be_bytes(*checksum)).then_some(content)
 }

@@ -20,5 +20,5 @@ mod tests;
 pub use addresses::{AddressError, Holder};
 pub use ports::{DYNAMIC_PORTS, PortError};
 pub use stage::{ACTIONS_PER_PLAN_MAX, Allocator};
-pub use start_order::{Missing, Unmet, unmet};
-pub use subnets::{POOL_DEFAULT, SUBNET_SIZE_DEFAULT, SubnetError, settle};
+pub use start_order::{UnmetDependency, UnmetReason, unmet_dependency};
+pub use subnets::{POOL_DEFAULT, SUBNET_SIZE_DEFAULT, SubnetError, allocate_network};

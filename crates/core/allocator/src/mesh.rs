@@ -7,7 +7,7 @@ use types::node::PluginDescription;
 use types::service::PublishMode;
 use types::{Annotations, Entropy, NetworkId, NetworkSpec, Node, Service};
 
-use crate::subnets::settle;
+use crate::subnets::allocate_network;
 
 /// The subnet of the tunnels, with addresses for 16,382 nodes. This link-local range is otherwise
 /// unused (cloud metadata services are above it), and never appears outside the tunnels.
@@ -39,13 +39,13 @@ pub(crate) fn create_network(view: &State, entropy: &mut dyn Entropy) -> Option<
         ..NetworkSpec::default()
     };
     // This fails only if a user has explicitly requested an overlapping subnet.
-    let network = settle(view, spec, entropy).ok()?;
+    let network = allocate_network(view, spec, entropy).ok()?;
     Some(Action::Create(Object::from(network)))
 }
 
 /// Whether a node supports the routing mesh and has no address in it yet.
 pub(crate) fn needs_address(node: &Node, mesh: NetworkId) -> bool {
     let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
-    plugins.any(|plugin| *plugin == PluginDescription::of_networks())
+    plugins.any(|plugin| *plugin == PluginDescription::overlay_networks())
         && node.attachments.iter().all(|a| a.network.id != mesh)
 }

@@ -16,7 +16,7 @@ use crate::attachments::{AddressPools, has_virtual_ips};
 use crate::claims::Claims;
 use crate::mesh;
 use crate::ports::{PortError, PortsInUse, has_ports, is_updating};
-use crate::start_order::{has_started_before, unmet};
+use crate::start_order::{has_started_before, unmet_dependency};
 
 /// The number of steps at which a plan stops taking tasks, which bounds the size of a log entry.
 pub const ACTIONS_PER_PLAN_MAX: usize = 5_000;
@@ -356,7 +356,7 @@ struct PlanCache {
 
 impl PlanCache {
     fn unmet_reason(&mut self, view: &State, service: &Service) -> Option<Arc<str>> {
-        let find = || unmet(view, &service.spec).map(|u| u.to_string().into());
+        let find = || unmet_dependency(view, &service.spec).map(|u| u.to_string().into());
         self.order.entry(service.id).or_insert_with(find).clone()
     }
 }

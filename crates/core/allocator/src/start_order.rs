@@ -15,22 +15,20 @@ use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 
 /// A dependency that is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: UnmetDependency
-pub struct Unmet {
+pub struct UnmetDependency {
     /// The name of the service that is depended on.
     pub service: String,
     /// The required condition.
     pub condition: DependencyCondition,
     /// What is missing.
-    pub missing: Missing,
+    pub missing: UnmetReason,
     /// How many other dependencies are unmet too.
     pub others: usize,
 }
 
 /// The reason why a dependency is not met.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: UnmetReason
-pub enum Missing {
+pub enum UnmetReason {
     /// The service does not exist.
     Service,
     /// The condition is impossible: a job is never healthy, and a service never completes.
@@ -49,12 +47,11 @@ pub enum Missing {
 }
 
 /// Returns the first unmet dependency of a spec, or `None` if its tasks may start.
-// RENAME: unmet_dependency
-pub fn unmet(view: &State, spec: &ServiceSpec) -> Option<Unmet> {
+pub fn unmet_dependency(view: &State, spec: &ServiceSpec) -> Option<UnmetDependency> {
     let found = spec.options.depends_on.iter();
     let mut unmet = found.filter_map(|dependency| Some((dependency, missing(view, dependency)?)));
     let (dependency, missing) = unmet.next()?;
-    Some(Unmet {
+    Some(UnmetDependency {
         service: dependency.service.clone(),
         condition: dependency.condition,
         missing,
@@ -62,14 +59,14 @@ pub fn unmet(view: &State, spec: &ServiceSpec) -> Option<Unmet> {
     })
 }
 
-fn missing(view: &State, dependency: &Dependency) -> Option<Missing> {
+fn missing(view: &State, dependency: &Dependency) -> Option<UnmetReason> {
     let Some(service) = view.services().by_name(&dependency.service).next() else {
-        return Some(Missing::Service);
+        return Some(UnmetReason::Service);
     };
     let is_job = service.spec.mode.is_job();
     match dependency.condition {
-        DependencyCondition::Healthy if is_job => Some(Missing::OtherMode),
-        DependencyCondition::Completed if !is_job => Some(Missing::OtherMode),
+        DependencyCondition::Healthy if is_job => Some(UnmetReason::OtherMode),
+        DependencyCondition::Completed if !is_job => Some(UnmetReason::OtherMode),
         DependencyCondition::Started if is_for_no_node(view, &service.spec) => None,
         DependencyCondition::Healthy => {
             missing_tasks(view, service, TaskState::Running..=TaskState::Running)
@@ -78,7 +75,7 @@ fn missing(view: &State, dependency: &Dependency) -> Option<Missing> {
             let run = service.job_status.unwrap_or_default().iteration;
             let scheduled = service.spec.options.schedule.is_some();
             if scheduled && run == 0 {
-                return Some(Missing::FirstRun);
+                return Some(UnmetReason::FirstRun);
             }
             let first = match dependency.condition {
                 DependencyCondition::Started => TaskState::Starting,
@@ -106,7 +103,7 @@ fn missing_tasks(
     view: &State,
     service: &Service,
     goal: RangeInclusive<TaskState>,
-) -> Option<Missing> {
+) -> Option<UnmetReason> {
     let mut reached = BTreeSet::new();
     let mut live = Vec::new();
     for task in view
@@ -135,7 +132,7 @@ fn missing_tasks(
     };
     let newest = |t: &&&Arc<Task>| (SlotKey::of(t), Reverse(t.meta.created_at));
     let first = live.iter().min_by_key(newest).map(|t| describe(t));
-    (wanted.is_none_or(|wanted| have < wanted)).then_some(Missing::Tasks {
+    (wanted.is_none_or(|wanted| have < wanted)).then_some(UnmetReason::Tasks {
         have,
         wanted,
         first,
@@ -192,12 +189,12 @@ fn was_allocated(task: &Arc<Task>) -> bool {
     }
 }
 
-impl fmt::Display for Unmet {
+impl fmt::Display for UnmetDependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (service, goal) = (&self.service, self.condition);
         match &self.missing {
-            Missing::Service => write!(f, "waits for service {service}, which does not exist")?,
-            Missing::OtherMode => {
+            UnmetReason::Service => write!(f, "waits for service {service}, which does not exist")?,
+            UnmetReason::OtherMode => {
                 let (is, instead) = match goal {
                     DependencyCondition::Completed => ("not a job", DependencyCondition::Healthy),
                     _ => ("a job", DependencyCondition::Completed),
@@ -208,11 +205,11 @@ impl fmt::Display for Unmet {
                      {service}:{instead}"
                 )?;
             }
-            Missing::FirstRun => write!(
+            UnmetReason::FirstRun => write!(
                 f,
                 "waits for service {service} to be {goal}: its schedule has not run it yet"
             )?,
-            Missing::Tasks {
+            UnmetReason::Tasks {
                 have,
                 wanted,
                 first,

@@ -57,8 +57,7 @@ pub enum SubnetError {
 ///
 /// # Errors
 /// If the subnet is taken, or none is left.
-// RENAME: allocate_network
-pub fn settle(
+pub fn allocate_network(
     view: &State,
     spec: NetworkSpec,
     entropy: &mut dyn Entropy,

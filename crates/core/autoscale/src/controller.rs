@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orchestrator::Judge;
+use orchestrator::TaskInspector;
 use store::{Action, State, Step};
 use types::autoscale::Autoscale;
 use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
 
-use crate::error_rate::{ErrorRates, Outcomes};
+use crate::error_rate::{ErrorRates, ResponseCounts};
 use crate::scaler::{Decision, Load, Sample, Scaler};
-use crate::traffic::{Report, Traffic, is_entry};
+use crate::traffic::{NodeTraffic, Traffic, is_entry};
 
 /// How often [`Controller::plan`] is to be called.
 pub const PERIOD: Duration = Duration::from_secs(1);
@@ -30,18 +30,16 @@ pub struct Controller {
 
 /// A change of a service.
 #[derive(Debug, Clone)]
-// RENAME: ServiceChange
-pub struct Order {
+pub struct ServiceChange {
     /// The version of the service that the decision is based on.
     pub service: Arc<Service>,
     /// What to do.
-    pub change: Change,
+    pub change: ChangeKind,
 }
 
 /// What to do with a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: ChangeKind
-pub enum Change {
+pub enum ChangeKind {
     /// Set its number of replicas.
     Scale(Decision),
     /// Roll back its update, for this reason.
@@ -53,16 +51,18 @@ pub fn is_watched(service: &Service) -> bool {
     service.spec.options.autoscale.is_some() || service.spec.options.error_margin > 0
 }
 
-impl Order {
+impl ServiceChange {
     /// The step that makes the change. It is dropped if the service has changed meanwhile.
     pub fn step(&self, state: &State) -> Option<Step> {
         match &self.change {
-            Change::Scale(decision) => {
+            ChangeKind::Scale(decision) => {
                 let mut service = Service::clone(&self.service);
                 orchestrator::rescale(&mut service, decision.to);
                 Some(Step::unguarded(Action::Update(service.into())))
             }
-            Change::RollBack(why) => orchestrator::abort(state, &self.service, state.time(), why),
+            ChangeKind::RollBack(why) => {
+                orchestrator::abort(state, &self.service, state.time(), why)
+            }
         }
     }
 }
@@ -75,7 +75,13 @@ fn update_of(service: &Service) -> Option<Timestamp> {
 
 impl Controller {
     /// Records a node's report. Returns whether a service must scale up from zero.
-    pub fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) -> bool {
+    pub fn record(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        now: Timestamp,
+        report: &NodeTraffic,
+    ) -> bool {
         if !is_entry(state, node) {
             return false;
         }
@@ -95,7 +101,13 @@ impl Controller {
         is_urgent
     }
 
-    fn record_task(&mut self, state: &State, task: &Task, now: Timestamp, outcomes: Outcomes) {
+    fn record_task(
+        &mut self,
+        state: &State,
+        task: &Task,
+        now: Timestamp,
+        outcomes: ResponseCounts,
+    ) {
         let service = task.service_id.and_then(|id| state.services().get(id));
         let Some(service) = service.filter(|service| service.spec.options.error_margin > 0) else {
             return;
@@ -105,7 +117,7 @@ impl Controller {
             self.error_rates.entry(service.id).or_default(),
         );
         rates.set_update(update);
-        let is_outdated = Judge::new(state, service, &[]).is_outdated(task);
+        let is_outdated = TaskInspector::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
         // The errors of a version that is paused or rolled back must not excuse the next one.
         if update.is_some() || (is_over && !is_outdated) {
@@ -125,7 +137,7 @@ impl Controller {
         state: &State,
         now: Timestamp,
         cpu: &dyn Fn(&Task) -> Option<u64>,
-    ) -> Vec<Order> {
+    ) -> Vec<ServiceChange> {
         let options = |id: &ServiceId| Some(&state.services().get(*id)?.spec.options);
         self.scalers
             .retain(|id, _| options(id).is_some_and(|o| o.autoscale.is_some()));
@@ -150,8 +162,10 @@ impl Controller {
                 }
                 self.scaler(service.id, now).decide(&policy, sample, now)
             });
-            let change = rollback.map(Change::RollBack).or(scale.map(Change::Scale));
-            orders.extend(change.map(|change| Order {
+            let change = rollback
+                .map(ChangeKind::RollBack)
+                .or(scale.map(ChangeKind::Scale));
+            orders.extend(change.map(|change| ServiceChange {
                 service: service.clone(),
                 change,
             }));
@@ -160,8 +174,8 @@ impl Controller {
     }
 
     /// Records that a change was committed.
-    pub fn confirm(&mut self, order: Order) {
-        if let Change::Scale(decision) = order.change {
+    pub fn confirm(&mut self, order: ServiceChange) {
+        if let ChangeKind::Scale(decision) = order.change {
             self.scaler(order.service.id, decision.at)
                 .remember(decision);
         }
@@ -174,7 +188,7 @@ impl Controller {
     }
 
     /// The responses of a route in the last minute.
-    pub fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> Outcomes {
+    pub fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> ResponseCounts {
         self.traffic.of_route(service, route, now)
     }
 }

@@ -20,15 +20,14 @@ const SCORE_MIN: f64 = 4.5;
 
 /// Responses, and the errors among them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-// RENAME: ResponseCounts
-pub struct Outcomes {
+pub struct ResponseCounts {
     /// All responses.
     pub responses: u64,
     /// Those with a status of 500 or above.
     pub errors: u64,
 }
 
-impl Outcomes {
+impl ResponseCounts {
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             responses: self.responses.saturating_add(other.responses),
@@ -45,11 +44,11 @@ impl Outcomes {
 
 /// Response counts by the second in which they were reported.
 #[derive(Debug, Default)]
-pub(crate) struct Series(VecDeque<(u64, Outcomes)>);
+pub(crate) struct Series(VecDeque<(u64, ResponseCounts)>);
 
 impl Series {
     /// Adds counts. Only new responses expire old ones, so the rate of removed tasks stays known.
-    pub(crate) fn add(&mut self, now: Timestamp, outcomes: Outcomes, window: Duration) {
+    pub(crate) fn add(&mut self, now: Timestamp, outcomes: ResponseCounts, window: Duration) {
         if outcomes.responses == 0 {
             return;
         }
@@ -63,9 +62,9 @@ impl Series {
         }
     }
 
-    pub(crate) fn since(&self, start: Timestamp) -> Outcomes {
+    pub(crate) fn since(&self, start: Timestamp) -> ResponseCounts {
         let recent = self.0.iter().filter(|(second, _)| *second >= start.secs());
-        recent.fold(Outcomes::default(), |sum, (_, one)| sum.plus(*one))
+        recent.fold(ResponseCounts::default(), |sum, (_, one)| sum.plus(*one))
     }
 }
 
@@ -85,7 +84,7 @@ impl ErrorRates {
         }
     }
 
-    pub(crate) fn add(&mut self, now: Timestamp, is_new: bool, outcomes: Outcomes) {
+    pub(crate) fn add(&mut self, now: Timestamp, is_new: bool, outcomes: ResponseCounts) {
         let series = if is_new { &mut self.new } else { &mut self.old };
         series.add(now, outcomes, WINDOW);
     }
@@ -100,7 +99,7 @@ impl ErrorRates {
         } else {
             ever
         };
-        let baseline = Outcomes {
+        let baseline = ResponseCounts {
             responses: old.responses.max(BASELINE_MIN),
             ..old
         };
@@ -134,7 +133,7 @@ mod tests {
                 let errors = (0..responses).filter(|_| entropy.below(100) < percent);
                 let errors = errors.count() as u64;
                 let now = Timestamp::from_secs(*second);
-                rates.add(now, is_new, Outcomes { responses, errors });
+                rates.add(now, is_new, ResponseCounts { responses, errors });
             }
             rates.rollback_reason(5).is_some()
         })
@@ -144,7 +143,7 @@ mod tests {
     fn an_outage_that_hits_both_versions_rolls_nothing_back() {
         let mut rates = ErrorRates::default();
         for second in 0..900 {
-            let outcomes = |responses| Outcomes {
+            let outcomes = |responses| ResponseCounts {
                 responses,
                 errors: if second >= 310 { responses } else { 0 },
             };

@@ -11,7 +11,7 @@ mod scaler;
 mod tests;
 mod traffic;
 
-pub use controller::{Change, Controller, Order, PERIOD, is_watched};
-pub use error_rate::Outcomes;
+pub use controller::{ChangeKind, Controller, PERIOD, ServiceChange, is_watched};
+pub use error_rate::ResponseCounts;
 pub use scaler::Decision;
-pub use traffic::{Report, RouteTraffic};
+pub use traffic::{NodeTraffic, RouteTraffic};

@@ -11,7 +11,7 @@ use types::{
     ServiceSpec, Task, TaskId, TaskState, Timestamp,
 };
 
-use crate::{Change, Controller, Decision, PERIOD, Report, RouteTraffic};
+use crate::{ChangeKind, Controller, Decision, NodeTraffic, PERIOD, RouteTraffic};
 
 const NODE: NodeId = NodeId::MIN;
 const WEB: ServiceId = ServiceId::MIN;
@@ -95,7 +95,7 @@ impl World {
                     is_active: open > 0,
                     outcomes: <_>::default(),
                 }];
-                let report = Report {
+                let report = NodeTraffic {
                     routes,
                     tasks: Vec::new(),
                 };
@@ -104,7 +104,7 @@ impl World {
             let cpu = self.cpu;
             for order in self.controller.plan(&self.state, self.now, &|_| cpu) {
                 self.write(order.step(&self.state).unwrap());
-                if let Change::Scale(decision) = order.change {
+                if let ChangeKind::Scale(decision) = order.change {
                     self.decisions.push(decision);
                 }
             }

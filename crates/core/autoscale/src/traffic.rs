@@ -6,7 +6,7 @@ use std::time::Duration;
 use store::State;
 use types::{NodeId, ServiceId, TaskId, Timestamp};
 
-use crate::error_rate::{Outcomes, Series};
+use crate::error_rate::{ResponseCounts, Series};
 
 /// Nodes report every two seconds. An older report says nothing about the present.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
@@ -16,12 +16,11 @@ const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 
 /// What an entry node has seen since its last report.
 #[derive(Debug, Clone, Default)]
-// RENAME: NodeTraffic
-pub struct Report {
+pub struct NodeTraffic {
     /// The routes that had traffic.
     pub routes: Vec<RouteTraffic>,
     /// The tasks that answered.
-    pub tasks: Vec<(TaskId, Outcomes)>,
+    pub tasks: Vec<(TaskId, ResponseCounts)>,
 }
 
 /// The traffic of one route of one service.
@@ -36,7 +35,7 @@ pub struct RouteTraffic {
     /// Whether a request has asked for a task, or was open.
     pub is_active: bool,
     /// Its responses.
-    pub outcomes: Outcomes,
+    pub outcomes: ResponseCounts,
 }
 
 #[derive(Debug, Default)]
@@ -64,7 +63,13 @@ fn has_route(state: &State, service: ServiceId, address: &str) -> bool {
 }
 
 impl Traffic {
-    pub(crate) fn record(&mut self, state: &State, node: NodeId, now: Timestamp, report: &Report) {
+    pub(crate) fn record(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        now: Timestamp,
+        report: &NodeTraffic,
+    ) {
         let mut open = BTreeMap::new();
         for one in &report.routes {
             if has_route(state, one.service, &one.route) {
@@ -99,8 +104,15 @@ impl Traffic {
         counts.fold(0, u64::saturating_add)
     }
 
-    pub(crate) fn of_route(&self, service: ServiceId, route: &str, now: Timestamp) -> Outcomes {
+    pub(crate) fn of_route(
+        &self,
+        service: ServiceId,
+        route: &str,
+        now: Timestamp,
+    ) -> ResponseCounts {
         let series = self.routes.get(&(service, route.to_owned()));
-        series.map_or_else(Outcomes::default, |s| s.since(now.minus(ROUTE_WINDOW)))
+        series.map_or_else(ResponseCounts::default, |s| {
+            s.since(now.minus(ROUTE_WINDOW))
+        })
     }
 }

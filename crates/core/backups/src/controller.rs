@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use store::{Action, Change, Guard, Key, Plan, State, Step};
-use types::operation::{Outcome, Phase, Work};
+use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::task::Eviction;
 use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
 
@@ -149,7 +149,7 @@ fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan)
             return Some(format!("node {} is down", view.node_name(node.id)));
         }
     }
-    let reads_volume = matches!(op.work, Work::Backup { .. }) && !op.volume.is_empty();
+    let reads_volume = matches!(op.work, OperationKind::Backup { .. }) && !op.volume.is_empty();
     if reads_volume && view.claim(&op.volume, op.slot).map(|c| c.node) != Some(op.node) {
         return Some(format!("the volume is no longer claimed on node {name}"));
     }
@@ -175,7 +175,7 @@ pub(crate) fn users<'a>(
     let tasks = nodes.flat_map(|node| view.tasks().on_node(node));
     tasks.map(|task| &**task).filter(move |task| {
         let is_there = task.node_id == Some(operation.node);
-        let is_it = |one: &volumes::Use<'_>| {
+        let is_it = |one: &volumes::VolumeUse<'_>| {
             let is_any_slot = is_there || operation.as_move().is_some();
             operation.concerns(&one.volume) && (is_any_slot || one.slot == Some(operation.slot))
         };
@@ -186,7 +186,7 @@ pub(crate) fn users<'a>(
 /// Stops the tasks of a volume, and lets the node swap once each has ended or was abandoned.
 fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     let abandoned = match &operation.work {
-        Work::Restore(restore) => restore.abandoned,
+        OperationKind::Restore(restore) => restore.abandoned,
         _ => None,
     };
     let is_abandoned = |node: NodeId| {
@@ -253,12 +253,12 @@ fn start_due(
             slot: subject.1,
             node,
             target,
-            work: Work::Backup {
+            work: OperationKind::Backup {
                 method: schedule.method,
                 retention: Some(schedule.retention),
             },
             phase: Phase::Assigned,
-            outcome: Outcome::default(),
+            outcome: OperationOutcome::default(),
         };
         let mut step = Step::unguarded(Action::Create(operation.into()));
         step.guards.extend(schedule.claim.map(|c| Guard::claim(c)));

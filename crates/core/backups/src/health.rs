@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use store::State;
 use types::Timestamp;
-use types::operation::{Phase, Work};
+use types::operation::{OperationKind, Phase};
 
 use crate::history::{History, Latest};
 use crate::schedule::{Scheduled, Subject, jobs};
@@ -14,8 +14,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
 
 /// The state of the backups of one volume, or of the cluster state, on one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: BackupStatus
-pub struct Health {
+pub struct BackupStatus {
     /// The volume; empty for the cluster state.
     pub volume: String,
     /// Slot of its claim.
@@ -27,13 +26,12 @@ pub struct Health {
     /// When the last successful backup began.
     pub last_success: Option<Timestamp>,
     /// What is wrong.
-    pub problem: Option<Problem>,
+    pub problem: Option<BackupProblem>,
 }
 
 /// What is wrong with backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: BackupProblem
-pub struct Problem {
+pub struct BackupProblem {
     /// The machine-readable kind: `invalid`, `failed`, `overdue` or `retention`.
     pub kind: &'static str,
     /// The message for users, which may end with a `hint:` line.
@@ -41,7 +39,7 @@ pub struct Problem {
 }
 
 /// Returns the health of everything that has a backup schedule or was backed up.
-pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
+pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
     let mut history = History::of(view);
     let mut all = Vec::new();
     for job in jobs(view) {
@@ -59,7 +57,9 @@ pub fn health(view: &State, now: Timestamp) -> Vec<Health> {
 pub fn is_backed_up(view: &State, volume: &str) -> bool {
     let mut all = view.operations().iter();
     all.any(|one| {
-        one.volume == volume && one.phase == Phase::Done && matches!(one.work, Work::Backup { .. })
+        one.volume == volume
+            && one.phase == Phase::Done
+            && matches!(one.work, OperationKind::Backup { .. })
     })
 }
 
@@ -68,7 +68,7 @@ fn evaluate(
     schedule: Result<Option<&Scheduled<'_>>, &str>,
     latest: Latest<'_>,
     now: Timestamp,
-) -> Health {
+) -> BackupStatus {
     let last_success = latest.success.map(|success| success.meta.created_at);
     let scheduled = schedule.ok().flatten();
     let due = scheduled.and_then(|s| s.calendar.next_after(last_success.unwrap_or(s.since)));
@@ -89,8 +89,8 @@ fn evaluate(
         (_, ..=1) => format!("volume {volume:?}"),
         _ => format!("volume {volume:?} (slot {slot})"),
     };
-    Health {
-        problem: found.map(|(kind, state)| Problem {
+    BackupStatus {
+        problem: found.map(|(kind, state)| BackupProblem {
             kind,
             message: format!("the backup of {what} {state}"),
         }),

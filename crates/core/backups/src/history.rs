@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::State;
-use types::operation::{Phase, Work};
+use types::operation::{OperationKind, Phase};
 use types::{Operation, OperationId};
 
 use crate::schedule::Subject;
@@ -34,13 +34,13 @@ impl<'a> History<'a> {
         for operation in all {
             let subject = (operation.volume.clone(), operation.slot);
             match operation.work {
-                Work::Check | Work::List => {}
-                Work::Move(ref moved) if operation.is_active() => {
+                OperationKind::Check | OperationKind::List => {}
+                OperationKind::Move(ref moved) if operation.is_active() => {
                     let all = moved.claims.iter().cloned();
                     history.active.extend(all.map(|claim| (claim, operation)));
                 }
                 _ if operation.is_active() => _ = history.active.insert(subject, operation),
-                Work::Backup { .. } if is_current(view, operation) => {
+                OperationKind::Backup { .. } if is_current(view, operation) => {
                     let key = (subject, operation.target.clone());
                     let latest = history.latest.entry(key).or_default();
                     latest.failure = Some(operation).filter(|one| one.phase == Phase::Failed);
@@ -48,7 +48,9 @@ impl<'a> History<'a> {
                         latest.success = Some(operation);
                     }
                 }
-                Work::Backup { .. } | Work::Restore(_) | Work::Move(_) => {}
+                OperationKind::Backup { .. }
+                | OperationKind::Restore(_)
+                | OperationKind::Move(_) => {}
             }
         }
         history

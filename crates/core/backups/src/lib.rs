@@ -22,9 +22,9 @@ mod settings;
 mod tests;
 
 pub use controller::BackupController;
-pub use health::{Health, Problem, health, is_backed_up};
+pub use health::{BackupProblem, BackupStatus, health, is_backed_up};
 pub use moves::{MoveRequest, start_move};
 pub use progress::{cancel, report};
-pub use request::{Refusal, Request, RestoreRequest, Wanted, start};
+pub use request::{OperationRequest, Refusal, RequestKind, RestoreRequest, start};
 pub use schedule::{calendar, users_of};
-pub use settings::Settings;
+pub use settings::BackupSettings;

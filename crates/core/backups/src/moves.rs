@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use store::{Action, State};
-use types::operation::{Move, Outcome, Phase, Work};
+use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Task};
 
 use crate::history::History;
@@ -60,9 +60,9 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
         slot: subject.1,
         node,
         target: String::new(),
-        work: Work::Move(moved),
+        work: OperationKind::Move(moved),
         phase: Phase::Assigned,
-        outcome: Outcome::default(),
+        outcome: OperationOutcome::default(),
     };
     Ok(Action::Create(operation.into()))
 }
@@ -229,7 +229,7 @@ pub(crate) fn report(
     view: &State,
     (operation, moved): (&Operation, &Move),
     node: NodeId,
-    (phase, outcome): (Phase, Outcome),
+    (phase, outcome): (Phase, OperationOutcome),
 ) -> Vec<Action> {
     let is_source = node == moved.from;
     let mut next = operation.clone();

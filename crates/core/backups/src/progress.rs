@@ -1,7 +1,7 @@
 //! Handles progress reports from nodes and cancellations from operators.
 
 use store::{Action, State};
-use types::operation::{Outcome, Phase};
+use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation};
 
 use crate::request::Refusal;
@@ -18,7 +18,7 @@ pub(crate) fn fail(operation: &Operation, message: String) -> Action {
 pub fn report(
     view: &State,
     (operation, node): (&Operation, NodeId),
-    (phase, outcome): (Phase, Outcome),
+    (phase, outcome): (Phase, OperationOutcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
     if let Some(moved) = operation.as_move() {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use store::{Action, State};
 use types::backup::{Method, PAUSE_DEFAULT};
-use types::operation::{Outcome, Phase, Restore, Work};
+use types::operation::{OperationKind, OperationOutcome, Phase, Restore};
 use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
 
 use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::{Subject, declared, manager};
-use crate::settings::Settings;
+use crate::settings::BackupSettings;
 
 /// Maximum number of active operations beyond which requests are refused.
 const ACTIVE_MAX: usize = 1_000;
@@ -35,8 +35,7 @@ pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 
 /// An operation that an operator asks for.
 #[derive(Debug, Clone)]
-// RENAME: OperationRequest
-pub struct Request {
+pub struct OperationRequest {
     /// The volume whose repository is meant; empty for the cluster state.
     pub volume: String,
     /// Slot of its claim; `None` if it has at most one.
@@ -44,14 +43,12 @@ pub struct Request {
     /// Name of the target; `None` for the volume's own, or the only one.
     pub target: Option<String>,
     /// What is to be done.
-    // RENAME: kind
-    pub wanted: Wanted,
+    pub kind: RequestKind,
 }
 
 /// The kinds of requests.
 #[derive(Debug, Clone)]
-// RENAME: RequestKind
-pub enum Wanted {
+pub enum RequestKind {
     /// Test the target.
     Check,
     /// List the snapshots.
@@ -79,28 +76,30 @@ pub struct RestoreRequest {
 ///
 /// # Errors
 /// If it cannot be done, or would put data at risk.
-pub fn start(view: &State, id: OperationId, request: Request) -> Result<Vec<Action>> {
+pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result<Vec<Action>> {
     check_capacity(view)?;
     let slot = slot_of(view, &request.volume, request.slot)?;
     let source = (request.volume.clone(), slot);
     let settings = declared(view).remove(&source).and_then(|read| read.ok());
     let history = History::of(view);
     let target = target_of(view, &request, settings.as_ref(), (&history, &source))?;
-    let (subject, node, work) = match request.wanted {
+    let (subject, node, work) = match request.kind {
         // A check may create the repository.
-        Wanted::Check if target.is_read_only => (source, any_manager(view)?, Work::List),
-        Wanted::Check => (source, any_manager(view)?, Work::Check),
-        Wanted::List => (source, any_manager(view)?, Work::List),
-        Wanted::Backup(method) => {
+        RequestKind::Check if target.is_read_only => {
+            (source, any_manager(view)?, OperationKind::List)
+        }
+        RequestKind::Check => (source, any_manager(view)?, OperationKind::Check),
+        RequestKind::List => (source, any_manager(view)?, OperationKind::List),
+        RequestKind::Backup(method) => {
             let method = method.or(settings.map(|settings| settings.method));
             let method = method.unwrap_or(Method::Snapshot(PAUSE_DEFAULT));
             let (node, retention) = (node_to_back_up(view, &source, target)?, None);
-            (source, node, Work::Backup { method, retention })
+            (source, node, OperationKind::Backup { method, retention })
         }
-        Wanted::Restore(request) => restore(view, source, request)?,
+        RequestKind::Restore(request) => restore(view, source, request)?,
     };
     let busy = history.active.get(&subject);
-    let busy = busy.filter(|_| !matches!(work, Work::Check | Work::List));
+    let busy = busy.filter(|_| !matches!(work, OperationKind::Check | OperationKind::List));
     let superseded = busy.map(|other| supersede(view, other)).transpose()?;
     let operation = Operation {
         id,
@@ -111,7 +110,7 @@ pub fn start(view: &State, id: OperationId, request: Request) -> Result<Vec<Acti
         target: target.name().to_owned(),
         work,
         phase: Phase::Assigned,
-        outcome: Outcome::default(),
+        outcome: OperationOutcome::default(),
     };
     let create = Action::Create(operation.into());
     Ok(superseded.into_iter().chain([create]).collect())
@@ -162,11 +161,11 @@ pub(crate) fn slot_of(view: &State, volume: &str, slot: Option<u64>) -> Result<u
 
 fn target_of<'a>(
     view: &'a State,
-    request: &Request,
-    settings: Option<&Settings>,
+    request: &OperationRequest,
+    settings: Option<&BackupSettings>,
     (history, source): (&History<'_>, &Subject),
 ) -> Result<&'a Arc<Target>> {
-    let is_check = matches!(request.wanted, Wanted::Check);
+    let is_check = matches!(request.kind, RequestKind::Check);
     let is_usable = |target: &&Arc<Target>| target.is_confirmed || is_check;
     let hint = "`swarmctl backup target ls` lists the targets";
     if let Some(name) = request.target.as_ref().or(settings.map(|s| &s.target)) {
@@ -234,7 +233,7 @@ fn restore(
     view: &State,
     source: Subject,
     request: RestoreRequest,
-) -> Result<(Subject, NodeId, Work)> {
+) -> Result<(Subject, NodeId, OperationKind)> {
     let claim = view.claim(&source.0, source.1);
     let elsewhere = "select the node to restore on with --node";
     let unclaimed = || {
@@ -263,7 +262,7 @@ fn restore(
     if moves {
         crate::moves::check_constraints(view, &[subject.clone()].into(), node)?;
     }
-    let work = Work::Restore(Restore {
+    let work = OperationKind::Restore(Restore {
         source: source.0,
         source_slot: source.1,
         snapshot: request.snapshot,

@@ -12,7 +12,7 @@ use types::options::Schedule;
 use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Task};
 use types::{TaskId, Timestamp};
 
-use crate::settings::Settings;
+use crate::settings::BackupSettings;
 
 /// Maximum number of replicas of one service whose volumes are backed up.
 const SLOTS_MAX: u64 = 1_000;
@@ -63,14 +63,14 @@ pub fn calendar(cron: &str, time_zone: &str) -> Result<Calendar, String> {
 
 /// Whether a service asks for backups.
 pub(crate) fn has_settings(service: &Service) -> bool {
-    volumes::named_volumes(&service.spec).any(Settings::are_given)
+    volumes::named_volumes(&service.spec).any(BackupSettings::are_given)
 }
 
 /// The names of the services whose volumes are backed up to a target.
 pub fn users_of<'a>(view: &'a State, target: &str) -> BTreeSet<&'a str> {
     let names_it = |service: &&Arc<Service>| {
         let mounts = volumes::named_volumes(&service.spec);
-        let mut all = mounts.filter_map(|mount| Settings::of("", mount).ok().flatten());
+        let mut all = mounts.filter_map(|mount| BackupSettings::of("", mount).ok().flatten());
         all.any(|settings| settings.target.eq_ignore_ascii_case(target))
     };
     let users = view.services().iter().filter(names_it);
@@ -79,15 +79,16 @@ pub fn users_of<'a>(view: &'a State, target: &str) -> BTreeSet<&'a str> {
 
 /// The settings of every copy of a volume that has any. Slot 0 stands for a volume that cannot have
 /// a claim. Where several services mount a volume, the first writer by name decides.
-pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<Settings, String>> {
+pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings, String>> {
     let mut found = Vec::new();
     for service in view.services().iter().filter(|s| has_settings(s)) {
         let name = service.spec.annotations.name.as_str();
         for task in tasks_of(service) {
             for one in volumes::uses(view, &task) {
                 let mut mounts = volumes::named_volumes(&service.spec);
-                let mount = mounts.find(|m| m.source == one.mount.source && Settings::are_given(m));
-                let settings = mount.and_then(|mount| Settings::of(name, mount).transpose());
+                let mount =
+                    mounts.find(|m| m.source == one.mount.source && BackupSettings::are_given(m));
+                let settings = mount.and_then(|mount| BackupSettings::of(name, mount).transpose());
                 let settings = settings.map(|read| read.and_then(|read| expanded(read, &task)));
                 let rank = (one.mount.readonly, name);
                 let subject = (one.volume, one.slot.unwrap_or(0));
@@ -115,7 +116,7 @@ pub(crate) fn tasks_of(service: &Service) -> impl Iterator<Item = Task> {
 }
 
 /// Like every label of a volume, a command is a template.
-fn expanded(mut settings: Settings, task: &Task) -> Result<Settings, String> {
+fn expanded(mut settings: BackupSettings, task: &Task) -> Result<BackupSettings, String> {
     if let Method::Command { line, .. } = &mut settings.method {
         let facts = TemplateContext::of(task, None, "", &Platform::default());
         *line = expand_text(line, &facts).map_err(|error| error.to_string())?;
@@ -131,7 +132,7 @@ pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
     let targets = view.targets().iter();
     let targets = targets.filter(|t| t.has_cluster_state && t.is_confirmed && !t.is_read_only);
     let of_cluster = targets.map(|target| {
-        let settings = Settings {
+        let settings = BackupSettings {
             target: target.name().to_owned(),
             cron: None,
             retention: None,
@@ -149,7 +150,7 @@ pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
 fn of_volume(
     view: &State,
     subject: Subject,
-    settings: Result<Settings, String>,
+    settings: Result<BackupSettings, String>,
 ) -> Option<Job<'_>> {
     let claim = view.claim(&subject.0, subject.1).filter(|c| c.created);
     if claim.is_none() && subject.1 != 0 {
@@ -180,7 +181,7 @@ fn of_volume(
 
 fn scheduled<'a>(
     target: &Target,
-    settings: Settings,
+    settings: BackupSettings,
     claim: Option<&'a Arc<Claim>>,
 ) -> Result<Scheduled<'a>, String> {
     let cron = settings.cron.unwrap_or_else(|| target.cron.clone());

@@ -10,8 +10,7 @@ use crate::schedule::calendar;
 
 /// The backup settings of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: BackupSettings
-pub struct Settings {
+pub struct BackupSettings {
     /// Name of the target.
     pub target: String,
     /// The schedule; `None` for that of the target.
@@ -22,7 +21,7 @@ pub struct Settings {
     pub method: Method,
 }
 
-impl Settings {
+impl BackupSettings {
     /// Whether a mount has any backup label.
     pub fn are_given(mount: &Mount) -> bool {
         keys(mount).next().is_some()

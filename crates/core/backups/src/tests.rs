@@ -7,7 +7,7 @@ use types::backup::{Method, Retention};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::entropy::SeededEntropy;
-use types::operation::{Outcome, Phase, Work};
+use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::{
     Annotations, Claim, ClaimId, Cluster, ClusterId, ContainerSpec, Entropy, Inventory, Meta, Node,
     NodeId, NodeRole, NodeState, Operation, OperationId, Runtime, Service, ServiceId, ServiceMode,
@@ -170,7 +170,8 @@ impl World {
 
     fn reports(&mut self, id: OperationId, phases: &[Phase]) {
         for phase in phases {
-            let (operation, progress) = (self.get(id).clone(), (*phase, Outcome::default()));
+            let (operation, progress) =
+                (self.get(id).clone(), (*phase, OperationOutcome::default()));
             let actions = report(
                 &self.state,
                 (&operation, operation.node),
@@ -181,13 +182,13 @@ impl World {
         }
     }
 
-    fn ask(&mut self, wanted: Wanted) -> Result<OperationId, Refusal> {
+    fn ask(&mut self, wanted: RequestKind) -> Result<OperationId, Refusal> {
         let id = OperationId::random(&mut self.entropy);
-        let request = Request {
+        let request = OperationRequest {
             volume: "data".to_owned(),
             slot: None,
             target: None,
-            wanted,
+            kind: wanted,
         };
         let actions = start(&self.state, id, request)?;
         self.write(actions);
@@ -195,7 +196,7 @@ impl World {
     }
 
     fn restore(&mut self, on: u128, abandoned: Option<u128>) -> Result<OperationId, Refusal> {
-        self.ask(Wanted::Restore(RestoreRequest {
+        self.ask(RequestKind::Restore(RestoreRequest {
             node: Some(node(on)),
             abandoned: abandoned.map(node),
             ..<_>::default()
@@ -238,7 +239,7 @@ fn a_volume_and_the_cluster_state_follow_the_schedule_of_their_target() {
         world.wait(MINUTE);
         let mut started = Vec::new();
         for operation in world.active() {
-            let Work::Backup { retention, .. } = operation.work else {
+            let OperationKind::Backup { retention, .. } = operation.work else {
                 panic!("{operation:?}");
             };
             started.push((operation.volume, operation.node, retention));
@@ -277,10 +278,13 @@ fn a_backup_that_hangs_is_overdue_and_a_node_that_ignores_one_fails_it() {
     assert!(world.problems().is_empty());
     world.wait(HOUR);
     assert_eq!(world.problems(), ["overdue"]);
-    assert!(world.ask(Wanted::Backup(None)).is_err(), "one at a time");
+    assert!(
+        world.ask(RequestKind::Backup(None)).is_err(),
+        "one at a time"
+    );
 
     let mut world = World::new(&[], false);
-    let id = world.ask(Wanted::Backup(None)).unwrap();
+    let id = world.ask(RequestKind::Backup(None)).unwrap();
     world.wait(2 * MINUTE);
     assert!(world.get(id).outcome.message.contains("did not respond"));
 }
@@ -310,7 +314,7 @@ fn a_restore_swaps_only_after_the_task_has_ended_and_then_moves_the_claim() {
 #[test]
 fn restore_needs_abandon_for_unreachable_node() {
     let mut world = World::new(&[], false);
-    let backup = world.ask(Wanted::Backup(None)).unwrap();
+    let backup = world.ask(RequestKind::Backup(None)).unwrap();
     world.reports(backup, &[Phase::Running]);
     world.set(2, NodeState::Down);
     assert!(
@@ -345,7 +349,7 @@ fn restore_needs_abandon_for_unreachable_node() {
 fn a_restore_under_another_name_leaves_the_volume_and_its_task_alone() {
     let mut world = World::new(&[], false);
     let named = |name: &str| {
-        Wanted::Restore(RestoreRequest {
+        RequestKind::Restore(RestoreRequest {
             new_name: Some(name.to_owned()),
             ..<_>::default()
         })
@@ -366,7 +370,7 @@ fn a_restore_under_another_name_leaves_the_volume_and_its_task_alone() {
 #[test]
 fn a_new_volume_of_the_same_name_does_not_inherit_the_last_backup() {
     let mut world = World::new(&[("to", "offsite")], false);
-    let id = world.ask(Wanted::Backup(None)).unwrap();
+    let id = world.ask(RequestKind::Backup(None)).unwrap();
     world.reports(id, &[Phase::Running, Phase::Done]);
     assert!(health(&world.state, world.now)[0].last_success.is_some());
     world.wait(MINUTE);
@@ -398,7 +402,7 @@ fn under_random_events_a_claim_moves_only_by_a_swap_and_never_beside_a_writer() 
             let before = world.active().pop();
             match (dice.below(10), &before) {
                 (0, _) => _ = world.restore(some, (dice.below(2) == 0).then_some(home.get())),
-                (1, _) => _ = world.ask(Wanted::Backup(Some(Method::Live))),
+                (1, _) => _ = world.ask(RequestKind::Backup(Some(Method::Live))),
                 (2, _) => world.set(some, NodeState::Down),
                 (3, _) => world.set(some, NodeState::Ready),
                 (4, _) => world.wait(MINUTE),
@@ -420,7 +424,7 @@ fn under_random_events_a_claim_moves_only_by_a_swap_and_never_beside_a_writer() 
             }
             moves += 1;
             let before = before.unwrap();
-            let Work::Restore(restore) = before.work else {
+            let OperationKind::Restore(restore) = before.work else {
                 panic!("seed {seed}");
             };
             assert_eq!((before.phase, before.node), (Phase::Swapping, world.home()));
@@ -434,7 +438,7 @@ fn under_random_events_a_claim_moves_only_by_a_swap_and_never_beside_a_writer() 
 
 #[test]
 fn labels_that_would_silently_back_up_nothing_are_refused() {
-    let read = |labels: &[(&str, &str)]| Settings::of("db", &mount(labels));
+    let read = |labels: &[(&str, &str)]| BackupSettings::of("db", &mount(labels));
     assert_eq!(read(&[("to", ""), ("cron", "@daily")]), Ok(None));
     assert!(read(&[("cron", "@daily")]).unwrap_err().contains("missing"));
     for (label, why) in [

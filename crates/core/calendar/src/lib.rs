@@ -17,7 +17,7 @@ use croner::parser::CronParser;
 use types::Timestamp;
 use types::options::Schedule;
 
-pub use skipped_runs::LeftOut;
+pub use skipped_runs::SkippedRuns;
 
 mod skipped_runs;
 

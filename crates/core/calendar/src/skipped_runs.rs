@@ -12,8 +12,7 @@ const COUNT_MAX: u32 = 100;
 
 /// Due times at which no run started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: SkippedRuns
-pub struct LeftOut {
+pub struct SkippedRuns {
     /// How many, up to 100.
     pub count: u32,
     /// The newest of them.
@@ -22,7 +21,7 @@ pub struct LeftOut {
     pub reason: &'static str,
 }
 
-impl LeftOut {
+impl SkippedRuns {
     /// Returns the runs that were skipped since the current run began. `last_execution` is the
     /// latest due time that was handled. `begun` is the creation time of the run's oldest task, or
     /// of the service before its first run.
@@ -52,7 +51,7 @@ impl LeftOut {
     }
 }
 
-impl fmt::Display for LeftOut {
+impl fmt::Display for SkippedRuns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.count {
             1 => f.write_str("left out: the run due ")?,

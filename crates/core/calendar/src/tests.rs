@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use types::Timestamp;
 use types::options::{Concurrency, MissedRuns, Schedule};
 
-use super::{Calendar, CalendarError, LeftOut};
+use super::{Calendar, CalendarError, SkippedRuns};
 
 fn calendar(cron: &str, zone: &str) -> Calendar {
     let schedule = Schedule {
@@ -180,14 +180,14 @@ fn counts_skipped_runs_since_run_began() {
     let schedule = Schedule::of("*/5 * * * *");
     let time = |minute| at(2026, 5, 1, 12, minute);
     let begun = time(0).plus(Duration::from_millis(300));
-    assert_eq!(LeftOut::of(&schedule, begun, time(0)), None);
-    let skipped = LeftOut::of(&schedule, begun, time(10)).unwrap();
+    assert_eq!(SkippedRuns::of(&schedule, begun, time(0)), None);
+    let skipped = SkippedRuns::of(&schedule, begun, time(10)).unwrap();
     assert_eq!((skipped.count, skipped.newest), (2, time(10)));
     assert_eq!(
         skipped.to_string(),
         "left out: 2 runs, last due 2026-05-01T12:10:00Z: this run was not over"
     );
-    let years = LeftOut::of(&schedule, Timestamp::ZERO, time(10)).unwrap();
+    let years = SkippedRuns::of(&schedule, Timestamp::ZERO, time(10)).unwrap();
     assert_eq!(years.count, 100);
 }
 
@@ -195,7 +195,7 @@ fn counts_skipped_runs_since_run_began() {
 fn manual_run_and_schedule_change_skip_nothing() {
     let schedule = Schedule::of("*/5 * * * *");
     let between = at(2026, 5, 1, 12, 7);
-    assert_eq!(LeftOut::of(&schedule, Timestamp::ZERO, between), None);
+    assert_eq!(SkippedRuns::of(&schedule, Timestamp::ZERO, between), None);
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn the_reason_of_a_due_time_without_a_run_follows_from_the_policies() {
             ..Schedule::of("@hourly")
         };
         let (begun, due) = (at(2026, 5, 1, 12, 1), at(2026, 5, 1, 13, 0));
-        LeftOut::of(&schedule, begun, due).unwrap().reason
+        SkippedRuns::of(&schedule, begun, due).unwrap().reason
     };
     let (forbid, allow) = (Concurrency::Forbid, Concurrency::Allow);
     assert_eq!(reason(forbid, MissedRuns::Once), "this run was not over");

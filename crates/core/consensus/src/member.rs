@@ -174,7 +174,7 @@ impl Consensus {
                 );
                 self.raw.mut_store().compact(snapshot, keep_entries);
             }
-            Input::ToldRemoved { by, fork } => self.handle_removal_notice(by, fork),
+            Input::RemovalNotice { by, fork } => self.handle_removal_notice(by, fork),
             Input::PeerExited(member) => self.handle_peer_exit(member),
         }
         self.observe();
@@ -360,7 +360,7 @@ impl Consensus {
         let from = message.from;
         if self.membership.removed.contains(&from) {
             if self.may_notify_removed() {
-                self.effects.tell_removed.insert(from);
+                self.effects.notify_removed.insert(from);
             }
             return;
         }

@@ -244,8 +244,7 @@ pub enum Input {
         keep_entries: u64,
     },
     /// A peer reports that this member was removed. The caller has authenticated the peer.
-    // RENAME: RemovalNotice
-    ToldRemoved {
+    RemovalNotice {
         /// The peer.
         by: RaftId,
         /// If the peer forced a new cluster, its last entry before it did so.
@@ -273,8 +272,7 @@ pub struct Effects {
     /// Removed members that are still sending. Notify them of their removal, and never notify any
     /// others: a member that stops too early may be needed for the old configuration's last
     /// election.
-    // RENAME: notify_removed
-    pub tell_removed: BTreeSet<RaftId>,
+    pub notify_removed: BTreeSet<RaftId>,
     /// A peer needs a newer snapshot. Create one now, then pass [`Input::Compact`].
     pub want_snapshot: bool,
     /// The new status, when it changed.
@@ -291,7 +289,7 @@ impl Effects {
             reads,
             rejected,
             refused,
-            tell_removed,
+            notify_removed: tell_removed,
             want_snapshot,
             status,
         } = self;
@@ -635,8 +633,7 @@ impl Message {
 
 impl Persist {
     /// Merges the next write in sequence into this one, so that they share one sync.
-    // RENAME: merge
-    pub fn absorb(&mut self, later: Persist) {
+    pub fn merge(&mut self, later: Persist) {
         assert!(
             later.number > self.number,
             "writes are joined in the order of their numbers"

@@ -91,20 +91,17 @@ impl Affinity {
     }
 
     /// Whether the value matches `text`.
-    // RENAME: matches
-    pub fn names(&self, text: &str) -> bool {
+    pub fn matches(&self, text: &str) -> bool {
         self.value.matches(text)
     }
 
     /// Whether the value matches an image name, with or without its tag.
-    // RENAME: matches_image
-    pub fn names_image(&self, image: &str) -> bool {
-        self.names(image) || self.names(images::without_tag(image))
+    pub fn matches_image(&self, image: &str) -> bool {
+        self.matches(image) || self.matches(images::without_tag(image))
     }
 
     /// Whether the operator is `==`, as opposed to an anti-affinity.
-    // RENAME: is_positive
-    pub fn wants(&self) -> bool {
+    pub fn is_positive(&self) -> bool {
         self.operator == Operator::Equal
     }
 
@@ -125,7 +122,7 @@ impl Affinity {
 
     /// Whether the node reports a matching image.
     pub fn matches_node_images(&self, node: &Node) -> bool {
-        images::held(node).any(|image| self.names_image(image))
+        images::held(node).any(|image| self.matches_image(image))
     }
 
     /// Whether a service matches, by its name, ID, labels or volumes.

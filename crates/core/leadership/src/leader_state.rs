@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use store::{
-    Action, Commitment, Draft, Dropped, History, Resume, Speculative, State, Step, Transaction,
+    Action, CommittedState, Draft, History, Resume, Speculative, State, Step, StepError,
+    Transaction,
 };
 use types::Timestamp;
 
@@ -75,7 +76,7 @@ pub struct Accepted {
     /// The entries to propose, in order.
     pub entries: Vec<Bytes>,
     /// The reasons why steps were dropped.
-    pub dropped: Vec<Dropped>,
+    pub dropped: Vec<StepError>,
     /// The sizes of the steps that are too large for an entry.
     pub too_large: Vec<usize>,
 }
@@ -102,8 +103,7 @@ impl Basis {
 }
 
 /// The cluster state including everything that one leadership has proposed.
-// RENAME: LeaderState
-pub struct Leading {
+pub struct LeaderState {
     leadership: Leadership,
     began: Timestamp,
     /// The number of consecutive checks that found its clock behind.
@@ -119,7 +119,7 @@ pub struct Leading {
     limits: Limits,
 }
 
-impl Leading {
+impl LeaderState {
     /// Starts a leadership at wall-clock time `wall`. `state` must include the whole log.
     pub fn new(
         leadership: Leadership,
@@ -172,8 +172,7 @@ impl Leading {
 
     /// Returns the commits between version `seen` and the head. Earlier ones are discarded, because
     /// the pipeline is the only caller.
-    // RENAME: commits_since
-    pub fn news(&mut self, seen: u64) -> Resume {
+    pub fn commits_since(&mut self, seen: u64) -> Resume {
         self.feed.forget(seen);
         self.feed.after(seen, usize::MAX)
     }
@@ -198,8 +197,7 @@ impl Leading {
     }
 
     /// Whether the pipeline may continue. Half of the capacity is reserved for clients.
-    // RENAME: has_capacity_for_plans
-    pub fn has_room_for_plans(&self) -> bool {
+    pub fn has_capacity_for_plans(&self) -> bool {
         self.in_flight() < IN_FLIGHT_MAX / 2
             && self.bytes < IN_FLIGHT_BYTES_MAX / 2
             && self.changes < PLANNED_CHANGES_MAX
@@ -281,7 +279,7 @@ impl Leading {
 
     /// Records that the entry for `version` in `term` is committed. Returns its result if this
     /// leadership proposed it.
-    pub fn commit(&mut self, term: u64, version: u64) -> Option<Commitment> {
+    pub fn commit(&mut self, term: u64, version: u64) -> Option<CommittedState> {
         if term != self.view.term() {
             return None;
         }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use store::{Action, State};
-use types::level::{NEWEST, POLICY_LABEL, Policy};
+use types::level::{LevelPolicy, NEWEST, POLICY_LABEL};
 use types::{NodeId, Timestamp};
 
 /// How long all managers must support the next level before it is raised automatically. Until then,
@@ -16,8 +16,7 @@ pub const GRACE: Duration = Duration::from_secs(600);
 
 /// The highest level that a raft member supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// RENAME: MemberLevel
-pub struct Support {
+pub struct MemberLevel {
     /// The member's node.
     pub node: NodeId,
     /// `None` while the member is unreachable, because it may return with any version.
@@ -26,14 +25,13 @@ pub struct Support {
 
 /// Whether and when the cluster's level will be raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: LevelStatus
-pub enum Outlook {
+pub enum LevelStatus {
     /// This version supports no higher level.
     Newest,
     /// An operator has pinned the level.
     Held,
     /// These members do not support the next level, or are unreachable.
-    HeldBackBy(Vec<Support>),
+    HeldBackBy(Vec<MemberLevel>),
     /// The level will be raised after the grace period.
     AfterGrace,
     /// An operator has requested the next level.
@@ -41,56 +39,60 @@ pub enum Outlook {
 }
 
 /// Returns the status of the level, given all raft members including learners.
-// RENAME: level_status
-pub fn outlook(state: &State, members: &[Support]) -> Outlook {
+pub fn level_status(state: &State, members: &[MemberLevel]) -> LevelStatus {
     let next = state.feature_level() + 1;
     let Some(cluster) = state.cluster().filter(|_| next <= NEWEST) else {
-        return Outlook::Newest;
+        return LevelStatus::Newest;
     };
     let label = cluster.spec.annotations.labels.get(POLICY_LABEL);
     // Raising the level is irreversible, so an invalid policy means "hold".
-    let policy = label.map_or(Policy::Auto, |text| text.parse().unwrap_or(Policy::Hold));
+    let policy = label.map_or(LevelPolicy::Auto, |text| {
+        text.parse().unwrap_or(LevelPolicy::Hold)
+    });
     let behind = members
         .iter()
         .filter(|member| member.level_max < Some(next));
     let behind: Vec<_> = behind.copied().collect();
     match policy {
-        Policy::Hold => Outlook::Held,
-        Policy::UpTo(level) if level < next => Outlook::Held,
-        _ if !behind.is_empty() => Outlook::HeldBackBy(behind),
-        Policy::Auto => Outlook::AfterGrace,
-        Policy::UpTo(_) => Outlook::Now,
+        LevelPolicy::Hold => LevelStatus::Held,
+        LevelPolicy::UpTo(level) if level < next => LevelStatus::Held,
+        _ if !behind.is_empty() => LevelStatus::HeldBackBy(behind),
+        LevelPolicy::Auto => LevelStatus::AfterGrace,
+        LevelPolicy::UpTo(_) => LevelStatus::Now,
     }
 }
 
 /// Times the grace period for the next level. A new leader restarts it, which is the safe choice.
 #[derive(Debug)]
-// RENAME: LevelRaiser
-pub struct Rise {
+pub struct LevelRaiser {
     grace: Duration,
     since: Option<Timestamp>,
 }
 
-impl Rise {
+impl LevelRaiser {
     /// Creates a raiser whose grace period has not started.
     pub fn new(grace: Duration) -> Self {
         Self { grace, since: None }
     }
 
     /// Returns the action that raises the level, if it is due.
-    // RENAME: poll
-    pub fn look(&mut self, head: &State, members: &[Support], now: Timestamp) -> Option<Action> {
+    pub fn poll(
+        &mut self,
+        head: &State,
+        members: &[MemberLevel],
+        now: Timestamp,
+    ) -> Option<Action> {
         assert!(!members.is_empty(), "a leader is a member");
         let since = self.since.take().unwrap_or(now);
-        match outlook(head, members) {
-            Outlook::AfterGrace if now.since(since) < self.grace => {
+        match level_status(head, members) {
+            LevelStatus::AfterGrace if now.since(since) < self.grace => {
                 self.since = Some(since);
                 None
             }
-            Outlook::AfterGrace | Outlook::Now => Some(Action::Raise {
+            LevelStatus::AfterGrace | LevelStatus::Now => Some(Action::Raise {
                 level: head.feature_level() + 1,
             }),
-            Outlook::Newest | Outlook::Held | Outlook::HeldBackBy(_) => None,
+            LevelStatus::Newest | LevelStatus::Held | LevelStatus::HeldBackBy(_) => None,
         }
     }
 }
@@ -140,8 +142,8 @@ mod tests {
         draft.finish().2
     }
 
-    fn with(other: Option<u32>) -> [Support; 2] {
-        [Some(2), other].map(|level_max| Support {
+    fn with(other: Option<u32>) -> [MemberLevel; 2] {
+        [Some(2), other].map(|level_max| MemberLevel {
             node: NodeId::MIN,
             level_max,
         })
@@ -149,8 +151,8 @@ mod tests {
 
     #[test]
     fn the_level_rises_when_all_have_known_the_next_for_the_whole_grace_period() {
-        let (state, mut rise) = (cluster(1, None), Rise::new(GRACE));
-        let mut look = |secs, other| rise.look(&state, &with(other), Timestamp::from_secs(secs));
+        let (state, mut rise) = (cluster(1, None), LevelRaiser::new(GRACE));
+        let mut look = |secs, other| rise.poll(&state, &with(other), Timestamp::from_secs(secs));
         assert_eq!(look(0, Some(1)), None);
         assert_eq!(look(700, Some(2)), None);
         assert_eq!(look(1_299, None), None);
@@ -161,17 +163,20 @@ mod tests {
 
     #[test]
     fn policy_holds_or_raises_level_within_member_support() {
-        let ahead = |policy, other| outlook(&cluster(1, Some(policy)), &with(other));
+        let ahead = |policy, other| level_status(&cluster(1, Some(policy)), &with(other));
         for held in ["hold", "1", "Hold ", ""] {
-            assert_eq!(ahead(held, Some(2)), Outlook::Held, "{held:?}");
+            assert_eq!(ahead(held, Some(2)), LevelStatus::Held, "{held:?}");
         }
-        assert_eq!(ahead("2", Some(2)), Outlook::Now);
+        assert_eq!(ahead("2", Some(2)), LevelStatus::Now);
         for other in [None, Some(1)] {
-            assert_eq!(ahead("2", other), Outlook::HeldBackBy(vec![with(other)[1]]));
+            assert_eq!(
+                ahead("2", other),
+                LevelStatus::HeldBackBy(vec![with(other)[1]])
+            );
         }
         assert_eq!(
-            outlook(&cluster(NEWEST, Some("99")), &with(Some(99))),
-            Outlook::Newest
+            level_status(&cluster(NEWEST, Some("99")), &with(Some(99))),
+            LevelStatus::Newest
         );
     }
 

@@ -22,7 +22,7 @@ pub mod stages;
 pub use feed::FeedReader;
 pub use leader_state::{
     Accepted, Basis, CLOCK_PERIOD, Encode, HISTORY_CHANGES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX,
-    Leading, Limits, TRANSACTION_BYTES_MAX, TooLarge,
+    LeaderState, Limits, TRANSACTION_BYTES_MAX, TooLarge,
 };
-pub use lifecycle::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
+pub use lifecycle::{EndReason, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
 pub use pipeline::Pipeline;

@@ -28,14 +28,12 @@ pub struct LogStatus {
     /// Index of the last entry that it has applied.
     pub applied: u64,
     /// Whether its disk has free space for entries.
-    // RENAME: has_free_space
-    pub has_room: bool,
+    pub has_free_space: bool,
 }
 
 /// Why a leadership ended.
 #[derive(Debug, thiserror::Error)]
-// RENAME: EndReason
-pub enum End {
+pub enum EndReason {
     /// Another manager leads, or none does.
     #[error("this manager no longer leads")]
     Deposed,
@@ -75,10 +73,9 @@ impl Leadership {
     }
 }
 
-impl End {
+impl EndReason {
     /// Whether to transfer raft leadership, rather than continue without a component.
-    // RENAME: transfers_leadership
-    pub fn gives_way(&self) -> bool {
+    pub fn transfers_leadership(&self) -> bool {
         matches!(self, Self::Lost(_))
     }
 }
@@ -94,7 +91,7 @@ impl LeaderLifecycle {
         let term = log.leads?;
         let is_ready = log.ready_term == Some(term);
         // On a full disk, the first write would end the leadership.
-        if self.phase != Phase::Following || !is_ready || !log.has_room {
+        if self.phase != Phase::Following || !is_ready || !log.has_free_space {
             return None;
         }
         (self.phase, self.epoch) = (Phase::Leading, self.epoch + 1);
@@ -103,11 +100,11 @@ impl LeaderLifecycle {
     }
 
     /// Ends the present leadership. Returns the pause after which [`Self::resume`] is due, if any.
-    pub fn end(&mut self, why: &End) -> Option<Duration> {
+    pub fn end(&mut self, why: &EndReason) -> Option<Duration> {
         assert_eq!(self.phase, Phase::Leading, "what ends has begun");
         let (phase, pause) = match why {
-            End::Deposed => (Phase::Following, None),
-            End::Refused(_) | End::Behind | End::Lost(_) => {
+            EndReason::Deposed => (Phase::Following, None),
+            EndReason::Refused(_) | EndReason::Behind | EndReason::Lost(_) => {
                 (Phase::Pausing, Some(LEADERSHIP_PAUSE))
             }
         };
@@ -130,7 +127,7 @@ mod tests {
         leads: Some(3),
         ready_term: Some(3),
         applied: 7,
-        has_room: true,
+        has_free_space: true,
     };
 
     fn with(change: impl FnOnce(&mut LogStatus)) -> LogStatus {
@@ -144,18 +141,22 @@ mod tests {
         let mut lifecycle = LeaderLifecycle::default();
         assert_eq!(lifecycle.begin(&with(|s| s.leads = None)), None);
         assert_eq!(lifecycle.begin(&with(|s| s.ready_term = Some(2))), None);
-        assert_eq!(lifecycle.begin(&with(|s| s.has_room = false)), None);
+        assert_eq!(lifecycle.begin(&with(|s| s.has_free_space = false)), None);
         let first = lifecycle.begin(&READY).unwrap();
         assert_eq!(lifecycle.begin(&READY), None, "one at a time");
-        assert!(!first.is_deposed(&with(|s| s.has_room = false)));
+        assert!(!first.is_deposed(&with(|s| s.has_free_space = false)));
         assert!(first.is_deposed(&with(|s| s.leads = Some(4))));
-        assert_eq!(lifecycle.end(&End::Deposed), None);
+        assert_eq!(lifecycle.end(&EndReason::Deposed), None);
         assert!(lifecycle.begin(&READY) > Some(first));
     }
 
     #[test]
     fn next_leadership_waits_for_pending_entries() {
-        for why in [End::Refused(String::new()), End::Behind, End::Lost("")] {
+        for why in [
+            EndReason::Refused(String::new()),
+            EndReason::Behind,
+            EndReason::Lost(""),
+        ] {
             let mut lifecycle = LeaderLifecycle::default();
             let first = lifecycle.begin(&READY);
             assert_eq!(lifecycle.end(&why), Some(LEADERSHIP_PAUSE));
@@ -170,7 +171,7 @@ mod tests {
     fn deposed_manager_does_not_wait_for_pending_entries() {
         let mut lifecycle = LeaderLifecycle::default();
         lifecycle.begin(&READY);
-        lifecycle.end(&End::Behind);
+        lifecycle.end(&EndReason::Behind);
         lifecycle.resume(9);
         assert_eq!(lifecycle.begin(&with(|s| s.leads = None)), None);
         assert!(lifecycle.begin(&READY).is_some());

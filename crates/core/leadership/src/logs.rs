@@ -92,8 +92,7 @@ impl Relay {
     }
 
     /// Whether another node may have matching tasks after this change.
-    // RENAME: is_affected_by
-    pub fn is_moved_by(change: &Change) -> bool {
+    pub fn is_affected_by(change: &Change) -> bool {
         let Change::Task(diff) = change else {
             return false;
         };
@@ -103,8 +102,12 @@ impl Relay {
 
     /// Subscribes every node that has matching tasks and is not subscribed yet. `send` delivers the
     /// subscription, and returns whether the node is connected.
-    // RENAME: subscribe_nodes
-    pub fn ask(&mut self, view: &State, now: Duration, mut send: impl FnMut(NodeId) -> bool) {
+    pub fn subscribe_nodes(
+        &mut self,
+        view: &State,
+        now: Duration,
+        mut send: impl FnMut(NodeId) -> bool,
+    ) {
         let tasks = self.selector.tasks(view);
         let tasks = tasks.filter(|t| self.follow || t.status.state >= TaskState::Running);
         let named = self.selector.nodes.iter().copied();
@@ -123,23 +126,20 @@ impl Relay {
     }
 
     /// Records that a stream has started.
-    // RENAME: stream_started
-    pub fn begins(&mut self, source: Source) {
+    pub fn stream_started(&mut self, source: Source) {
         self.nodes.insert(source.node, NodePhase::Sending);
         self.newest.insert(source.node, source.stream);
     }
 
     /// Whether to discard a stream's lines, because a newer stream repeats them.
-    // RENAME: is_superseded
-    pub fn is_overtaken(&self, source: Source) -> bool {
+    pub fn is_superseded(&self, source: Source) -> bool {
         let newest = self.newest.get(&source.node);
         newest.is_some_and(|newest| source.stream < *newest)
     }
 
     /// Records that a stream has ended. Returns whether to subscribe its node again.
-    // RENAME: stream_ended
-    pub fn ends(&mut self, view: &State, source: Source, end: StreamEnd) -> bool {
-        if self.is_overtaken(source) {
+    pub fn stream_ended(&mut self, view: &State, source: Source, end: StreamEnd) -> bool {
+        if self.is_superseded(source) {
             return false;
         }
         let node = source.node;
@@ -156,8 +156,7 @@ impl Relay {
 
     /// Records that a node has connected, which discards its earlier subscriptions. Returns whether
     /// to subscribe it now.
-    // RENAME: node_connected
-    pub fn listens(&mut self, node: NodeId) -> bool {
+    pub fn node_connected(&mut self, node: NodeId) -> bool {
         match self.nodes.get(&node) {
             Some(NodePhase::Finished) if !self.follow => false,
             Some(NodePhase::Sending | NodePhase::Reconnected) => {
@@ -181,8 +180,12 @@ impl Relay {
     }
 
     /// Abandons the nodes that have not started sending and are down or disconnected.
-    // RENAME: expire_unresponsive
-    pub fn give_up_late(&mut self, view: &State, now: Duration, listens: impl Fn(NodeId) -> bool) {
+    pub fn expire_unresponsive(
+        &mut self,
+        view: &State,
+        now: Duration,
+        listens: impl Fn(NodeId) -> bool,
+    ) {
         let is_late =
             |phase: &NodePhase| matches!(phase, NodePhase::Subscribed(due) if *due <= now);
         let late = self.nodes.iter().filter(|(_, phase)| is_late(phase));
@@ -263,14 +266,14 @@ mod tests {
             ..Selector::default()
         };
         let mut relay = Relay::new(view, selector, follow);
-        relay.ask(view, Duration::ZERO, |_| true);
-        relay.begins(stream(1));
+        relay.subscribe_nodes(view, Duration::ZERO, |_| true);
+        relay.stream_started(stream(1));
         relay
     }
 
     fn asked(relay: &mut Relay, view: &State) -> Vec<NodeId> {
         let mut nodes = Vec::new();
-        relay.ask(view, Duration::ZERO, |node| {
+        relay.subscribe_nodes(view, Duration::ZERO, |node| {
             nodes.push(node);
             true
         });
@@ -281,9 +284,9 @@ mod tests {
     fn a_node_that_returns_is_asked_again_only_when_its_old_stream_has_ended() {
         let view = State::default();
         let mut relay = sending(&view, true);
-        assert!(!relay.listens(node()));
+        assert!(!relay.node_connected(node()));
         assert_eq!(asked(&mut relay, &view), []);
-        assert!(relay.ends(&view, stream(1), StreamEnd::Broken));
+        assert!(relay.stream_ended(&view, stream(1), StreamEnd::Broken));
         assert_eq!(asked(&mut relay, &view), [node()]);
         assert_eq!(relay.warning(), None);
     }
@@ -293,8 +296,8 @@ mod tests {
         let view = State::default();
         let mut relay = sending(&view, false);
         assert!(!relay.is_over());
-        assert!(!relay.ends(&view, stream(1), StreamEnd::Broken));
-        assert!(!relay.listens(node()));
+        assert!(!relay.stream_ended(&view, stream(1), StreamEnd::Broken));
+        assert!(!relay.node_connected(node()));
         assert!(relay.is_over());
         let warning = relay.warning().unwrap();
         assert!(warning.ends_with(&format!("node {} disconnected unexpectedly", node())));
@@ -304,10 +307,10 @@ mod tests {
     fn ignores_end_of_superseded_stream() {
         let view = State::default();
         let mut relay = sending(&view, false);
-        relay.begins(stream(2));
-        relay.ends(&view, stream(1), StreamEnd::Broken);
+        relay.stream_started(stream(2));
+        relay.stream_ended(&view, stream(1), StreamEnd::Broken);
         assert!(!relay.is_over());
-        relay.ends(&view, stream(2), StreamEnd::Complete);
+        relay.stream_ended(&view, stream(2), StreamEnd::Complete);
         assert!(relay.is_over());
         assert_eq!(relay.warning(), None);
     }

@@ -42,8 +42,7 @@ pub fn announced(members: &[Member]) -> Arc<[Manager]> {
 }
 
 /// Whether a majority of the remaining voters is reachable after `node` has left.
-// RENAME: has_quorum_without
-pub fn survives_without(members: &[Member], node: NodeId) -> bool {
+pub fn has_quorum_without(members: &[Member], node: NodeId) -> bool {
     let rest: Vec<_> = members
         .iter()
         .filter(|m| m.voter && m.node_id != node)
@@ -72,11 +71,11 @@ mod tests {
     #[test]
     fn detects_removal_that_loses_quorum() {
         let id = |n| NodeId::from_u128(n).unwrap();
-        assert!(survives_without(&members(&[true, true, true]), id(3)));
-        assert!(survives_without(&members(&[true, true, false]), id(3)));
-        assert!(!survives_without(&members(&[true, true, false]), id(2)));
-        assert!(survives_without(&members(&[true, true]), id(2)));
-        assert!(!survives_without(&members(&[true, false]), id(1)));
-        assert!(!survives_without(&members(&[true]), id(1)));
+        assert!(has_quorum_without(&members(&[true, true, true]), id(3)));
+        assert!(has_quorum_without(&members(&[true, true, false]), id(3)));
+        assert!(!has_quorum_without(&members(&[true, true, false]), id(2)));
+        assert!(has_quorum_without(&members(&[true, true]), id(2)));
+        assert!(!has_quorum_without(&members(&[true, false]), id(1)));
+        assert!(!has_quorum_without(&members(&[true]), id(1)));
     }
 }

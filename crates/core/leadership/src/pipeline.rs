@@ -8,11 +8,11 @@ use std::sync::Arc;
 use store::{Plan, Resume, State};
 use types::{Entropy, Timestamp};
 
-use crate::stages::{MakeStages, Stage, StageKind};
+use crate::stages::{Stage, StageFactory, StageKind};
 
 /// The stages of one leadership, and what they have seen.
 pub struct Pipeline {
-    factory: Arc<MakeStages>,
+    factory: Arc<StageFactory>,
     stages: Vec<Box<dyn Stage>>,
     head: State,
     /// The head's version when the current pass started.
@@ -24,7 +24,7 @@ pub struct Pipeline {
 
 impl Pipeline {
     /// Creates a pipeline at the start of its first pass.
-    pub fn new(factory: Arc<MakeStages>, head: State, now: Timestamp) -> Self {
+    pub fn new(factory: Arc<StageFactory>, head: State, now: Timestamp) -> Self {
         Self {
             stages: factory(&head, now),
             began: head.version(),

@@ -10,12 +10,11 @@ use store::State;
 use types::node::Membership;
 use types::{Node, NodeId, NodeRole};
 
-use crate::member::{Member, member_of, survives_without};
+use crate::member::{Member, has_quorum_without, member_of};
 
 /// The next step towards a node's desired role.
 #[derive(Debug, PartialEq, Eq)]
-// RENAME: RoleChange
-pub enum Duty {
+pub enum RoleChange {
     /// Allow it a manager certificate.
     Promote(NodeId),
     /// Transfer leadership, because this manager itself must be removed.
@@ -27,22 +26,21 @@ pub enum Duty {
 }
 
 /// Returns the pending role changes. `own` is this manager's node.
-// RENAME: pending_changes
-pub fn duties(state: &State, members: &[Member], own: NodeId) -> Vec<Duty> {
+pub fn pending_changes(state: &State, members: &[Member], own: NodeId) -> Vec<RoleChange> {
     let of_node = |node: &Arc<Node>| {
         let member = member_of(members, node.id);
         match (node.spec.desired_role, node.role, member) {
-            (NodeRole::Manager, NodeRole::Worker, _) => Some(Duty::Promote(node.id)),
-            (NodeRole::Worker, _, Some(_)) if node.id == own => Some(Duty::StepDown(own)),
-            (NodeRole::Worker, _, Some(m)) => Some(Duty::Remove(node.id, m.raft_id)),
-            (NodeRole::Worker, NodeRole::Manager, None) => Some(Duty::Demote(node.id)),
+            (NodeRole::Manager, NodeRole::Worker, _) => Some(RoleChange::Promote(node.id)),
+            (NodeRole::Worker, _, Some(_)) if node.id == own => Some(RoleChange::StepDown(own)),
+            (NodeRole::Worker, _, Some(m)) => Some(RoleChange::Remove(node.id, m.raft_id)),
+            (NodeRole::Worker, NodeRole::Manager, None) => Some(RoleChange::Demote(node.id)),
             _ => None,
         }
     };
     let removed = |m: &&Member| state.nodes().get(m.node_id).is_none();
     let stray = members.iter().filter(removed).map(|m| match m.node_id {
-        id if id == own => Duty::StepDown(own),
-        id => Duty::Remove(id, m.raft_id),
+        id if id == own => RoleChange::StepDown(own),
+        id => RoleChange::Remove(id, m.raft_id),
     });
     state
         .nodes()
@@ -52,13 +50,13 @@ pub fn duties(state: &State, members: &[Member], own: NodeId) -> Vec<Duty> {
         .collect()
 }
 
-impl Duty {
+impl RoleChange {
     /// Whether it has to wait, since the remaining managers would have no quorum.
     pub fn costs_quorum(&self, members: &[Member]) -> bool {
         match *self {
             // The next leader could not remove this manager either. If both are being demoted, they
             // would transfer leadership back and forth forever.
-            Self::StepDown(id) | Self::Remove(id, _) => !survives_without(members, id),
+            Self::StepDown(id) | Self::Remove(id, _) => !has_quorum_without(members, id),
             Self::Promote(_) | Self::Demote(_) => false,
         }
     }
@@ -66,8 +64,7 @@ impl Duty {
 
 /// Why a node may not become a raft member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-// RENAME: JoinRejection
-pub enum Unwelcome {
+pub enum JoinRejection {
     /// The node was removed or never joined.
     #[error("node {0} is not known to the cluster; join with a manager token")]
     Unknown(NodeId),
@@ -84,13 +81,13 @@ pub enum Unwelcome {
 ///
 /// # Errors
 /// Fails unless the node is an accepted manager.
-pub fn may_join(state: &State, id: NodeId) -> Result<(), Unwelcome> {
-    let node = state.nodes().get(id).ok_or(Unwelcome::Unknown(id))?;
+pub fn may_join(state: &State, id: NodeId) -> Result<(), JoinRejection> {
+    let node = state.nodes().get(id).ok_or(JoinRejection::Unknown(id))?;
     if node.role != NodeRole::Manager || node.spec.desired_role != NodeRole::Manager {
-        return Err(Unwelcome::Worker(id));
+        return Err(JoinRejection::Worker(id));
     }
     if node.spec.membership != Membership::Accepted {
-        return Err(Unwelcome::Pending(id));
+        return Err(JoinRejection::Pending(id));
     }
     Ok(())
 }

@@ -42,8 +42,7 @@ pub trait Stage: Send {
 }
 
 /// Creates the stages for a new leader, or for one that fell behind its own feed.
-// RENAME: StageFactory
-pub type MakeStages = dyn Fn(&State, Timestamp) -> Vec<Box<dyn Stage>> + Send + Sync;
+pub type StageFactory = dyn Fn(&State, Timestamp) -> Vec<Box<dyn Stage>> + Send + Sync;
 
 impl StageKind {
     /// Returns the name for logs and metrics.
@@ -90,8 +89,7 @@ stage!(Scheduler, entropy);
 stage!(Reaper);
 
 /// Creates all stages. Each sees the changes of the earlier stages in the same pass.
-// RENAME: create
-pub fn make(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
+pub fn create(view: &State, now: Timestamp) -> Vec<Box<dyn Stage>> {
     vec![
         Box::new(ClaimKeeper::new(view, now)),
         Box::new(BackupController::new(view, now)),

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use orchestrator::Orchestrator;
-use store::{Action, Change, Commit, Draft, Image, ImageItem, LoadError, Plan, State, Step};
+use store::{
+    Action, Change, Commit, Draft, LoadError, Plan, SnapshotItem, State, StateBuilder, Step,
+};
 use types::entropy::SeededEntropy;
 use types::{
     Annotations, Node, NodeId, NodeSpec, NodeState, Service, ServiceId, ServiceMode, ServiceSpec,
@@ -170,12 +172,12 @@ impl World {
 /// Creates a cluster with one service whose tasks are all running.
 fn cluster(slots: u64) -> Result<(State, Service), LoadError> {
     let mut entropy = SeededEntropy::new(7);
-    let mut image = Image::new();
+    let mut image = StateBuilder::new();
     let nodes: Vec<NodeId> = (0..NODES).map(|_| NodeId::random(&mut entropy)).collect();
     for id in &nodes {
         let mut node = Node::new(*id, NodeSpec::default());
         node.status.state = NodeState::Ready;
-        image.add(ImageItem::Object(node.into()))?;
+        image.add(SnapshotItem::Object(node.into()))?;
     }
     let spec = ServiceSpec {
         annotations: Annotations::named("service"),
@@ -183,7 +185,7 @@ fn cluster(slots: u64) -> Result<(State, Service), LoadError> {
         ..ServiceSpec::default()
     };
     let service = Service::new(ServiceId::random(&mut entropy), spec);
-    image.add(ImageItem::Object(service.clone().into()))?;
+    image.add(SnapshotItem::Object(service.clone().into()))?;
     for (slot, node) in (1..=slots).zip(nodes.iter().cycle()) {
         let task = Task {
             service_id: Some(service.id),
@@ -196,7 +198,7 @@ fn cluster(slots: u64) -> Result<(State, Service), LoadError> {
             },
             ..Task::new(TaskId::random(&mut entropy), service.spec.clone())
         };
-        image.add(ImageItem::Object(task.into()))?;
+        image.add(SnapshotItem::Object(task.into()))?;
     }
     Ok((image.finish(1), service))
 }

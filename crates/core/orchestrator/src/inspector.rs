@@ -14,12 +14,11 @@ use crate::slot_reconciler::is_completed;
 
 /// Classifies the tasks of one service by the orchestrator's rules.
 #[derive(Debug)]
-// RENAME: TaskInspector
-pub struct Judge<'a> {
+pub struct TaskInspector<'a> {
     service_view: ServiceView<'a>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> TaskInspector<'a> {
     /// Creates an inspector, comparing each spec version of `tasks` with the current spec once.
     pub fn new(view: &'a State, service: &'a Arc<Service>, tasks: &[&Arc<Task>]) -> Self {
         // None of the answers depends on the time.

@@ -50,7 +50,7 @@ mod tests;
 pub use budget::{ACTIONS_PER_PLAN_MAX, gather_ids};
 pub use canary::promote;
 pub use enforcer::Enforcer;
-pub use inspector::Judge;
+pub use inspector::TaskInspector;
 pub use job_deadline::exceeded_deadline;
 pub use job_schedule::{ON_TIME_MAX, job_after_update, next_run, runs_only_when_due};
 pub use orchestrator::Orchestrator;

@@ -146,7 +146,7 @@ impl Rebalancer {
             overall: false,
             moves_max: AUTO_MOVES_MAX,
         };
-        for found in &planner::plan_knowing(view, &scope, &self.failures).moves {
+        for found in &planner::plan_with_failures(view, &scope, &self.failures).moves {
             plan.steps.extend(evaluation.plan_move(found));
         }
         self.wake_at = evaluation.wake_at;
@@ -166,7 +166,7 @@ struct Evaluation<'a> {
 impl Evaluation<'_> {
     /// Plans and counts the moves of a request that are allowed now, or ends the request.
     fn advance(&mut self, cluster: &Cluster, request: Rebalancing) -> Option<Step> {
-        let proposal = planner::plan_knowing(self.view, &scope_of(&request), self.failures);
+        let proposal = planner::plan_with_failures(self.view, &scope_of(&request), self.failures);
         let mut step = Step::default();
         let mut created = 0;
         for found in &proposal.moves {

@@ -13,7 +13,7 @@ pub(crate) struct UpdateNumber(pub(crate) Timestamp);
 impl UpdateNumber {
     /// Returns a number that is above every time in `view`, and not above any later transaction's.
     pub(crate) fn next(view: &State, now: Timestamp) -> Self {
-        Self(view.next_moment(now))
+        Self(view.next_timestamp(now))
     }
 
     /// Returns the number of the latest update. If that has not started, it is above every task.

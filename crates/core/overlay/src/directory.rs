@@ -12,8 +12,7 @@ use crate::reserved::NetworkReservations;
 
 /// A task or standalone container on a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: DirectoryEntry
-pub struct Entry {
+pub struct DirectoryEntry {
     /// The node that runs it.
     pub node: NodeId,
     /// The data path address of its node, if known.
@@ -51,7 +50,7 @@ pub struct Directory {
     pub network: Arc<Network>,
     /// UDP port of the traffic between nodes.
     pub vxlan_port: u16,
-    pub(crate) entries: OrdMap<Ipv4Addr, Entry>,
+    pub(crate) entries: OrdMap<Ipv4Addr, DirectoryEntry>,
     /// The addresses of each lowercase DNS name.
     pub(crate) names: OrdMap<String, OrdMap<Ipv4Addr, NameKind>>,
     pub(crate) reserved: NetworkReservations,
@@ -70,7 +69,7 @@ impl Directory {
     }
 
     /// Returns the endpoints, by address.
-    pub fn entries(&self) -> &OrdMap<Ipv4Addr, Entry> {
+    pub fn entries(&self) -> &OrdMap<Ipv4Addr, DirectoryEntry> {
         &self.entries
     }
 
@@ -86,7 +85,7 @@ impl Directory {
         all
     }
 
-    pub(crate) fn insert(&mut self, address: Ipv4Addr, entry: Entry) {
+    pub(crate) fn insert(&mut self, address: Ipv4Addr, entry: DirectoryEntry) {
         self.remove(address);
         for (name, kind) in entry.names(&self.network) {
             self.names.entry(name).or_default().insert(address, kind);
@@ -122,7 +121,7 @@ pub(crate) enum NameKind {
     Host,
 }
 
-impl Entry {
+impl DirectoryEntry {
     /// Whether this is a standalone container.
     pub fn is_attachment(&self) -> bool {
         !self.endpoint.is_empty()

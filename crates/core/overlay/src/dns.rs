@@ -20,13 +20,13 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use types::NetworkId;
 use types::dual_stack::DualStack;
 
-use crate::directory::{Directory, Entry, NameKind};
-use crate::node_networks::Attached;
+use crate::directory::{Directory, DirectoryEntry, NameKind};
+use crate::node_networks::NodeNetworks;
 
 /// An endpoint that has the queried name.
 struct Match<'a> {
     address: Ipv4Addr,
-    entry: &'a Entry,
+    entry: &'a DirectoryEntry,
     kind: NameKind,
 }
 
@@ -41,7 +41,7 @@ pub enum Upstream {
     Blocked,
 }
 
-impl Attached {
+impl NodeNetworks {
     /// Resolves a name on all networks of the task that has the address `client` on `network`.
     ///
     /// Returns `None` for an unknown name, and no addresses for a service without serving tasks. A
@@ -55,7 +55,7 @@ impl Attached {
         let name = name.trim_end_matches('.').to_lowercase();
         let own = self.networks.get(&network)?.entries.get(&client);
         let stack = own.map(|own| &own.stack).filter(|stack| !stack.is_empty());
-        let is_attached = own.is_some_and(Entry::is_attachment);
+        let is_attached = own.is_some_and(DirectoryEntry::is_attachment);
         let mut ranked = Vec::new();
         for (order, directory) in self.networks_of(network, client).enumerate() {
             ranked.extend(directory.lookup(&name).map(|found| {
@@ -162,7 +162,7 @@ impl Directory {
         own.any(|reserved| reserved.names.iter().any(|known| known == name))
     }
 
-    fn has_task_of(&self, entry: &Entry) -> bool {
+    fn has_task_of(&self, entry: &DirectoryEntry) -> bool {
         if entry.is_attachment() {
             let mut found = self.lookup(&entry.container);
             return found

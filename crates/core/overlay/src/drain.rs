@@ -24,13 +24,11 @@ struct Progress {
 
 /// The registry versions that each node was sent and has applied.
 #[derive(Debug, Default)]
-// RENAME: Confirmations
-pub struct Receipts(BTreeMap<NodeId, Progress>);
+pub struct Confirmations(BTreeMap<NodeId, Progress>);
 
-impl Receipts {
+impl Confirmations {
     /// Records that a node was sent all updates up to `version`, and whether there were any.
-    // RENAME: record_sent
-    pub fn told(&mut self, node: NodeId, version: u64, had_updates: bool) {
+    pub fn record_sent(&mut self, node: NodeId, version: u64, had_updates: bool) {
         let progress = self.0.entry(node).or_default();
         progress.compared = progress.compared.max(version);
         if had_updates {
@@ -104,10 +102,10 @@ mod tests {
 
     #[test]
     fn version_is_applied_once_its_updates_are_confirmed() {
-        let mut confirmations = Receipts::default();
+        let mut confirmations = Confirmations::default();
         assert!(!confirmations.has_applied(node(), 5), "it has no stream");
-        confirmations.told(node(), 5, true);
-        confirmations.told(node(), 7, false);
+        confirmations.record_sent(node(), 5, true);
+        confirmations.record_sent(node(), 7, false);
         assert!(!confirmations.has_applied(node(), 7));
         confirmations.confirm(node(), 5);
         assert!(confirmations.has_applied(node(), 7));
@@ -115,8 +113,8 @@ mod tests {
             !confirmations.has_applied(node(), 8),
             "it was not compared yet"
         );
-        confirmations.told(node(), 9, true);
-        confirmations.told(node(), 12, true);
+        confirmations.record_sent(node(), 9, true);
+        confirmations.record_sent(node(), 12, true);
         confirmations.confirm(node(), 9);
         assert!(confirmations.has_applied(node(), 9));
         assert!(!confirmations.has_applied(node(), 12));
@@ -124,8 +122,8 @@ mod tests {
 
     #[test]
     fn late_confirmations_and_those_of_another_history_change_nothing() {
-        let mut confirmations = Receipts::default();
-        confirmations.told(node(), 5, true);
+        let mut confirmations = Confirmations::default();
+        confirmations.record_sent(node(), 5, true);
         confirmations.confirm(node(), 900);
         assert!(!confirmations.has_applied(node(), 5));
         confirmations.confirm(node(), 5);

@@ -46,8 +46,7 @@ pub struct Encryption {
 
 /// A change of [`Encryption`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: EncryptionUpdate
-pub struct EncryptionNews {
+pub struct EncryptionUpdate {
     /// `None` when the cluster stops using WireGuard.
     pub settings: Option<EncryptionSettings>,
     /// The peers that changed; `None` for those that are gone.
@@ -135,10 +134,10 @@ impl Encryption {
     }
 
     /// Returns the difference from `sent` to `known`, if any.
-    pub(crate) fn diff(sent: Option<&Self>, known: Option<&Self>) -> Option<EncryptionNews> {
+    pub(crate) fn diff(sent: Option<&Self>, known: Option<&Self>) -> Option<EncryptionUpdate> {
         let none = OrdMap::new();
         let before = sent.map_or(&none, |sent| &sent.peers);
-        let update = EncryptionNews {
+        let update = EncryptionUpdate {
             settings: known.map(|known| known.settings),
             peers: known.map_or_else(Vec::new, |known| differences(before, &known.peers)),
         };
@@ -146,7 +145,7 @@ impl Encryption {
             .then_some(update)
     }
 
-    pub(crate) fn apply(known: Option<Self>, update: EncryptionNews) -> Option<Self> {
+    pub(crate) fn apply(known: Option<Self>, update: EncryptionUpdate) -> Option<Self> {
         let mut peers = known.map(|known| known.peers).unwrap_or_default();
         for (node, peer) in update.peers {
             put(&mut peers, node, peer);

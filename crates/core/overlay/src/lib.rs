@@ -24,17 +24,17 @@ mod update;
 mod tests;
 
 pub use data_path::{VXLAN_PORT_DEFAULT, data_path_port};
-pub use directory::{Directory, Entry};
+pub use directory::{Directory, DirectoryEntry};
 pub use dns::Upstream;
-pub use drain::{Receipts, is_draining};
-pub use encryption::{Encryption, EncryptionNews, EncryptionSettings, KeyStep, Peer, Underlay};
+pub use drain::{Confirmations, is_draining};
+pub use encryption::{Encryption, EncryptionSettings, EncryptionUpdate, KeyStep, Peer, Underlay};
 pub use engine_names::{
     ATTACHED_SUFFIX, SHORT_ID_LEN, attached_network_name, engine_network_name,
     read_attached_network_name,
 };
-pub use mesh::{Backend, Gate, Mesh, MeshNews};
-pub use node_networks::Attached;
+pub use mesh::{Backend, Mesh, MeshNode, MeshUpdate};
+pub use node_networks::NodeNetworks;
 pub use registry::Registry;
 pub use reserved::{Reservation, ReservedNames};
-pub use subscription::{Told, UPDATE_ENTRIES_MAX};
-pub use update::News;
+pub use subscription::{NodeSubscription, UPDATE_ENTRIES_MAX};
+pub use update::NetworkUpdate;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use store::State;
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 use types::port_scope::Bind;
 use types::service::{Endpoint, PortConfig, PublishMode};
 use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
@@ -22,15 +22,14 @@ pub struct Mesh {
     /// UDP port of the traffic between nodes.
     pub vxlan_port: u16,
     /// The nodes that take part.
-    pub nodes: OrdMap<NodeId, Gate>,
+    pub nodes: OrdMap<NodeId, MeshNode>,
     /// The tasks that have ingress ports.
     pub backends: OrdMap<TaskId, Backend>,
 }
 
 /// A node of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: MeshNode
-pub struct Gate {
+pub struct MeshNode {
     /// Its address in the tunnels.
     pub address: Ipv4Addr,
     /// Its data path address, if known.
@@ -58,10 +57,9 @@ pub struct Backend {
 
 /// A change of the mesh. `None` marks a removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: MeshUpdate
-pub struct MeshNews {
+pub struct MeshUpdate {
     /// Nodes.
-    pub nodes: Vec<(NodeId, Option<Gate>)>,
+    pub nodes: Vec<(NodeId, Option<MeshNode>)>,
     /// Tasks.
     pub backends: Vec<(TaskId, Option<Backend>)>,
 }
@@ -78,7 +76,7 @@ impl Mesh {
     }
 
     /// Applies an update.
-    pub(crate) fn apply(&mut self, update: MeshNews) {
+    pub(crate) fn apply(&mut self, update: MeshUpdate) {
         for (node, mesh_node) in update.nodes {
             put(&mut self.nodes, node, mesh_node);
         }
@@ -88,8 +86,8 @@ impl Mesh {
     }
 
     /// Returns the difference from `self` to `newer`.
-    pub(crate) fn diff(&self, newer: &Self) -> MeshNews {
-        MeshNews {
+    pub(crate) fn diff(&self, newer: &Self) -> MeshUpdate {
+        MeshUpdate {
             nodes: differences(&self.nodes, &newer.nodes),
             backends: differences(&self.backends, &newer.backends),
         }
@@ -143,7 +141,7 @@ pub(crate) fn is_reachable(node: Option<&Arc<Node>>) -> bool {
     node.is_some_and(|node| node.status.state != NodeState::Down && !node.blocks_mesh())
 }
 
-impl Gate {
+impl MeshNode {
     /// Describes a node, if it has an address on the ingress network.
     pub(crate) fn of(node: &Node, mesh: NetworkId) -> Option<Self> {
         let attached = node.attachments.iter().find(|a| a.network.id == mesh)?;
@@ -158,7 +156,7 @@ impl Gate {
         });
         Some(Self {
             ipv6_addresses: ipv6.collect(),
-            address: plain_address(attached.addresses.first()?)?,
+            address: ipv4_without_prefix(attached.addresses.first()?)?,
             host: host_of(node),
             answers_probes: answers_probes(node),
         })

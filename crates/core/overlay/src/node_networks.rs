@@ -8,13 +8,12 @@ use types::{Network, NetworkId, NodeId};
 
 use crate::directory::Directory;
 use crate::encryption::{Encryption, Underlay};
-use crate::mesh::{Mesh, MeshNews};
-use crate::update::News;
+use crate::mesh::{Mesh, MeshUpdate};
+use crate::update::NetworkUpdate;
 
 /// All networks that the tasks of a node are on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: NodeNetworks
-pub struct Attached {
+pub struct NodeNetworks {
     /// The node.
     pub node: NodeId,
     /// The [registry version](crate::Registry::version) of the last update, or 0 if unknown.
@@ -29,7 +28,7 @@ pub struct Attached {
     pub(crate) host: Option<IpAddr>,
 }
 
-impl Attached {
+impl NodeNetworks {
     /// A node that is on no network.
     pub fn new(node: NodeId) -> Self {
         Self {
@@ -43,13 +42,13 @@ impl Attached {
     }
 
     /// Extracts this node's data path address from an update.
-    fn own_host(&self, update: &News) -> Option<IpAddr> {
+    fn own_host(&self, update: &NetworkUpdate) -> Option<IpAddr> {
         match update {
-            News::Changed { entries, .. } => {
+            NetworkUpdate::Changed { entries, .. } => {
                 let mut own = entries.iter().filter(|(_, entry)| entry.node == self.node);
                 own.find_map(|(_, entry)| entry.host)
             }
-            News::Mesh(MeshNews { nodes, .. }) => {
+            NetworkUpdate::Mesh(MeshUpdate { nodes, .. }) => {
                 let (_, mesh_node) = nodes.iter().find(|(node, _)| *node == self.node)?;
                 mesh_node.as_ref()?.host
             }
@@ -58,17 +57,16 @@ impl Attached {
     }
 
     /// Applies an update from the leader.
-    // RENAME: apply
-    pub fn learn(&mut self, update: News) {
+    pub fn apply(&mut self, update: NetworkUpdate) {
         self.host = self.own_host(&update).or(self.host);
         match update {
-            News::Joined {
+            NetworkUpdate::Joined {
                 network,
                 vxlan_port,
             } if network.spec.ingress => {
                 self.mesh = Some(Arc::new(Mesh::new(network, vxlan_port)));
             }
-            News::Joined {
+            NetworkUpdate::Joined {
                 network,
                 vxlan_port,
             } => {
@@ -76,7 +74,7 @@ impl Attached {
                 let directory = Directory::new(network, vxlan_port);
                 self.networks.insert(id, Arc::new(directory));
             }
-            News::Changed {
+            NetworkUpdate::Changed {
                 network,
                 entries,
                 gone,
@@ -90,7 +88,7 @@ impl Attached {
                     directory.insert(address, entry);
                 }
             }
-            News::Reserved { network, services } => {
+            NetworkUpdate::Reserved { network, services } => {
                 let Some(directory) = self.networks.get_mut(&network) else {
                     return;
                 };
@@ -102,15 +100,15 @@ impl Attached {
                     };
                 }
             }
-            News::Mesh(update) => {
+            NetworkUpdate::Mesh(update) => {
                 let mesh = self.mesh.as_mut();
                 mesh.into_iter()
                     .for_each(|mesh| Arc::make_mut(mesh).apply(update.clone()));
             }
-            News::Encryption(update) => {
+            NetworkUpdate::Encryption(update) => {
                 self.encryption = Encryption::apply(self.encryption.take(), update);
             }
-            News::Left(network) => {
+            NetworkUpdate::Left(network) => {
                 self.networks.remove(&network);
                 self.mesh.take_if(|mesh| mesh.network.id == network);
             }

@@ -7,17 +7,17 @@ use imbl::{OrdMap, OrdSet};
 use store::{Change, State};
 use template::spec::{TemplateContext, expand_text};
 use types::naming::STACK_LABEL;
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 use types::{
     Attachment, Network, NetworkId, Node, NodeId, NodeState, Task, TaskId, TaskState, Timestamp,
 };
 
 use crate::data_path::{answers_probes, data_path_port, host_of, serves};
 use crate::diff::put;
-use crate::directory::Entry;
+use crate::directory::DirectoryEntry;
 use crate::encryption::{Encryption, Peer};
 use crate::engine_names::SHORT_ID_LEN;
-use crate::mesh::{Backend, Gate, Mesh, MeshNews, is_reachable};
+use crate::mesh::{Backend, Mesh, MeshNode, MeshUpdate, is_reachable};
 use crate::reserved::Reservations;
 
 /// The endpoints of all networks. A clone is a cheap snapshot.
@@ -96,12 +96,12 @@ impl Registry {
             let mesh_nodes = view
                 .nodes()
                 .iter()
-                .map(|node| (node.id, Gate::of(node, id)));
+                .map(|node| (node.id, MeshNode::of(node, id)));
             let backends = view
                 .tasks()
                 .iter()
                 .map(|task| (task.id, Backend::of(task, view)));
-            mesh.apply(MeshNews {
+            mesh.apply(MeshUpdate {
                 nodes: mesh_nodes.collect(),
                 backends: backends.filter(|(_, backend)| backend.is_some()).collect(),
             });
@@ -166,7 +166,7 @@ impl Registry {
             }
             Change::Node(diff) => {
                 let (node, id) = (diff.latest().id, mesh.network.id);
-                let mesh_node = diff.new.as_ref().and_then(|node| Gate::of(node, id));
+                let mesh_node = diff.new.as_ref().and_then(|node| MeshNode::of(node, id));
                 let mut changed = put(&mut mesh.nodes, node, mesh_node);
                 let has_turned = is_reachable(diff.old.as_ref()) != is_reachable(diff.new.as_ref());
                 let its = has_turned.then(|| view.tasks().on_node(node));
@@ -219,7 +219,11 @@ impl Registry {
             let empty = || Endpoints::new(attached.network.clone());
             let endpoints = self.endpoints.entry(attached.network.id);
             let endpoints = Arc::make_mut(endpoints.or_insert_with(|| Arc::new(empty())));
-            for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
+            for address in attached
+                .addresses
+                .iter()
+                .filter_map(|a| ipv4_without_prefix(a))
+            {
                 endpoints.change(address, |members| members.push(member.clone()));
                 *endpoints.nodes.entry(node).or_default() += 1;
             }
@@ -237,7 +241,11 @@ impl Registry {
                 continue;
             };
             let endpoints = Arc::make_mut(endpoints);
-            for address in attached.addresses.iter().filter_map(|a| plain_address(a)) {
+            for address in attached
+                .addresses
+                .iter()
+                .filter_map(|a| ipv4_without_prefix(a))
+            {
                 endpoints.change(address, |members| members.retain(|p| p.task.id != task.id));
                 endpoints.leave(node);
             }
@@ -291,7 +299,7 @@ impl Endpoints {
     /// Whether a task has an address here, and gets new connections at it.
     pub(crate) fn routes_to(&self, task: &Task) -> bool {
         let addresses = task.networks.iter().flat_map(|one| &one.addresses);
-        let mut members = addresses.filter_map(|one| self.members.get(&plain_address(one)?));
+        let mut members = addresses.filter_map(|one| self.members.get(&ipv4_without_prefix(one)?));
         members.any(|member| member.task.id == task.id && member.serves())
     }
 
@@ -339,21 +347,23 @@ impl Endpoints {
 
 impl Member {
     /// Returns the task's directory entry, or `None` if it is not on this network.
-    pub(crate) fn entry(&self, network: NetworkId) -> Option<Entry> {
+    pub(crate) fn entry(&self, network: NetworkId) -> Option<DirectoryEntry> {
         let (task, spec) = (&self.task, &self.task.service_spec);
         let attached = task.networks.iter().find(|a| a.network.id == network)?;
         let endpoint = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
         let virtual_ip = endpoint.filter(|ip| ip.network_id == network);
         let nameservers = spec.task.container().and_then(|c| c.dns.as_ref());
         let stack = spec.annotations.labels.get(STACK_LABEL);
-        let entry = Entry {
+        let entry = DirectoryEntry {
             node: self.node,
             host: self.at.host,
             task: task.id,
             name: types::naming::task_name(task),
             service: spec.annotations.name.clone(),
             aliases: attached.aliases.clone(),
-            virtual_ip: virtual_ip.filter_map(|ip| plain_address(&ip.addr)).next(),
+            virtual_ip: virtual_ip
+                .filter_map(|ip| ipv4_without_prefix(&ip.addr))
+                .next(),
             serves: self.serves(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
             hostname: self.hostname.to_string(),
@@ -364,7 +374,7 @@ impl Member {
         };
         Some(match Attachment::of(task) {
             None => entry,
-            Some(own) => Entry {
+            Some(own) => DirectoryEntry {
                 aliases: own.aliases,
                 has_nameservers: own.has_nameservers,
                 hostname: own.hostname,

@@ -8,20 +8,19 @@ use imbl::ordmap::DiffItem;
 use types::{Network, NetworkId, NodeId};
 
 use crate::diff::differences;
-use crate::directory::Entry;
+use crate::directory::DirectoryEntry;
 use crate::encryption::Encryption;
-use crate::mesh::{Mesh, MeshNews};
+use crate::mesh::{Mesh, MeshUpdate};
 use crate::registry::{Endpoints, Member, Registry};
 use crate::reserved::NetworkReservations;
-use crate::update::News;
+use crate::update::NetworkUpdate;
 
 /// The maximum number of entries in one update. Each takes a few hundred bytes.
 pub const UPDATE_ENTRIES_MAX: usize = 1_000;
 
 /// The state that was last sent to one node.
 #[derive(Debug)]
-// RENAME: NodeSubscription
-pub struct Told {
+pub struct NodeSubscription {
     node: NodeId,
     endpoints: BTreeMap<NetworkId, Arc<Endpoints>>,
     reserved: BTreeMap<NetworkId, NetworkReservations>,
@@ -30,7 +29,7 @@ pub struct Told {
     knows_encryption: bool,
 }
 
-impl Told {
+impl NodeSubscription {
     /// Starts a subscription on which nothing was sent.
     pub fn new(node: NodeId) -> Self {
         Self {
@@ -56,16 +55,15 @@ impl Told {
         self.knows_encryption || !Encryption::covers(registry.encryption.as_ref(), network)
     }
 
-    fn encryption_update(&mut self, registry: &Registry) -> Option<News> {
+    fn encryption_update(&mut self, registry: &Registry) -> Option<NetworkUpdate> {
         let known = registry.encryption.as_ref();
         let known = known.filter(|_| self.knows_encryption);
         let sent = std::mem::replace(&mut self.encryption, known.cloned());
-        Encryption::diff(sent.as_ref(), known).map(News::Encryption)
+        Encryption::diff(sent.as_ref(), known).map(NetworkUpdate::Encryption)
     }
 
     /// Returns the updates that bring the node up to date, and records them as sent.
-    // RENAME: updates
-    pub fn news(&mut self, registry: &Registry) -> Vec<News> {
+    pub fn updates(&mut self, registry: &Registry) -> Vec<NetworkUpdate> {
         let mut updates = Vec::from_iter(self.encryption_update(registry));
         let own = registry.networks_of.get(&self.node).into_iter().flatten();
         let is_visible = |id: &&NetworkId| {
@@ -76,7 +74,7 @@ impl Told {
         self.endpoints.retain(|id, _| {
             let stays = networks.contains(id);
             if !stays {
-                updates.push(News::Left(*id));
+                updates.push(NetworkUpdate::Left(*id));
             }
             stays
         });
@@ -92,7 +90,7 @@ impl Told {
                 continue;
             }
             if sent.is_none() {
-                updates.push(News::Joined {
+                updates.push(NetworkUpdate::Joined {
                     network: endpoints.network.clone(),
                     vxlan_port: registry.vxlan_port,
                 });
@@ -105,25 +103,23 @@ impl Told {
         updates
     }
 
-    fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
+    fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {
         self.reserved
             .retain(|id, _| self.endpoints.contains_key(id));
         for network in self.endpoints.keys().copied() {
             let known = registry.reserved.on(network);
             let sent = self.reserved.insert(network, known.clone());
             let changes = differences(&sent.unwrap_or_default(), &known);
-            updates.extend(
-                changes
-                    .chunks(UPDATE_ENTRIES_MAX)
-                    .map(|part| News::Reserved {
-                        network,
-                        services: part.to_vec(),
-                    }),
-            );
+            updates.extend(changes.chunks(UPDATE_ENTRIES_MAX).map(|part| {
+                NetworkUpdate::Reserved {
+                    network,
+                    services: part.to_vec(),
+                }
+            }));
         }
     }
 
-    fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<News>) {
+    fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {
         let mesh = registry.mesh.as_ref();
         let mesh = mesh.filter(|mesh| mesh.nodes.contains_key(&self.node));
         let mesh = mesh.filter(|mesh| self.may_know(registry, &mesh.network));
@@ -132,27 +128,27 @@ impl Told {
             .mesh
             .take_if(|sent| Some(sent.network.id) != mesh.map(id))
         {
-            updates.push(News::Left(left.network.id));
+            updates.push(NetworkUpdate::Left(left.network.id));
         }
         let Some(mesh) = mesh else { return };
         let sent = self.mesh.take().unwrap_or_else(|| {
             let (network, vxlan_port) = (mesh.network.clone(), mesh.vxlan_port);
-            updates.push(News::Joined {
+            updates.push(NetworkUpdate::Joined {
                 network: network.clone(),
                 vxlan_port,
             });
             Mesh::new(network, vxlan_port)
         });
-        let MeshNews { nodes, backends } = sent.diff(mesh);
-        let nodes = nodes.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
+        let MeshUpdate { nodes, backends } = sent.diff(mesh);
+        let nodes = nodes.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshUpdate {
             nodes: part.to_vec(),
-            ..MeshNews::default()
+            ..MeshUpdate::default()
         });
-        let backends = backends.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshNews {
+        let backends = backends.chunks(UPDATE_ENTRIES_MAX).map(|part| MeshUpdate {
             backends: part.to_vec(),
-            ..MeshNews::default()
+            ..MeshUpdate::default()
         });
-        updates.extend(nodes.chain(backends).map(News::Mesh));
+        updates.extend(nodes.chain(backends).map(NetworkUpdate::Mesh));
         self.mesh = Some(mesh.clone());
     }
 }
@@ -162,7 +158,7 @@ fn changes(
     network: NetworkId,
     sent: Option<&Endpoints>,
     endpoints: &Endpoints,
-) -> Vec<(Ipv4Addr, Option<Entry>)> {
+) -> Vec<(Ipv4Addr, Option<DirectoryEntry>)> {
     let nothing = imbl::OrdMap::new();
     let sent = sent.map_or(&nothing, |sent| &sent.members);
     let differences = sent.diff(&endpoints.members);
@@ -179,14 +175,14 @@ fn changes(
 
 fn in_parts(
     network: NetworkId,
-    changes: &[(Ipv4Addr, Option<Entry>)],
-) -> impl Iterator<Item = News> {
+    changes: &[(Ipv4Addr, Option<DirectoryEntry>)],
+) -> impl Iterator<Item = NetworkUpdate> {
     changes.chunks(UPDATE_ENTRIES_MAX).map(move |part| {
         let entries = part
             .iter()
             .filter_map(|(a, entry)| Some((*a, entry.clone()?)));
         let gone = part.iter().filter(|(_, entry)| entry.is_none());
-        News::Changed {
+        NetworkUpdate::Changed {
             network,
             entries: entries.collect(),
             gone: gone.map(|(address, _)| *address).collect(),

@@ -13,7 +13,7 @@ use types::{
     NodeState, Runtime, ServiceId, ServiceSpec, Task, TaskId, TaskState, Timestamp,
 };
 
-use crate::{Attached, Registry, Told};
+use crate::{NodeNetworks, NodeSubscription, Registry};
 
 const HERE: u128 = 1;
 const THERE: u128 = 2;
@@ -148,9 +148,13 @@ impl Harness {
     }
 
     /// Returns a node's state after a full synchronization.
-    fn known(&self, n: u128) -> Attached {
-        let mut attached = Attached::new(node(n));
-        sync(&mut Told::new(node(n)), &self.registry, &mut attached);
+    fn known(&self, n: u128) -> NodeNetworks {
+        let mut attached = NodeNetworks::new(node(n));
+        sync(
+            &mut NodeSubscription::new(node(n)),
+            &self.registry,
+            &mut attached,
+        );
         attached
     }
 
@@ -160,11 +164,11 @@ impl Harness {
     }
 }
 
-fn sync(subscription: &mut Told, registry: &Registry, attached: &mut Attached) {
-    let updates = subscription.news(registry);
+fn sync(subscription: &mut NodeSubscription, registry: &Registry, attached: &mut NodeNetworks) {
+    let updates = subscription.updates(registry);
     updates
         .into_iter()
-        .for_each(|update| attached.learn(update));
+        .for_each(|update| attached.apply(update));
 }
 
 fn addresses(texts: &[&str]) -> Option<Vec<Ipv4Addr>> {
@@ -326,7 +330,10 @@ fn resolves_container_aliases_and_renames_without_shadowing_services() {
     assert_eq!(harness.resolve(a, "c"), addresses(&["10.0.1.14"]));
     assert_eq!(harness.resolve(b, "c"), None);
 
-    let (mut subscription, mut known) = (Told::new(node(THERE)), Attached::new(node(THERE)));
+    let (mut subscription, mut known) = (
+        NodeSubscription::new(node(THERE)),
+        NodeNetworks::new(node(THERE)),
+    );
     sync(&mut subscription, &harness.registry, &mut known);
     let mut record = Task::clone(
         harness
@@ -354,9 +361,9 @@ fn address_moves_to_successor_when_it_may_start_or_old_node_is_down() {
     (next.id, next.desired_state, next.status.state) = (new, TaskState::Ready, TaskState::Ready);
     harness.apply(Action::Create(Object::from(next)));
     let routes_to = |harness: &Harness| {
-        let mut afresh = Attached::new(node(HERE));
+        let mut afresh = NodeNetworks::new(node(HERE));
         sync(
-            &mut Told::new(node(HERE)),
+            &mut NodeSubscription::new(node(HERE)),
             &Registry::new(&harness.state),
             &mut afresh,
         );
@@ -397,7 +404,7 @@ proptest! {
         events in prop::collection::vec(event(), 1..40),
     ) {
         let mut harness = Harness::new();
-        let (mut subscription, mut attached) = (Told::new(node(HERE)), Attached::new(node(HERE)));
+        let (mut subscription, mut attached) = (NodeSubscription::new(node(HERE)), NodeNetworks::new(node(HERE)));
         let mut tasks = 0;
         for event in events {
             match event {
@@ -424,8 +431,8 @@ proptest! {
         sync(&mut subscription, &harness.registry, &mut attached);
         prop_assert_eq!(&attached, &harness.known(HERE));
         let afresh = Registry::new(&harness.state);
-        let mut known = Attached::new(node(HERE));
-        sync(&mut Told::new(node(HERE)), &afresh, &mut known);
+        let mut known = NodeNetworks::new(node(HERE));
+        sync(&mut NodeSubscription::new(node(HERE)), &afresh, &mut known);
         prop_assert_eq!(&attached, &known);
     }
 }
@@ -437,7 +444,10 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
     harness.apply(Action::Create(front.into()));
     harness.run_in(1, ("shop", "shop_web"), "");
     harness.run_in(2, ("blog", "db"), "");
-    let (mut subscription, mut known) = (Told::new(node(HERE)), Attached::new(node(HERE)));
+    let (mut subscription, mut known) = (
+        NodeSubscription::new(node(HERE)),
+        NodeNetworks::new(node(HERE)),
+    );
     let mut resolve = |harness: &Harness, client: &str, name: &str| {
         sync(&mut subscription, &harness.registry, &mut known);
         known.resolve(harness.networks[0].id, ip(client), name)

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use types::{Network, NetworkId};
 
 use crate::diff::differences;
-use crate::directory::{Directory, Entry};
-use crate::encryption::EncryptionNews;
-use crate::mesh::MeshNews;
+use crate::directory::{Directory, DirectoryEntry};
+use crate::encryption::EncryptionUpdate;
+use crate::mesh::MeshUpdate;
 use crate::reserved::{NetworkReservations, Reservation};
 
 /// A change of a node's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: NetworkUpdate
-pub enum News {
+pub enum NetworkUpdate {
     /// The node has joined a network, or the routing mesh if this is the ingress network. The
     /// endpoints follow in later updates.
     Joined {
@@ -28,7 +27,7 @@ pub enum News {
         /// The network.
         network: NetworkId,
         /// The new and changed endpoints, by address.
-        entries: Vec<(Ipv4Addr, Entry)>,
+        entries: Vec<(Ipv4Addr, DirectoryEntry)>,
         /// The removed addresses.
         gone: Vec<Ipv4Addr>,
     },
@@ -40,14 +39,14 @@ pub enum News {
         services: Vec<Reservation>,
     },
     /// The mesh changed.
-    Mesh(MeshNews),
+    Mesh(MeshUpdate),
     /// The WireGuard settings or peers changed.
-    Encryption(EncryptionNews),
+    Encryption(EncryptionUpdate),
     /// The node is not on this network any more.
     Left(NetworkId),
 }
 
-impl News {
+impl NetworkUpdate {
     /// Returns the updates that rebuild a directory from scratch.
     pub fn of(directory: &Directory) -> [Self; 3] {
         let entries = directory.entries().iter();

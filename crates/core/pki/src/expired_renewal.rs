@@ -28,8 +28,7 @@ const REQUEST_NAME: &str = "swarm-comeback";
 
 /// Why an expired certificate is not renewed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-// RENAME: ExpiredRenewalError
-pub enum Refused {
+pub enum ExpiredRenewalError {
     /// This cluster did not issue the chain.
     #[error(transparent)]
     Chain(#[from] ChainError),
@@ -111,7 +110,11 @@ impl Proof {
     ///
     /// # Errors
     /// Fails unless they prove possession of the key.
-    pub fn check(roots: &RootBundle, chain: &NodeChain, csr: &[u8]) -> Result<Self, Refused> {
+    pub fn check(
+        roots: &RootBundle,
+        chain: &NodeChain,
+        csr: &[u8],
+    ) -> Result<Self, ExpiredRenewalError> {
         let end = chain
             .claimed_identity()
             .map_err(ChainError::from)?
@@ -121,7 +124,7 @@ impl Proof {
         let csr = CheckedCsr::parse(csr)?;
         match csr.is_for(chain.leaf()) && csr.name.as_deref() == Some(REQUEST_NAME) {
             true => Ok(Self { identity, csr }),
-            false => Err(Refused::NoProof),
+            false => Err(ExpiredRenewalError::NoProof),
         }
     }
 
@@ -130,7 +133,12 @@ impl Proof {
     ///
     /// # Errors
     /// Fails if the certificate has been superseded or the grace period has passed.
-    pub fn admits(&self, node: &Node, grace: Duration, now: Timestamp) -> Result<(), Refused> {
+    pub fn admits(
+        &self,
+        node: &Node,
+        grace: Duration,
+        now: Timestamp,
+    ) -> Result<(), ExpiredRenewalError> {
         debug_assert_eq!(node.id, self.identity.node_id);
         // The stored certificate can be the older one after a restore, or if a manager signed its
         // own.
@@ -143,15 +151,17 @@ impl Proof {
             // connected.
             let has_previous = self.csr.has_key(&node.certificate.previous_key);
             match (has_previous, node.status.state) {
-                (false, _) | (true, NodeState::Ready) => return Err(Refused::Superseded),
-                (true, NodeState::Unknown) => return Err(Refused::Undecided),
+                (false, _) | (true, NodeState::Ready) => {
+                    return Err(ExpiredRenewalError::Superseded);
+                }
+                (true, NodeState::Unknown) => return Err(ExpiredRenewalError::Undecided),
                 (true, NodeState::Down | NodeState::Disconnected) => {}
             }
         }
         let by = now.since(self.identity.not_after);
         let is_manager = node.role == NodeRole::Manager && self.identity.role == NodeRole::Manager;
         match by > grace && !is_manager {
-            true => Err(Refused::TooLate { by, grace }),
+            true => Err(ExpiredRenewalError::TooLate { by, grace }),
             false => Ok(()),
         }
     }

@@ -124,8 +124,7 @@ pub fn check_leaf(
 ///
 /// # Errors
 /// Returns a description of the mismatch.
-// RENAME: check_cross_signed
-pub fn check_bridge(
+pub fn check_cross_signed(
     answer: &str,
     successor: &[u8],
     root: &[u8],

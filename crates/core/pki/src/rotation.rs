@@ -64,8 +64,7 @@ pub struct Signer<'a> {
     /// Its key, PEM; empty if only an external authority has it.
     pub key: &'a SecretBytes,
     /// The cross-signed certificates that are appended to each leaf, as PEM.
-    // RENAME: intermediates
-    pub bridges: &'a [u8],
+    pub intermediates: &'a [u8],
 }
 
 impl<'a> Signer<'a> {
@@ -77,7 +76,7 @@ impl<'a> Signer<'a> {
             Some(next) => Self {
                 certificate: &next.ca_cert,
                 key: &next.ca_key,
-                bridges: &next.cross_signed_ca_cert,
+                intermediates: &next.cross_signed_ca_cert,
             },
         }
     }
@@ -88,7 +87,7 @@ impl<'a> Signer<'a> {
         Self {
             certificate: &roots.ca_cert,
             key: &roots.ca_key,
-            bridges: &[],
+            intermediates: &[],
         }
     }
 
@@ -99,21 +98,20 @@ impl<'a> Signer<'a> {
     pub fn load(&self) -> Result<RootCa, RootError> {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let key = PrivateKeyPem::new(text(self.key.expose()));
-        Ok(RootCa::from_pem(self.certificate, &key)?.with_cross_signed(text(self.bridges)))
+        Ok(RootCa::from_pem(self.certificate, &key)?.with_cross_signed(text(self.intermediates)))
     }
 }
 
 /// Returns whether a certificate that was signed under `then` may be stored under `now`. A rotation
 /// that has advanced since might not wait for that node.
 #[must_use]
-// RENAME: has_same_signer
-pub fn signs_alike(then: &Roots, now: &Roots) -> bool {
+pub fn has_same_signer(then: &Roots, now: &Roots) -> bool {
     then.ca_cert == now.ca_cert && Signer::of(then) == Signer::of(now)
 }
 
 /// Returns the intermediates that link the trusted root to earlier roots.
 fn earlier_intermediates(roots: &Roots) -> &[u8] {
-    let intermediates = Signer::of(roots).bridges;
+    let intermediates = Signer::of(roots).intermediates;
     match phase(roots) {
         Some(Phase::Reissue) => split_first(intermediates).1,
         Some(Phase::Settle) | None => intermediates,
@@ -188,16 +186,14 @@ pub fn reports(node: &Node, root: &Issuer) -> bool {
 /// Returns whether `offered` is older than the root that the node trusts. A deposed leader may
 /// offer such a root, and the chain would verify against it through the intermediate.
 #[must_use]
-// RENAME: is_older_root
-pub fn is_step_back(chain: &NodeChain, trusted: &RootBundle, offered: &RootBundle) -> bool {
+pub fn is_older_root(chain: &NodeChain, trusted: &RootBundle, offered: &RootBundle) -> bool {
     let both = chain.distance_to(trusted).zip(chain.distance_to(offered));
     both.is_some_and(|(trusted, offered)| offered > trusted)
 }
 
 /// What a rotation is waiting for from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME: RotationBlocker
-pub enum Lack {
+pub enum RotationBlocker {
     /// The node has not reported its TLS information.
     Report,
     /// Its certificate was not issued by the signer.
@@ -226,24 +222,23 @@ impl<'a> Goal<'a> {
         Some(Self {
             phase: phase(roots)?,
             trusted: [&roots.ca_cert, signer.certificate],
-            intermediate: split_first(signer.bridges).0,
+            intermediate: split_first(signer.intermediates).0,
             issuer: Issuer::of(signer.certificate).ok()?,
         })
     }
 
     /// Returns what the rotation still needs from a node, or `None` if it has converged.
     #[must_use]
-    // RENAME: blocker
-    pub fn lack(&self, node: &Node) -> Option<Lack> {
+    pub fn blocker(&self, node: &Node) -> Option<RotationBlocker> {
         let Some(tls) = node.description.as_ref().and_then(|d| d.tls_info.as_ref()) else {
-            return Some(Lack::Report);
+            return Some(RotationBlocker::Report);
         };
         // A report may be older than the certificate that the node was given last.
         if tls.cert_issuer_public_key != self.issuer.public_key || !self.was_issued(node) {
-            return Some(Lack::Certificate);
+            return Some(RotationBlocker::Certificate);
         }
         let trusts = |root: &&[u8]| is_same(&tls.trust_root, root);
-        (!self.trusted.iter().any(trusts)).then_some(Lack::Trust)
+        (!self.trusted.iter().any(trusts)).then_some(RotationBlocker::Trust)
     }
 
     /// Returns whether the signer issued the node's stored certificate. The intermediate identifies
@@ -262,8 +257,7 @@ pub enum Step {
     /// Nothing.
     Wait,
     /// Asks these nodes to renew their certificates.
-    // RENAME: RequestRenewal
-    Ask(Vec<NodeId>),
+    RequestRenewal(Vec<NodeId>),
     /// Calls [`advance`], if all nodes are still converged when the change is written.
     Advance,
 }
@@ -293,9 +287,9 @@ impl Rotator {
         self.asked.retain(|_, at| now.since(*at) < REPORT_TIMEOUT);
         let (mut all_converged, mut due) = (true, Vec::new());
         for node in nodes {
-            let blocker = goal.lack(node);
+            let blocker = goal.blocker(node);
             all_converged &= blocker.is_none();
-            if blocker != Some(Lack::Certificate) {
+            if blocker != Some(RotationBlocker::Certificate) {
                 continue;
             }
             if node.certificate.state == IssuanceState::Rotate {
@@ -309,7 +303,7 @@ impl Rotator {
         match (all_converged, due.is_empty()) {
             (true, _) => Step::Advance,
             (false, true) => Step::Wait,
-            (false, false) => Step::Ask(due),
+            (false, false) => Step::RequestRenewal(due),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pki::csr::CheckedCsr;
-use pki::expired_renewal::{Proof, Refused, held_key, request};
+use pki::expired_renewal::{ExpiredRenewalError, Proof, held_key, request};
 use pki::{CertificateOrder, ChainError, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
 use types::node::IssuanceState;
 use types::{ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, Timestamp};
@@ -45,12 +45,12 @@ fn a_proof_needs_a_marked_csr_with_the_same_key_and_root() -> TestResult {
     let refusal =
         |root: &RootCa, csr: &Csr| Proof::check(root.bundle(), &chain, csr.pem().as_bytes()).err();
     assert_eq!(refusal(&root, &request(&key)?), None);
-    assert_eq!(refusal(&root, &public), Some(Refused::NoProof));
+    assert_eq!(refusal(&root, &public), Some(ExpiredRenewalError::NoProof));
     assert_eq!(
         refusal(&root, &request(&Csr::generate()?.1)?),
-        Some(Refused::NoProof)
+        Some(ExpiredRenewalError::NoProof)
     );
-    let foreign = Refused::Chain(ChainError::UnknownAuthority);
+    let foreign = ExpiredRenewalError::Chain(ChainError::UnknownAuthority);
     assert_eq!(refusal(&new_root()?, &request(&key)?), Some(foreign));
     Ok(())
 }
@@ -66,13 +66,13 @@ fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> TestResu
     assert_eq!(on(Worker, &chain, 36), Ok(()));
     assert!(matches!(
         on(Worker, &chain, 37),
-        Err(Refused::TooLate { .. })
+        Err(ExpiredRenewalError::TooLate { .. })
     ));
     assert_eq!(on(Manager, &chain, 999), Ok(()));
     assert_eq!(on(Manager, &issued(&root, Manager, 4)?.0, 7), Ok(()));
     assert_eq!(
         on(Manager, &issued(&root, Manager, 6)?.0, 7),
-        Err(Refused::Superseded)
+        Err(ExpiredRenewalError::Superseded)
     );
     Ok(())
 }
@@ -93,10 +93,21 @@ fn accepts_a_node_that_lost_its_last_renewal_response() -> TestResult {
     let mut once = renewed(&record(NodeRole::Worker, &chain), 6)?;
     assert_eq!(admits(&once), Ok(()));
     assert_eq!(admits(&renewed(&once, 6)?), Ok(()), "it tried again");
-    assert_eq!(admits(&renewed(&once, 7)?), Err(Refused::Superseded));
+    assert_eq!(
+        admits(&renewed(&once, 7)?),
+        Err(ExpiredRenewalError::Superseded)
+    );
     once.status.state = NodeState::Ready;
-    assert_eq!(admits(&once), Err(Refused::Superseded), "it is connected");
+    assert_eq!(
+        admits(&once),
+        Err(ExpiredRenewalError::Superseded),
+        "it is connected"
+    );
     once.status.state = NodeState::Unknown;
-    assert_eq!(admits(&once), Err(Refused::Undecided), "it may be");
+    assert_eq!(
+        admits(&once),
+        Err(ExpiredRenewalError::Undecided),
+        "it may be"
+    );
     Ok(())
 }

@@ -129,7 +129,8 @@ impl World {
     }
 
     fn may_store(&self, signed: &Signed) -> bool {
-        rotation::signs_alike(&signed.0, &self.roots) || self.bug == Some(Bug::KeepsLateSignature)
+        rotation::has_same_signer(&signed.0, &self.roots)
+            || self.bug == Some(Bug::KeepsLateSignature)
     }
 
     /// Performs half of a join: either signing the certificate or storing the node.
@@ -193,7 +194,7 @@ impl World {
         let nodes = self.machines.iter().filter(counts).map(|m| &m.record);
         match self.rotator.step(&self.roots, nodes, self.now) {
             Step::Wait => {}
-            Step::Ask(ids) => {
+            Step::RequestRenewal(ids) => {
                 for machine in self
                     .machines
                     .iter_mut()
@@ -246,7 +247,7 @@ impl World {
             return Ok(());
         }
         let (trusted, offered) = (RootBundle::parse(&trusted)?, RootBundle::parse(&root)?);
-        let is_stale = rotation::is_step_back(&NodeChain::parse(&chain)?, &trusted, &offered);
+        let is_stale = rotation::is_older_root(&NodeChain::parse(&chain)?, &trusted, &offered);
         if !is_stale || self.bug == Some(Bug::TrustsOldRoot) {
             self.machines[at].memory.root = root;
         }

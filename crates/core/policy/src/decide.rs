@@ -56,8 +56,7 @@ pub struct Call<'a> {
 /// A node's membership in the cluster state, which may have changed since its certificate was
 /// signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME: NodeMembership
-pub enum Standing {
+pub enum NodeMembership {
     /// The node never joined, or this state is behind or was restored from an older backup.
     Unknown,
     /// It was removed; its certificates no longer count.
@@ -72,7 +71,7 @@ pub trait ClusterFacts {
     fn cluster_id(&self) -> ClusterId;
 
     /// Returns a node's membership in this manager's cluster state.
-    fn membership(&self, node_id: NodeId) -> Standing;
+    fn membership(&self, node_id: NodeId) -> NodeMembership;
 
     /// Whether this manager is the leader.
     fn is_leader(&self) -> bool;
@@ -380,8 +379,8 @@ fn check_forwarder(
     let node_id = forwarder.node_id;
     check_cluster(forwarder, facts)?;
     match (facts.membership(node_id), route) {
-        (Standing::Removed | Standing::Known(NodeRole::Worker), _)
-        | (Standing::Unknown, Route::Here) => Err(Denied::InvalidForwarder { node_id }),
+        (NodeMembership::Removed | NodeMembership::Known(NodeRole::Worker), _)
+        | (NodeMembership::Unknown, Route::Here) => Err(Denied::InvalidForwarder { node_id }),
         _ => Ok(node_id),
     }
 }
@@ -401,14 +400,14 @@ fn kind_of(
         NodeRole::Manager => CallerKind::Manager,
     };
     match (facts.membership(node_id), route, row.serve) {
-        (Standing::Removed, _, _) => Err(Denied::Removed { node_id }),
+        (NodeMembership::Removed, _, _) => Err(Denied::Removed { node_id }),
         // The leader has applied everything, so this node is not a member. It was not removed
         // either, because a removed node stays listed until its certificate expires.
-        (Standing::Unknown, Route::Here, Serve::Leader | Serve::Read) => {
+        (NodeMembership::Unknown, Route::Here, Serve::Leader | Serve::Read) => {
             Err(Denied::UnknownNode { node_id })
         }
         (_, _, Serve::Member) | (_, Route::Leader, _) => Ok(certified),
-        (Standing::Known(NodeRole::Worker), _, _) => Ok(CallerKind::Worker),
+        (NodeMembership::Known(NodeRole::Worker), _, _) => Ok(CallerKind::Worker),
         _ => Ok(certified),
     }
 }

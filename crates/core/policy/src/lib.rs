@@ -15,8 +15,8 @@ mod table;
 
 pub use console::{CONSOLE_TABLE, console_row};
 pub use decide::{
-    Call, Caller, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Standing,
-    Subject, decide,
+    Call, Caller, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, NodeMembership, Peer,
+    Route, Subject, decide,
 };
 pub use engine::{ENGINE_TABLE, EngineCaller, EngineRow, Reach, decide_engine};
 pub use table::{CallerKind, Row, Serve, TABLE, row};

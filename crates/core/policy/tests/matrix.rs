@@ -6,8 +6,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use policy::{
-    Call, CallerKind, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Serve,
-    Standing, Subject, TABLE, decide,
+    Call, CallerKind, ClusterFacts, Decision, Denied, DeniedKind, Forwarded, NodeMembership, Peer,
+    Route, Serve, Subject, TABLE, decide,
 };
 use types::access::{Login, Role};
 use types::image::Sha256;
@@ -27,12 +27,12 @@ impl ClusterFacts for Facts {
     fn cluster_id(&self) -> ClusterId {
         ClusterId::from_u128(OURS).expect("not zero")
     }
-    fn membership(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
         match node_id.get() {
-            REMOVED => Standing::Removed,
-            UNKNOWN => Standing::Unknown,
-            1 | DEMOTED => Standing::Known(NodeRole::Worker),
-            _ => Standing::Known(NodeRole::Manager),
+            REMOVED => NodeMembership::Removed,
+            UNKNOWN => NodeMembership::Unknown,
+            1 | DEMOTED => NodeMembership::Known(NodeRole::Worker),
+            _ => NodeMembership::Known(NodeRole::Manager),
         }
     }
     fn role(&self, given: Login) -> Option<Role> {

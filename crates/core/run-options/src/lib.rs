@@ -17,7 +17,7 @@ mod tests;
 
 pub use device::{Device, is_cdi_name};
 pub use gpus::{GPU_KIND, GpuChoice, Gpus, gpu_name};
-pub use node::{EngineFacts, Needs, Offer, Permission};
+pub use node::{EngineFacts, Offer, Permission, RunRequirements};
 pub use options::{InvalidOption, PREFIX, Pull, RunOptions, given, label};
 pub use platform::Platform;
 pub use security::{UNMASKED_PATHS, security_option};

@@ -150,8 +150,7 @@ fn refusal<'a>(missing: impl Iterator<Item = &'a Permission>) -> Option<String> 
 
 /// The requirements that a task's run options place on its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-// RENAME: RunRequirements
-pub struct Needs {
+pub struct RunRequirements {
     /// The requested GPUs.
     pub gpus: Option<Gpus>,
     permissions: BTreeSet<Permission>,
@@ -161,7 +160,7 @@ pub struct Needs {
     invalid: Option<String>,
 }
 
-impl From<&RunOptions> for Needs {
+impl From<&RunOptions> for RunRequirements {
     fn from(options: &RunOptions) -> Self {
         Self {
             gpus: options.gpus.clone(),
@@ -173,7 +172,7 @@ impl From<&RunOptions> for Needs {
     }
 }
 
-impl From<&InvalidOption> for Needs {
+impl From<&InvalidOption> for RunRequirements {
     fn from(invalid: &InvalidOption) -> Self {
         Self {
             invalid: Some(invalid.to_string()),
@@ -182,7 +181,7 @@ impl From<&InvalidOption> for Needs {
     }
 }
 
-impl Needs {
+impl RunRequirements {
     /// Describes the first missing capability as a predicate, such as "has no GPU".
     pub fn lacking(&self, node: &NodeDescription) -> Option<String> {
         if let Some(why) = &self.invalid {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use types::node::normal_arch;
+use types::node::normalize_arch;
 
 use crate::device::is_name;
 
@@ -50,7 +50,7 @@ impl FromStr for Platform {
         };
         Ok(Self {
             os: os.to_owned(),
-            architecture: normal_arch(architecture),
+            architecture: normalize_arch(architecture),
             variant: variant.to_owned(),
         })
     }

@@ -70,7 +70,7 @@ fn each_option_that_reaches_into_the_node_needs_its_permission() {
         let refusal = Offer::default().check(&options).err();
         assert_eq!(refusal, (!needed.is_empty()).then_some(expected), "{text}");
         let allowed: Vec<Permission> = needed.parse().into_iter().collect();
-        let needs = Needs::from(&options);
+        let needs = RunRequirements::from(&options);
         assert_eq!(needs.refused(&node(&allowed, &[], None)), None);
         assert_eq!(
             needs.refused(&node(&[], &[], None)).is_none(),
@@ -149,7 +149,8 @@ fn gpu_requests_match_by_driver_and_name() {
 
 #[test]
 fn a_node_must_have_the_runtime_and_the_devices() {
-    let lacking = |flag, text, node| Needs::from(&read(flag, text).unwrap()).lacking(node);
+    let lacking =
+        |flag, text, node| RunRequirements::from(&read(flag, text).unwrap()).lacking(node);
     let (old, unlisted) = (NodeDescription::default(), node(&[], &[], None));
     let new = node(&[], &[], Some(&["a.com/nic=0"]));
     assert!(lacking("shm-size", "1", &old).is_some());

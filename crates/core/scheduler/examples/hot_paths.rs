@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use scheduler::Scheduler;
-use store::{Action, Change, Commit, Draft, Image, ImageItem, LoadError, Plan, State};
+use store::{Action, Change, Commit, Draft, LoadError, Plan, SnapshotItem, State, StateBuilder};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, NodeStatus};
 use types::options::Strategy;
@@ -170,20 +170,20 @@ fn flap(mut state: State, scheduler: &mut Scheduler) -> State {
 
 fn cluster(nodes: u64, tasks: u64, shape: &str) -> Result<State, LoadError> {
     let mut entropy = SeededEntropy::new(7);
-    let mut image = Image::new();
+    let mut image = StateBuilder::new();
     for n in 0..nodes {
         let node = node(NodeId::random(&mut entropy), n);
-        image.add(ImageItem::Object(node.into()))?;
+        image.add(SnapshotItem::Object(node.into()))?;
     }
     let mut shared: Option<Arc<Service>> = None;
     for n in 0..tasks {
         if has_word(shape, "each") || (!has_word(shape, "none") && shared.is_none()) {
             let made = Arc::new(service(ServiceId::random(&mut entropy), n, shape));
-            image.add(ImageItem::Object(store::Object::Service(made.clone())))?;
+            image.add(SnapshotItem::Object(store::Object::Service(made.clone())))?;
             shared = Some(made);
         }
         let task = task(TaskId::random(&mut entropy), n, shared.as_deref());
-        image.add(ImageItem::Object(task.into()))?;
+        image.add(SnapshotItem::Object(task.into()))?;
     }
     Ok(image.finish(1))
 }

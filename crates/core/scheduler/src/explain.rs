@@ -50,8 +50,7 @@ pub struct Explanation {
     /// The rejected node that passes the most filters and has the smallest shortage.
     pub nearest: Option<Nearest>,
     /// The preemptions in progress for this task.
-    // RENAME: preemptions
-    pub coming: Vec<PendingPreemption>,
+    pub preemptions: Vec<PendingPreemption>,
     /// How nodes are ranked for it.
     pub strategy: Strategy,
     /// Priority of its service.
@@ -205,7 +204,7 @@ struct Explainer<'a> {
     task: &'a Task,
     reqs: Requirements,
     constraints: Constraints,
-    binding: Result<volumes::Binding, volumes::Conflict>,
+    binding: Result<volumes::Binding, volumes::VolumeConflict>,
     failures: Failures,
     evaluated: usize,
     filtered: BTreeMap<Filter, Filtered>,
@@ -512,7 +511,7 @@ impl<'a> Explainer<'a> {
             return format!("cannot encrypt traffic, which needs {needs}");
         }
         if self.reqs.is_in_mesh && node.blocks_mesh() {
-            let why = network_status::trouble(node).unwrap_or_default();
+            let why = network_status::problem(node).unwrap_or_default();
             return format!("cannot serve published ports: {why}");
         }
         let missing: Vec<String> = self
@@ -546,7 +545,7 @@ impl<'a> Explainer<'a> {
             .collect();
         let lacks_networks = missing.contains(&format!("network plugin {NETWORK_PLUGIN}"));
         let lacks = format!("has no {}", missing.join(", "));
-        match network_status::trouble(node).filter(|_| lacks_networks) {
+        match network_status::problem(node).filter(|_| lacks_networks) {
             Some(why) => format!("{lacks}, it {why}"),
             None => lacks,
         }
@@ -627,7 +626,7 @@ impl<'a> Explainer<'a> {
                 .collect(),
             suitable,
             nearest,
-            coming: self.coming,
+            preemptions: self.coming,
             volume_reason,
             strategy: self.strategy,
             priority: self.task.service_spec.options.priority,

@@ -8,7 +8,7 @@ use constraint::affinity::{self, Affinity};
 use types::node::NodeDescription;
 use types::{Availability, Node, NodeState};
 
-use crate::requirements::{Plugin, Requirements, normal_arch};
+use crate::requirements::{Plugin, Requirements, normalize_arch};
 use crate::usage::NodeUsage;
 
 /// A filter. The variants are in evaluation order.
@@ -260,7 +260,7 @@ pub(crate) fn check_capacity(
 
 fn on_platform(reqs: &Requirements, described: &NodeDescription) -> bool {
     let os = described.platform.os.to_lowercase();
-    let arch = normal_arch(&described.platform.architecture);
+    let arch = normalize_arch(&described.platform.architecture);
     reqs.platforms.iter().any(|(wanted_os, wanted_arch)| {
         (wanted_os.is_empty() || *wanted_os == os)
             && (wanted_arch.is_empty() || *wanted_arch == arch)

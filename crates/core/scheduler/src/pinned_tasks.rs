@@ -13,7 +13,7 @@ pub(crate) struct Review {
     /// Volumes whose claims may change the result.
     pub(crate) volumes: Vec<String>,
     /// The volume for which the task must wait for its node, if any.
-    pub(crate) required: Option<volumes::Required>,
+    pub(crate) required: Option<volumes::RequiredNodes>,
 }
 
 /// Waiting tasks with named volumes.
@@ -105,7 +105,7 @@ impl PinnedTasks {
     }
 
     /// The volume for which a task must wait for its node, if any.
-    pub(crate) fn required(&self, task: TaskId) -> Option<&volumes::Required> {
+    pub(crate) fn required(&self, task: TaskId) -> Option<&volumes::RequiredNodes> {
         self.reviews.get(&task)?.required.as_ref()
     }
 

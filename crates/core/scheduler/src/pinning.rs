@@ -2,7 +2,7 @@
 
 use store::State;
 use types::{NodeId, Task};
-use volumes::{Binding, Conflict, Required};
+use volumes::{Binding, RequiredNodes, VolumeConflict};
 
 use crate::filter::Filter;
 
@@ -10,7 +10,7 @@ use crate::filter::Filter;
 ///
 /// # Errors
 /// If no node can have all of its data.
-pub fn binding(view: &State, task: &Task) -> Result<Binding, Conflict> {
+pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
     let placement = task.spec().placement.as_ref();
     let is_allowed = |id: NodeId| {
         let node = view.nodes().get(id);
@@ -20,14 +20,14 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, Conflict> {
 }
 
 /// Formats the pending reason of a task whose volumes conflict.
-pub(crate) fn blocked(view: &State, conflict: &Conflict) -> String {
+pub(crate) fn blocked(view: &State, conflict: &VolumeConflict) -> String {
     format!("no suitable node ({})", conflict.describe(view))
 }
 
 /// Why a task waits for the node of its volume. `failed` is `None` if that node was removed.
 pub(crate) fn unavailable(
     view: &State,
-    required: &Required,
+    required: &RequiredNodes,
     node: NodeId,
     failed: Option<Filter>,
 ) -> String {

@@ -50,7 +50,7 @@ pub struct Move {
     /// The node that the scheduler would currently pick for the replacement.
     pub to: NodeId,
     /// The imbalance that the move reduces.
-    pub cause: Cause,
+    pub cause: MoveCause,
 }
 
 impl Move {
@@ -63,7 +63,7 @@ impl Move {
         let joined = joined.map_or_else(String::new, |ago| format!(", joined {ago} ago,"));
         let (from, to) = (view.node_name(self.from), view.node_name(self.to));
         match &self.cause {
-            Cause::Service {
+            MoveCause::Service {
                 from: n,
                 to: m,
                 all,
@@ -71,14 +71,14 @@ impl Move {
                 let m = none_or(*m);
                 format!("{from} runs {n} of {all} tasks of {service}, {to}{joined} runs {m}")
             }
-            Cause::SoftExpressions { from: n, to: m } => format!(
+            MoveCause::SoftExpressions { from: n, to: m } => format!(
                 "{n} soft expressions of {service} do not hold on {from}, {m} on {to}{joined}"
             ),
-            Cause::Nodes { from: n, to: m } => {
+            MoveCause::Nodes { from: n, to: m } => {
                 let m = none_or(*m);
                 format!("{from} runs {n} tasks in all, {to}{joined} runs {m}")
             }
-            Cause::Branch {
+            MoveCause::Branch {
                 from: (old, n),
                 to: (new, m),
             } => {
@@ -111,8 +111,7 @@ fn recent(span: Duration) -> Option<String> {
 
 /// The imbalance that a move reduces, with the counts before the move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: MoveCause
-pub enum Cause {
+pub enum MoveCause {
     /// A preference to spread over the values of a label.
     Branch {
         /// The source node's label value, and the number of the service's tasks on nodes with it.
@@ -147,8 +146,7 @@ pub enum Cause {
 
 /// The reason why a service is not rebalanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// RENAME: SkipReason
-pub enum Skip {
+pub enum SkipReason {
     /// It is a global service or a job.
     Mode,
     /// Its strategy is not `spread`.
@@ -164,26 +162,24 @@ pub enum Skip {
 
 /// The result of planning a rebalance.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: RebalancePlan
-pub struct Outlook {
+pub struct RebalancePlan {
     /// Moves, in the order in which they are made.
     pub moves: Vec<Move>,
     /// Services in scope that are left as they are.
-    pub skipped: Vec<(ServiceId, Skip)>,
+    pub skipped: Vec<(ServiceId, SkipReason)>,
     /// Whether [`Scope::moves_max`] cut the list short.
     pub more: bool,
 }
 
 /// Plans moves, considering only the failures of tasks that are still in the cluster state.
-pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> Outlook {
-    plan_knowing(view, scope, &Failures::new(view, now))
+pub fn plan(view: &State, scope: &Scope, now: Timestamp) -> RebalancePlan {
+    plan_with_failures(view, scope, &Failures::new(view, now))
 }
 
 /// Plans moves with the same failure history as the scheduler, which includes deleted tasks.
 /// Without it, the scheduler could put a moved task back on its old node indefinitely.
-// RENAME: plan_with_failures
-pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook {
-    let mut result = Outlook::default();
+pub fn plan_with_failures(view: &State, scope: &Scope, failures: &Failures) -> RebalancePlan {
+    let mut result = RebalancePlan::default();
     let mut services = Vec::new();
     let in_scope = |s: &Service| {
         scope
@@ -195,7 +191,7 @@ pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook
     for service in view.services().iter().filter(|s| in_scope(s)) {
         let resolved = with_affinity
             .contains(&service.id)
-            .then_some(Skip::Affinity);
+            .then_some(SkipReason::Affinity);
         match skip(view, service).or(resolved) {
             Some(skip) => result.skipped.push((service.id, skip)),
             None => services.push(service),
@@ -213,22 +209,22 @@ pub fn plan_knowing(view: &State, scope: &Scope, failures: &Failures) -> Outlook
     result
 }
 
-fn skip(view: &State, service: &Service) -> Option<Skip> {
+fn skip(view: &State, service: &Service) -> Option<SkipReason> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
-        return Some(Skip::Mode);
+        return Some(SkipReason::Mode);
     };
     if volumes::has_claims(&service.spec) {
-        return Some(Skip::Volumes);
+        return Some(SkipReason::Volumes);
     }
     let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);
     let own = service.spec.options.strategy;
     let strategy = own.or_else(of_cluster).unwrap_or_default();
     if strategy != Strategy::Spread {
-        return Some(Skip::Strategy(strategy));
+        return Some(SkipReason::Strategy(strategy));
     }
     let status = service.update_status.as_ref();
     let updates = status.is_some_and(|s| !s.state.is_over());
-    updates.then_some(Skip::Update)
+    updates.then_some(SkipReason::Update)
 }
 
 /// Services with affinities to what runs on a node, and those that such affinities name.
@@ -707,7 +703,7 @@ impl<'a> ServiceTasks<'a> {
         None
     }
 
-    fn cause(&self, found: CandidateMove, node_loads: &NodeLoads<'_>) -> Cause {
+    fn cause(&self, found: CandidateMove, node_loads: &NodeLoads<'_>) -> MoveCause {
         let CandidateMove {
             level, from, to, ..
         } = found;
@@ -720,24 +716,24 @@ impl<'a> ServiceTasks<'a> {
                     self.levels(&branches, at)[level],
                 )
             };
-            Cause::Branch {
+            MoveCause::Branch {
                 from: side(from),
                 to: side(to),
             }
         } else if level == depth {
-            Cause::SoftExpressions {
+            MoveCause::SoftExpressions {
                 from: self.misses[from],
                 to: self.misses[to],
             }
         } else if level == depth + 1 {
             let counts = node_loads.here.get(&self.service);
-            Cause::Service {
+            MoveCause::Service {
                 from: node_loads.here(self.service, from),
                 to: node_loads.here(self.service, to),
                 all: counts.into_iter().flat_map(BTreeMap::values).sum(),
             }
         } else {
-            Cause::Nodes {
+            MoveCause::Nodes {
                 from: node_loads.total(from),
                 to: node_loads.total(to),
             }

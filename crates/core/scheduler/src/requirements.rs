@@ -1,11 +1,11 @@
 //! Extracts a task's requirements and load from its spec.
 
 use constraint::Key;
-use run_options::{Gpus, Needs, RunOptions};
+use run_options::{Gpus, RunOptions, RunRequirements};
 use types::container::MountKind;
 use types::network_status::{SYSCTLS_OPTION, SYSCTLS_PLUGIN};
 use types::node::NETWORK_PLUGIN;
-pub(crate) use types::node::normal_arch;
+pub(crate) use types::node::normalize_arch;
 use types::options::{Concurrency, Strategy};
 use types::resources::count_by_kind;
 use types::service::{PortConfig, Protocol, PublishMode};
@@ -48,7 +48,7 @@ pub(crate) struct Requirements {
     /// Mounts a volume of the cluster.
     pub(crate) cluster_volumes: bool,
     /// What its run options need, if it has any.
-    pub(crate) run: Option<Box<Needs>>,
+    pub(crate) run: Option<Box<RunRequirements>>,
 }
 
 /// A plugin that an engine must have.
@@ -92,18 +92,18 @@ impl Requirements {
             all.platforms = placement
                 .platforms
                 .iter()
-                .map(|p| (p.os.to_lowercase(), normal_arch(&p.architecture)))
+                .map(|p| (p.os.to_lowercase(), normalize_arch(&p.architecture)))
                 .collect();
         }
         match RunOptions::of(task.spec()) {
             Ok(None) => {}
             Ok(Some(options)) => {
-                all.run = Some(Box::new(Needs::from(&options)));
+                all.run = Some(Box::new(RunRequirements::from(&options)));
                 if let Some(platform) = options.platform {
                     all.platforms = platform.nodes();
                 }
             }
-            Err(invalid) => all.run = Some(Box::new(Needs::from(&invalid))),
+            Err(invalid) => all.run = Some(Box::new(RunRequirements::from(&invalid))),
         }
         all
     }

@@ -73,7 +73,7 @@ impl ResolvedAffinities {
     /// Whether a hard `==` affinity excludes all nodes without a match.
     pub(crate) fn requires_match(&self) -> bool {
         let mut hard = self.all.iter().filter(|b| !b.affinity.is_soft());
-        hard.any(|b| b.affinity.wants())
+        hard.any(|b| b.affinity.is_positive())
     }
 
     /// Whether a hard affinity selects individual tasks. It cannot see the current plan's
@@ -89,7 +89,7 @@ impl ResolvedAffinities {
             task.service_id
                 .is_some_and(|s| resolved.services.contains(&s))
         };
-        let mut wanted = self.all.iter().filter(|b| b.affinity.wants());
+        let mut wanted = self.all.iter().filter(|b| b.affinity.is_positive());
         wanted.any(|b| service(b) || (b.affinity.selects_tasks() && b.affinity.matches_task(task)))
     }
 

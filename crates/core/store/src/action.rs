@@ -35,8 +35,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// Returns whether `state` has the digest that the proposer recorded, or none was recorded.
-    // RENAME: matches_digest
-    pub fn made(&self, state: &State) -> bool {
+    pub fn matches_digest(&self, state: &State) -> bool {
         self.digest.is_none_or(|digest| digest == state.digest())
     }
 }

@@ -181,7 +181,7 @@ fn eviction_from_message(status: &TaskStatus) -> Option<Eviction> {
         text.split_once(' ')?.0.parse().ok()
     };
     let cause = || preemptor().map_or(Eviction::NodeUnfit, Eviction::PreemptedBy);
-    status.tells_of_eviction().then(cause)
+    status.has_eviction_message().then(cause)
 }
 
 #[cfg(test)]
@@ -193,7 +193,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{Draft, Dropped, Transaction};
+    use crate::{Draft, StepError, Transaction};
 
     const TASK: TaskId = TaskId::MIN;
     const CAUSE: Eviction = Eviction::PreemptedBy(TaskId::MAX);
@@ -202,13 +202,13 @@ mod tests {
         cause: CAUSE,
     };
 
-    fn write(state: &mut State, actions: &[Action]) -> Result<Transaction, Dropped> {
+    fn write(state: &mut State, actions: &[Action]) -> Result<Transaction, StepError> {
         let mut draft = Draft::new(state, Timestamp::ZERO);
         draft.add(Step::together(actions.to_vec()))?;
         let (transaction, ..) = draft.finish();
         state.apply(&transaction)?;
         assert!(
-            transaction.made(state),
+            transaction.matches_digest(state),
             "a follower comes to the leader's tables"
         );
         Ok(transaction)

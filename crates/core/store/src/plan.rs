@@ -168,8 +168,7 @@ impl Guard {
 
 /// Why a step was dropped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-// RENAME: StepError
-pub enum Dropped {
+pub enum StepError {
     /// A guarded object has changed.
     #[error("{0:?} no longer holds")]
     Guard(Guard),
@@ -206,7 +205,7 @@ impl Draft {
     /// Starts an empty transaction on `state`. Its time is `at`, or just after the state's time if
     /// that is later.
     pub fn new(state: &State, at: Timestamp) -> Self {
-        let at = state.next_moment(at);
+        let at = state.next_timestamp(at);
         let mut state = state.clone();
         state.version += 1;
         state.time = at;
@@ -248,11 +247,11 @@ impl Draft {
     ///
     /// # Errors
     /// Fails if a guard does not hold or an action is invalid.
-    pub fn add(&mut self, mut step: Step) -> Result<(), Dropped> {
+    pub fn add(&mut self, mut step: Step) -> Result<(), StepError> {
         // Stages cannot do this, because the level may be raised after they plan.
         self.state.fit_to_level(&mut step);
         if let Some(guard) = step.guards.iter().find(|g| !g.holds(&self.state)) {
-            return Err(Dropped::Guard(*guard));
+            return Err(StepError::Guard(*guard));
         }
         // A single task delta cannot fail halfway, so it needs no savepoint.
         let is_atomic = matches!(&step.actions[..], [action] if action.is_task_delta());

@@ -10,8 +10,7 @@ use crate::tasks::TaskTable;
 
 /// One item of a snapshot. Revisions precede the tasks that refer to them.
 #[derive(Debug, Clone)]
-// RENAME: SnapshotItem
-pub enum ImageItem {
+pub enum SnapshotItem {
     /// An object, including its metadata.
     Object(Object),
     /// A spec version of a service that is still in use.
@@ -35,31 +34,28 @@ pub enum LoadError {
 
 /// Rebuilds a state from snapshot items.
 #[derive(Debug, Default)]
-// RENAME: StateBuilder
-pub struct Image {
+pub struct StateBuilder {
     state: State,
 }
 
 impl State {
     /// Returns all items, in an order that [`StateBuilder`] can load.
-    // RENAME: snapshot_items
-    pub fn image(&self) -> impl Iterator<Item = ImageItem> {
+    pub fn snapshot_items(&self) -> impl Iterator<Item = SnapshotItem> {
         let tasks = self.tasks.iter().cloned().map(Object::Task);
-        self.image_without_tasks()
-            .chain(tasks.map(ImageItem::Object))
+        self.snapshot_items_without_tasks()
+            .chain(tasks.map(SnapshotItem::Object))
     }
 
     /// Returns all items except the tasks, for [`StateBuilder::finish_as`].
-    // RENAME: snapshot_items_without_tasks
-    pub fn image_without_tasks(&self) -> impl Iterator<Item = ImageItem> {
-        let revisions = self
-            .revisions
-            .iter()
-            .map(|((service, version), r)| ImageItem::Revision {
-                service: *service,
-                version: *version,
-                spec: r.spec.clone(),
-            });
+    pub fn snapshot_items_without_tasks(&self) -> impl Iterator<Item = SnapshotItem> {
+        let revisions =
+            self.revisions
+                .iter()
+                .map(|((service, version), r)| SnapshotItem::Revision {
+                    service: *service,
+                    version: *version,
+                    spec: r.spec.clone(),
+                });
         let objects = std::iter::empty()
             .chain(self.clusters.iter().cloned().map(Object::Cluster))
             .chain(self.nodes.iter().cloned().map(Object::Node))
@@ -92,11 +88,11 @@ impl State {
             .chain(self.stored_images.iter().cloned().map(Object::StoredImage))
             .chain(self.targets.iter().cloned().map(Object::Target))
             .chain(self.operations.iter().cloned().map(Object::Operation));
-        revisions.chain(objects.map(ImageItem::Object))
+        revisions.chain(objects.map(SnapshotItem::Object))
     }
 }
 
-impl Image {
+impl StateBuilder {
     /// Creates an empty builder.
     pub fn new() -> Self {
         Self::default()
@@ -106,9 +102,9 @@ impl Image {
     ///
     /// # Errors
     /// Fails if the object has already been added.
-    pub fn add(&mut self, item: ImageItem) -> Result<(), LoadError> {
+    pub fn add(&mut self, item: SnapshotItem) -> Result<(), LoadError> {
         match item {
-            ImageItem::Revision {
+            SnapshotItem::Revision {
                 service,
                 version,
                 spec,
@@ -118,7 +114,7 @@ impl Image {
                     .insert((service, version), Revision { spec, tasks: 0 });
                 Ok(())
             }
-            ImageItem::Object(object) => self.add_object(object),
+            SnapshotItem::Object(object) => self.add_object(object),
         }
     }
 

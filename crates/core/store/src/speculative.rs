@@ -17,8 +17,7 @@ use crate::state::State;
 
 /// The result of a committed transaction.
 #[derive(Debug, Clone)]
-// RENAME: CommittedState
-pub struct Commitment {
+pub struct CommittedState {
     /// The resulting state.
     pub state: State,
     /// The changes.
@@ -31,7 +30,7 @@ pub struct Speculative {
     term: u64,
     committed: u64,
     head: State,
-    in_flight: VecDeque<Commitment>,
+    in_flight: VecDeque<CommittedState>,
 }
 
 impl Speculative {
@@ -73,12 +72,12 @@ impl Speculative {
         let mut tx = Transaction {
             digest: None,
             version: self.head.version() + 1,
-            at: self.head.next_moment(at),
+            at: self.head.next_timestamp(at),
             actions,
         };
         let commit = Arc::new(self.head.apply(&tx)?);
         tx.digest = Some(self.head.digest());
-        self.in_flight.push_back(Commitment {
+        self.in_flight.push_back(CommittedState {
             state: self.head.clone(),
             commit: commit.clone(),
         });
@@ -108,7 +107,7 @@ impl Speculative {
         );
         let commit = Arc::new(commit);
         self.head = state.clone();
-        self.in_flight.push_back(Commitment {
+        self.in_flight.push_back(CommittedState {
             state,
             commit: commit.clone(),
         });
@@ -117,7 +116,7 @@ impl Speculative {
 
     /// Marks the oldest transaction in flight as committed if it has this `version`. Returns its
     /// result, so that the leader does not apply it again.
-    pub fn commit(&mut self, version: u64) -> Option<Commitment> {
+    pub fn commit(&mut self, version: u64) -> Option<CommittedState> {
         if self.in_flight.front()?.commit.version != version {
             return None;
         }

@@ -78,8 +78,7 @@ impl State {
 
     /// Returns the timestamp for the next transaction: `now`, or just after the last one if that is
     /// later.
-    // RENAME: next_timestamp
-    pub fn next_moment(&self, now: Timestamp) -> Timestamp {
+    pub fn next_timestamp(&self, now: Timestamp) -> Timestamp {
         now.max(Timestamp(self.time.0.saturating_add(1)))
     }
 

@@ -10,8 +10,8 @@ use types::{
 };
 
 use crate::{
-    Action, ApplyError, Change, Commit, Diff, Draft, Guard, History, Image, Key, Kind, NewTask,
-    Object, Resume, Speculative, State, Step, Transaction,
+    Action, ApplyError, Change, Commit, Diff, Draft, Guard, History, Key, Kind, NewTask, Object,
+    Resume, Speculative, State, StateBuilder, Step, Transaction,
 };
 
 mod properties;
@@ -482,8 +482,10 @@ fn a_service_is_found_by_its_ports_as_long_as_it_has_them() {
         }));
         f.apply(vec![Action::Update(service.into())]).unwrap();
         assert_eq!(found(&f.state), both);
-        let mut builder = Image::new();
-        f.state.image().for_each(|item| builder.add(item).unwrap());
+        let mut builder = StateBuilder::new();
+        f.state
+            .snapshot_items()
+            .for_each(|item| builder.add(item).unwrap());
         assert_eq!(found(&builder.finish(1)), both);
     }
     f.apply(vec![Action::Remove(Key::Service(id))]).unwrap();
@@ -518,8 +520,8 @@ fn a_state_is_rebuilt_from_its_snapshot_items() {
     let service = f.create_service("web");
     let (a, _) = (f.create_task(service, 1), f.create_task(service, 2));
     f.node();
-    let mut builder = Image::new();
-    for item in f.state.image() {
+    let mut builder = StateBuilder::new();
+    for item in f.state.snapshot_items() {
         builder.add(item).unwrap();
     }
     let back = builder.finish(f.state.version());
@@ -559,8 +561,10 @@ fn transactions_are_stamped_in_their_order_whatever_the_clocks_say() {
     draft.add(Step::unguarded(create)).unwrap();
     let (_, _, state) = draft.finish();
     // The next leader's clock is behind.
-    let mut builder = Image::new();
-    state.image().for_each(|item| builder.add(item).unwrap());
+    let mut builder = StateBuilder::new();
+    state
+        .snapshot_items()
+        .for_each(|item| builder.add(item).unwrap());
     let restored = builder.finish(state.version());
     for before in [&state, &restored] {
         let (tx, _, after) = Draft::new(before, Timestamp::from_secs(40)).finish();
@@ -588,8 +592,10 @@ fn the_digest_depends_only_on_the_content() {
     let differ = |(i, digest)| all[..i].iter().all(|other| other != digest);
     assert!(all.iter().enumerate().all(differ), "{all:?}");
 
-    let mut builder = Image::new();
-    f.state.image().for_each(|item| builder.add(item).unwrap());
+    let mut builder = StateBuilder::new();
+    f.state
+        .snapshot_items()
+        .for_each(|item| builder.add(item).unwrap());
     assert_eq!(builder.finish(f.state.version()).digest(), state);
     f.apply(vec![Action::Remove(Key::Task(task))]).unwrap();
     assert_eq!(f.state.digest(), before);

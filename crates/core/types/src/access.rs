@@ -90,8 +90,7 @@ impl CredentialKind {
     }
 
     /// Whether it belongs to the published console.
-    // RENAME: is_for_console
-    pub fn is_of_console(self) -> bool {
+    pub fn is_for_console(self) -> bool {
         matches!(self, Self::Link | Self::Session)
     }
 }

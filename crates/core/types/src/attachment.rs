@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use crate::network::{NetworkAttachmentConfig, plain_address};
+use crate::network::{NetworkAttachmentConfig, ipv4_without_prefix};
 use crate::{Annotations, NetworkId, Runtime, ServiceSpec, Task};
 
 /// Driver options that store the values for which SwarmKit's task has no field.
@@ -63,7 +63,10 @@ impl Attachment {
             endpoint: option(ENDPOINT_OPTION)?,
             name: task.annotations.as_ref()?.name.clone(),
             aliases: wanted.aliases.clone(),
-            address: wanted.addresses.first().and_then(|a| plain_address(a)),
+            address: wanted
+                .addresses
+                .first()
+                .and_then(|a| ipv4_without_prefix(a)),
             hostname: option(HOSTNAME_OPTION).unwrap_or_default(),
             has_nameservers: option(NAMESERVERS_OPTION).is_some_and(|word| word == "true"),
         })

@@ -112,7 +112,7 @@ pub fn plugin() -> PluginDescription {
 pub fn network_plugin(name: &str) -> PluginDescription {
     PluginDescription {
         name: name.to_owned(),
-        ..PluginDescription::of_networks()
+        ..PluginDescription::overlay_networks()
     }
 }
 
@@ -135,7 +135,7 @@ impl Node {
 
     /// Returns whether the node reports that it can run tasks on overlay networks.
     pub fn carries_networks(&self) -> bool {
-        self.lists(&PluginDescription::of_networks())
+        self.lists(&PluginDescription::overlay_networks())
     }
 
     /// Returns whether the node reports that the routing mesh cannot reach its tasks.

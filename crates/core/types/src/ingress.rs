@@ -34,7 +34,7 @@ pub struct Ingress {
     /// Whether nodes run proxies.
     pub is_enabled: bool,
     /// The operator's settings.
-    pub settings: Settings,
+    pub settings: IngressSettings,
     /// The credentials of the ACME account; empty until there is one.
     pub account: SecretBytes,
     /// The thumbprint of that account.
@@ -58,8 +58,7 @@ pub struct Console {
 
 /// The operator's settings for the ingress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: IngressSettings
-pub struct Settings {
+pub struct IngressSettings {
     /// The port for HTTP.
     pub http_port: u16,
     /// The port for HTTPS.
@@ -105,15 +104,14 @@ pub struct HostCertificate {
     /// Its name is the host.
     pub annotations: Annotations,
     /// The certificate that is served.
-    pub issued: Option<Issued>,
+    pub issued: Option<IssuedCertificate>,
     /// The attempts since it was issued.
     pub attempts: Attempts,
 }
 
 /// An issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: IssuedCertificate
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The chain and its private key, in PEM.
     pub pem: SecretBytes,
     /// The ACME directory that it came from; empty for the local CA.

@@ -97,8 +97,7 @@ pub const POLICY_LABEL: &str = "swarmd.feature-level";
 
 /// When the cluster raises its feature level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-// RENAME: LevelPolicy
-pub enum Policy {
+pub enum LevelPolicy {
     /// When all managers have supported the next level for a grace period.
     #[default]
     Auto,
@@ -108,7 +107,7 @@ pub enum Policy {
     UpTo(u32),
 }
 
-impl std::str::FromStr for Policy {
+impl std::str::FromStr for LevelPolicy {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

@@ -31,8 +31,7 @@ pub const MTU_DEFAULT: u16 = 1_450;
 pub const MTU_OVER_IPV6: u16 = 1_430;
 
 /// The error with which a 0.1.0 leader rejects an attachable network.
-// RENAME: ATTACHABLE_UNSUPPORTED_ERROR
-pub const OLD_LEADERS_REFUSAL: &str = "only tasks of services can be attached";
+pub const ATTACHABLE_UNSUPPORTED_ERROR: &str = "only tasks of services can be attached";
 
 /// The user-defined part of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -148,8 +147,7 @@ impl Network {
 }
 
 /// Parses an IPv4 address and drops its prefix length, as in `10.0.0.5/24`.
-// RENAME: ipv4_without_prefix
-pub fn plain_address(text: &str) -> Option<Ipv4Addr> {
+pub fn ipv4_without_prefix(text: &str) -> Option<Ipv4Addr> {
     let (address, _) = text.split_once('/').unwrap_or((text, ""));
     match address.parse().ok()? {
         IpAddr::V4(address) => Some(address),

@@ -3,8 +3,7 @@
 use crate::{Node, Subnet};
 
 /// The node's current network problem and how to fix it. Absent if there is none.
-// RENAME: PROBLEM_LABEL
-pub const TROUBLE_LABEL: &str = "swarm.network-trouble";
+pub const PROBLEM_LABEL: &str = "swarm.network-trouble";
 
 /// The subnets that the machine has routes to, separated by spaces; at most [`ROUTES_MAX`].
 pub const ROUTES_LABEL: &str = "swarm.routes";
@@ -20,9 +19,8 @@ fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 }
 
 /// Returns the node's current network problem.
-// RENAME: problem
-pub fn trouble(node: &Node) -> Option<&str> {
-    label(node, TROUBLE_LABEL)
+pub fn problem(node: &Node) -> Option<&str> {
+    label(node, PROBLEM_LABEL)
 }
 
 /// See [`ROUTES_LABEL`].

@@ -156,8 +156,7 @@ impl NodeDescription {
 
 impl NodeDescription {
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
-    // RENAME: runs_swarmd
-    pub fn is_of_own_agent(&self) -> bool {
+    pub fn runs_swarmd(&self) -> bool {
         self.engine.labels.contains_key(OWN_AGENT_LABEL)
     }
 }
@@ -173,8 +172,7 @@ pub struct Platform {
 
 /// Converts the kernel's name of an architecture to the name that image platforms use. Other names
 /// are only converted to lower case.
-// RENAME: normalize_arch
-pub fn normal_arch(arch: &str) -> String {
+pub fn normalize_arch(arch: &str) -> String {
     match arch.to_lowercase().as_str() {
         "x86_64" => "amd64".to_owned(),
         "aarch64" => "arm64".to_owned(),
@@ -205,8 +203,7 @@ pub struct PluginDescription {
 impl PluginDescription {
     /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
     /// routing mesh. A node lists it if that works there.
-    // RENAME: overlay_networks
-    pub fn of_networks() -> Self {
+    pub fn overlay_networks() -> Self {
         Self {
             kind: "Network".to_owned(),
             name: NETWORK_PLUGIN.to_owned(),
@@ -333,8 +330,7 @@ pub const MANAGER_TIME_KEY: &str = "swarm-time";
 
 /// The engine label with the reason why a node's executor is unavailable. Such a node reports to
 /// the leader without opening a session, and is listed as down with this reason.
-// RENAME: EXECUTOR_PROBLEM_LABEL
-pub const EXECUTOR_TROUBLE_LABEL: &str = "swarm.executor-trouble";
+pub const EXECUTOR_PROBLEM_LABEL: &str = "swarm.executor-trouble";
 
 /// The text in an engine's error when the registry has the repository but not the tag.
 pub const UNKNOWN_TAG: &str = "manifest unknown";

@@ -309,15 +309,14 @@ pub const DEADLINE_EXCEEDED: &str = "the run exceeded its deadline";
 
 impl TaskStatus {
     /// Returns whether the error message describes an eviction.
-    // RENAME: has_eviction_message
-    pub fn tells_of_eviction(&self) -> bool {
+    pub fn has_eviction_message(&self) -> bool {
         self.err.starts_with(DISPLACED) || &*self.err == EVICTED
     }
 
     /// Copies an eviction or deadline error from the `known` status into an agent's report, because
     /// the agent does not know why the task was stopped.
     pub fn with_reason_of(mut self, known: &Self) -> Self {
-        let is_explained = known.tells_of_eviction() || known.err.starts_with(DEADLINE_EXCEEDED);
+        let is_explained = known.has_eviction_message() || known.err.starts_with(DEADLINE_EXCEEDED);
         if self.err.is_empty() && is_explained {
             self.err.clone_from(&known.err);
         }

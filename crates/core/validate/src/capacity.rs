@@ -31,8 +31,11 @@ struct NodeCapacity {
 
 /// Returns the policies that the current nodes can never satisfy. `id` is the service's ID if it
 /// already exists.
-// RENAME: unsatisfiable_policies
-pub fn impossible(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
+pub fn unsatisfiable_policies(
+    view: &State,
+    id: Option<ServiceId>,
+    spec: &ServiceSpec,
+) -> Vec<Problem> {
     let mut check = Check::default();
     let policies = [("update", &spec.update), ("rollback", &spec.rollback)];
     if policies.iter().any(|(_, config)| starts_first(config)) {
@@ -68,7 +71,7 @@ pub fn service_policies(
         may_run_on_stock_engine(view, spec)
     });
     check.finish()?;
-    let problems = impossible(view, old.map(|s| s.id), spec);
+    let problems = unsatisfiable_policies(view, old.map(|s| s.id), spec);
     if problems.is_empty() {
         Ok(())
     } else {
@@ -77,8 +80,7 @@ pub fn service_policies(
 }
 
 /// Returns warnings for a valid spec that would leave tasks pending on the current nodes.
-// RENAME: capacity_warnings
-pub fn doubtful(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
+pub fn capacity_warnings(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<Problem> {
     let mut check = Check::default();
     warn_deadline(&mut check, spec);
     if fixed_ports(spec).is_empty()
@@ -188,7 +190,7 @@ fn capacities(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<No
 /// Without any nodes, as in an offline check, a stock engine cannot be ruled out.
 fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
     let mut described = usable(view, spec).filter_map(|node| node.description.as_ref());
-    view.nodes().is_empty() || described.any(|node| !node.is_of_own_agent())
+    view.nodes().is_empty() || described.any(|node| !node.runs_swarmd())
 }
 
 fn usable<'a>(view: &'a State, spec: &ServiceSpec) -> impl Iterator<Item = &'a Node> {

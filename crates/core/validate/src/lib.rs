@@ -23,7 +23,7 @@ mod timing;
 #[cfg(test)]
 mod tests;
 
-pub use capacity::{doubtful, impossible, service_policies};
+pub use capacity::{capacity_warnings, service_policies, unsatisfiable_policies};
 pub use cluster::{cluster, cluster_limits, config, node, secret};
 pub use counts::{Counted, Counts, counts};
 pub use image::{ImageError, parse_image};

@@ -3,7 +3,7 @@
 use store::{Action, Guard, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
-use crate::mounts::{Use, uses};
+use crate::mounts::{VolumeUse, uses};
 
 /// Maximum number of nodes with earlier data that a claim remembers. The oldest are kept: the
 /// first one has the data from before any empty start.
@@ -13,7 +13,7 @@ const LEFT_ON_MAX: usize = 8;
 pub fn claim_step(
     view: &State,
     task: &Task,
-    all: &[Use<'_>],
+    all: &[VolumeUse<'_>],
     node: NodeId,
     entropy: &mut dyn Entropy,
 ) -> Step {
@@ -47,7 +47,7 @@ pub fn claim_step(
 fn after_assignment(
     view: &State,
     task: &Task,
-    one: &Use<'_>,
+    one: &VolumeUse<'_>,
     claim: &Claim,
     node: NodeId,
 ) -> Claim {
@@ -85,6 +85,6 @@ fn serves_another_service(view: &State, task: &Task, claim: &Claim) -> bool {
 
 /// Whether a task uses a claim.
 pub(crate) fn mounts(view: &State, task: &Task, claim: &Claim) -> bool {
-    let is_it = |one: &Use<'_>| one.volume == claim.volume && one.slot == Some(claim.slot);
+    let is_it = |one: &VolumeUse<'_>| one.volume == claim.volume && one.slot == Some(claim.slot);
     uses(view, task).iter().any(is_it)
 }

@@ -5,21 +5,20 @@ use std::collections::BTreeSet;
 use store::State;
 use types::{NodeId, Task};
 
-use crate::mounts::{Use, uses};
+use crate::mounts::{VolumeUse, uses};
 
 /// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Binding {
     /// The only nodes that may run it; `None` if any node may.
-    pub required: Option<Required>,
+    pub required: Option<RequiredNodes>,
     /// Nodes that it returns to while they are available, best first.
     pub preferred: Vec<NodeId>,
 }
 
 /// The nodes that have a volume which a task must not start without.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: RequiredNodes
-pub struct Required {
+pub struct RequiredNodes {
     /// The volume that restricts the task most.
     pub volume: String,
     /// Never empty.
@@ -28,19 +27,18 @@ pub struct Required {
 
 /// Why no node can run a task until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: VolumeConflict
-pub enum Conflict {
+pub enum VolumeConflict {
     /// Two of its volumes are on different nodes.
-    Split(Required, Required),
+    Split(RequiredNodes, RequiredNodes),
     /// Several nodes have a volume of this name, and no claim says which one counts.
-    Ambiguous(Required),
+    Ambiguous(RequiredNodes),
     /// No node has reported this external volume.
     NotFound(String),
     /// The data of this volume is being replaced. This one ends by itself.
     Held(String),
 }
 
-impl Conflict {
+impl VolumeConflict {
     /// The volume to look at first.
     pub fn volume(&self) -> &str {
         match self {
@@ -55,7 +53,10 @@ impl Conflict {
             Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
             Self::Ambiguous(copies) => format!("{}, and none is pinned", copies.describe(view)),
             Self::NotFound(volume) => format!("external volume {volume:?} is not on any node"),
-            Self::Held(volume) => match view.hold_on(volume).and_then(|hold| hold.as_move()) {
+            Self::Held(volume) => match view
+                .operation_holding(volume)
+                .and_then(|hold| hold.as_move())
+            {
                 Some(_) => format!("volume {volume:?} is being moved"),
                 None => format!("volume {volume:?} is being restored"),
             },
@@ -63,7 +64,7 @@ impl Conflict {
     }
 }
 
-impl Required {
+impl RequiredNodes {
     /// Nodes that a sentence names.
     const NAMED_MAX: usize = 3;
 
@@ -96,12 +97,15 @@ pub fn binding(
     view: &State,
     task: &Task,
     is_allowed: &dyn Fn(NodeId) -> bool,
-) -> Result<Binding, Conflict> {
+) -> Result<Binding, VolumeConflict> {
     let mut binding = Binding::default();
     let mut undecided = None;
     let mut all = uses(view, task);
-    if let Some(held) = all.iter().find(|one| view.hold_on(&one.volume).is_some()) {
-        return Err(Conflict::Held(held.volume.clone()));
+    if let Some(held) = all
+        .iter()
+        .find(|one| view.operation_holding(&one.volume).is_some())
+    {
+        return Err(VolumeConflict::Held(held.volume.clone()));
     }
     // The copies that a task depends on come before those that it only prefers.
     all.sort_by_key(|one| !one.waits);
@@ -125,9 +129,9 @@ pub fn binding(
         binding.require(&one.volume, nodes)?;
     }
     match (undecided, &binding.required) {
-        (Some(volume), Some(Required { nodes, .. })) if nodes.len() > 1 => {
+        (Some(volume), Some(RequiredNodes { nodes, .. })) if nodes.len() > 1 => {
             let nodes = nodes.clone();
-            Err(Conflict::Ambiguous(Required { volume, nodes }))
+            Err(VolumeConflict::Ambiguous(RequiredNodes { volume, nodes }))
         }
         _ => Ok(binding),
     }
@@ -136,7 +140,7 @@ pub fn binding(
 /// The existing copies that a task could use. A new replica beside others gets a copy of its own.
 fn copies(
     view: &State,
-    one: &Use<'_>,
+    one: &VolumeUse<'_>,
     is_claimed: bool,
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
@@ -150,22 +154,22 @@ fn copies(
 }
 
 impl Binding {
-    fn require(&mut self, volume: &str, nodes: BTreeSet<NodeId>) -> Result<(), Conflict> {
+    fn require(&mut self, volume: &str, nodes: BTreeSet<NodeId>) -> Result<(), VolumeConflict> {
         let volume = volume.to_owned();
         if nodes.is_empty() {
-            return Err(Conflict::NotFound(volume));
+            return Err(VolumeConflict::NotFound(volume));
         }
-        let new = Required { volume, nodes };
+        let new = RequiredNodes { volume, nodes };
         let Some(known) = self.required.take() else {
             self.required = Some(new);
             return Ok(());
         };
         let nodes: BTreeSet<_> = known.nodes.intersection(&new.nodes).copied().collect();
         if nodes.is_empty() {
-            return Err(Conflict::Split(known, new));
+            return Err(VolumeConflict::Split(known, new));
         }
         let narrower = std::cmp::min_by_key(known, new, |required| required.nodes.len());
-        self.required = Some(Required { nodes, ..narrower });
+        self.required = Some(RequiredNodes { nodes, ..narrower });
         Ok(())
     }
 }

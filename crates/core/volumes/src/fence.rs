@@ -5,10 +5,10 @@ use types::claim::EXTERNAL_LABEL;
 use types::container::Mount;
 use types::{ServiceSpec, Task};
 
-use crate::mounts::{Use, is_exclusive, named_volumes, uses};
+use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
 
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
-fn is_pinned_here(view: &State, task: &Task, one: &Use<'_>) -> bool {
+fn is_pinned_here(view: &State, task: &Task, one: &VolumeUse<'_>) -> bool {
     let claimed = one.claim(view).map(|claim| claim.node);
     view.pins_volumes() && one.waits && claimed.is_some() && claimed == task.node_id
 }
@@ -24,12 +24,12 @@ pub fn pinned_volume(view: &State, task: &Task) -> Option<String> {
 /// long that takes. The task may still write, even if its node is down.
 pub fn blocks_successor(view: &State, task: &Task, successor: &ServiceSpec) -> bool {
     let is_inherited = |mount: &Mount| named_volumes(successor).any(|m| m.source == mount.source);
-    let is_fenced = |one: &Use<'_>| match one.slot {
+    let is_fenced = |one: &VolumeUse<'_>| match one.slot {
         Some(_) => is_pinned_here(view, task, one),
         // Other nodes reach the same data.
         None => is_exclusive(one.mount),
     };
-    let blocks = |one: &Use<'_>| is_inherited(one.mount) && is_fenced(one);
+    let blocks = |one: &VolumeUse<'_>| is_inherited(one.mount) && is_fenced(one);
     task.is_active() && uses(view, task).iter().any(blocks)
 }
 
@@ -40,7 +40,7 @@ pub fn must_exist<'a>(view: &State, task: &'a Task) -> Vec<&'a str> {
         return Vec::new();
     }
     let external = named.filter(|mount| mount.volume_flag(EXTERNAL_LABEL) == Some(true));
-    let had_data = |one: &Use<'_>| {
+    let had_data = |one: &VolumeUse<'_>| {
         is_pinned_here(view, task, one) && one.claim(view).is_some_and(|claim| claim.created)
     };
     let claimed = uses(view, task).into_iter().filter(had_data);

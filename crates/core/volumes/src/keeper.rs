@@ -11,7 +11,7 @@ use store::{Action, Change, Guard, Key, Plan, State, Step};
 use types::{Claim, ClaimId, Entropy, NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::assignment::mounts;
-use crate::mounts::{Use, has_claims, uses};
+use crate::mounts::{VolumeUse, has_claims, uses};
 
 /// Maximum number of tasks that one plan looks at.
 const TASKS_PER_PLAN_MAX: usize = 5_000;
@@ -107,7 +107,12 @@ fn is_of_interest(task: &Task) -> bool {
 }
 
 /// Returns the step that reconciles a claim with a task's status, if one is needed.
-fn step_for(view: &State, task: &Task, one: &Use<'_>, entropy: &mut dyn Entropy) -> Option<Step> {
+fn step_for(
+    view: &State,
+    task: &Task,
+    one: &VolumeUse<'_>,
+    entropy: &mut dyn Entropy,
+) -> Option<Step> {
     let (slot, node) = (one.slot?, task.node_id?);
     let is_in_use = task.is_active() && task.is_runnable();
     let Some(claim) = one.claim(view) else {

@@ -19,7 +19,9 @@ mod keeper;
 mod mounts;
 
 pub use assignment::claim_step;
-pub use binding::{Binding, Conflict, Required, binding, holders};
+pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
 pub use fence::{blocks_successor, must_exist, pinned_volume};
 pub use keeper::ClaimKeeper;
-pub use mounts::{Use, has_claims, is_exclusive, named_volumes, needs_review, uses, uses_under};
+pub use mounts::{
+    VolumeUse, has_claims, is_exclusive, named_volumes, needs_review, uses, uses_under,
+};

@@ -10,8 +10,7 @@ use types::{ServiceMode, ServiceSpec, Task};
 
 /// One named volume of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: VolumeUse
-pub struct Use<'a> {
+pub struct VolumeUse<'a> {
     /// The mount.
     pub mount: &'a Mount,
     /// Name of the volume, with templates expanded.
@@ -28,7 +27,7 @@ pub struct Use<'a> {
     pub is_external: bool,
 }
 
-impl Use<'_> {
+impl VolumeUse<'_> {
     /// The claim, if the volume needs one and has one.
     pub fn claim<'s>(&self, view: &'s State) -> Option<&'s std::sync::Arc<types::Claim>> {
         view.claim(&self.volume, self.slot?)
@@ -69,7 +68,7 @@ fn is_claimable(mount: &Mount) -> bool {
 }
 
 /// The named volumes of a task, under the number of replicas that its service has now.
-pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<Use<'a>> {
+pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     if !needs_review(task) || view.feature_level() < VOLUME_CLAIMS {
         return Vec::new();
     }
@@ -79,15 +78,15 @@ pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<Use<'a>> {
 }
 
 /// The named volumes of a task if its service had this mode.
-pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Use<'a>> {
+pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<VolumeUse<'a>> {
     let has_replicas = matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
-    let mut all: Vec<Use<'a>> = Vec::new();
+    let mut all: Vec<VolumeUse<'a>> = Vec::new();
     for mount in named_volumes(&task.service_spec).filter(|_| !mode.is_global()) {
         let Some(new) = use_of(view, task, mount, has_replicas) else {
             continue;
         };
         // A volume that is mounted twice follows the stricter of its mounts.
-        let strictness = |one: &Use<'_>| (one.waits, one.slot.is_some(), one.is_external);
+        let strictness = |one: &VolumeUse<'_>| (one.waits, one.slot.is_some(), one.is_external);
         match all.iter_mut().find(|known| known.volume == new.volume) {
             Some(known) if strictness(&new) > strictness(known) => *known = new,
             Some(_) => {}
@@ -97,14 +96,19 @@ pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Us
     all
 }
 
-fn use_of<'a>(view: &State, task: &Task, mount: &'a Mount, has_replicas: bool) -> Option<Use<'a>> {
+fn use_of<'a>(
+    view: &State,
+    task: &Task,
+    mount: &'a Mount,
+    has_replicas: bool,
+) -> Option<VolumeUse<'a>> {
     let (volume, is_per_slot) = name_of(task, &mount.source)?;
     let is_sole = is_per_slot || !has_replicas || is_exclusive(mount);
     let slot = if is_sole { 1 } else { task.slot };
     let pin = mount.volume_flag(PIN_LABEL);
     let is_shared = pin.is_none() && is_claimable(mount) && is_reported_shared(view, &volume, slot);
     let is_claimed = is_claimable(mount) && !is_shared;
-    Some(Use {
+    Some(VolumeUse {
         mount,
         volume,
         slot: is_claimed.then_some(slot),

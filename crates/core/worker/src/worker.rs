@@ -114,8 +114,7 @@ impl Worker {
     }
 
     /// Returns a task as a manager last sent it, or `None` if no manager knows it.
-    // RENAME: assignment
-    pub fn order(&self, task: TaskId) -> Option<&Task> {
+    pub fn assignment(&self, task: TaskId) -> Option<&Task> {
         self.machines.get(&task)?.assignment.as_deref()
     }
 

@@ -115,7 +115,7 @@ impl Agent {
         let (sender, inbox) = mpsc::channel(EVENT_QUEUE_MAX);
         let (node_facts, known_facts) = watch::channel(None);
         let (facts_out, facts) = watch::channel(None);
-        let waiting = AgentState::WaitsForExecutor { reason: None };
+        let waiting = AgentState::WaitingForExecutor { reason: None };
         let (state_out, state) = watch::channel(waiting);
         let (channel_out, channel) = watch::channel(None);
         let (changed, tasks_changed) = watch::channel(());
@@ -207,8 +207,7 @@ impl Agent {
 
     /// Gracefully stops and removes all tasks, and then removes the networks, because the node has
     /// left its cluster. Returns the number of tasks that remain after `limit`.
-    // RENAME: remove_all_tasks
-    pub async fn vacate(&self, limit: Duration) -> usize {
+    pub async fn remove_all_tasks(&self, limit: Duration) -> usize {
         let (left, mut seen) = watch::channel(usize::MAX);
         if self
             .event_loop

@@ -262,7 +262,7 @@ impl Running {
         let mut runner = self.event_loop.runner.clone();
         runner.keeps_data = self.leaving.is_none() && !self.removals.is_ordered(task);
         let outcomes = self.outcomes.clone();
-        let order = self.event_loop.worker.order(task);
+        let order = self.event_loop.worker.assignment(task);
         let settings = order.map(CommandSettings::of).unwrap_or_default();
         let work = async move {
             if let Some(older) = older {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use executor::{Attacher, BoxFuture, ExecError, Executor};
-use overlay::Attached;
+use overlay::NodeNetworks;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -25,7 +25,7 @@ use crate::reopen::keep_open;
 pub trait NetworkSink: Send + Sync {
     /// Returns the sender for the complete network state, or `None` while networking is
     /// unavailable.
-    fn state(&self) -> Option<&watch::Sender<Option<Attached>>>;
+    fn state(&self) -> Option<&watch::Sender<Option<NodeNetworks>>>;
 
     /// Watches the [`Attached::version`] that has been applied to the kernel. Returns `None` while
     /// networking is unavailable.
@@ -53,7 +53,7 @@ pub(crate) async fn follow(
 async fn listen(
     session: Channel,
     node: NodeId,
-    known: &watch::Sender<Option<Attached>>,
+    known: &watch::Sender<Option<NodeNetworks>>,
     applied: watch::Receiver<u64>,
 ) -> Result<(), Status> {
     let confirms = drain::can_confirm(session.clone()).await?;
@@ -79,13 +79,13 @@ async fn learn(
     first: NetworkNews,
     mut stream: Streaming<NetworkNews>,
     node: NodeId,
-    known: &watch::Sender<Option<Attached>>,
+    known: &watch::Sender<Option<NodeNetworks>>,
 ) -> Result<(), Status> {
-    let (mut attached, mut next) = (Attached::new(node), Some(first));
+    let (mut attached, mut next) = (NodeNetworks::new(node), Some(first));
     while let Some(message) = next {
         let (follows_more, version) = (message.more, message.version);
         let news = network_news(message).map_err(|e| Status::internal(e.to_string()))?;
-        news.into_iter().for_each(|news| attached.learn(news));
+        news.into_iter().for_each(|news| attached.apply(news));
         if !follows_more {
             attached.version = version;
             known.send_replace(Some(attached.clone()));

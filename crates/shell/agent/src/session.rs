@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription};
+use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
 use wire::api::{self, dispatcher_client::DispatcherClient};
 
 use crate::connect::{ConnectError, SessionFacts};
@@ -75,8 +75,7 @@ impl SessionError {
 
     /// Whether the node was removed from the cluster. This is permanent, because node IDs are never
     /// reused.
-    // RENAME: is_node_removed
-    pub fn says_removed(&self) -> bool {
+    pub fn is_node_removed(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
                 wire::Refusal::of(status) == Some(wire::Refusal::Removed)
@@ -86,8 +85,7 @@ impl SessionError {
     }
 
     /// Returns the manager's address if it has a different root CA from this node.
-    // RENAME: root_ca_mismatch
-    pub fn other_root(&self) -> Option<&str> {
+    pub fn root_ca_mismatch(&self) -> Option<&str> {
         let Self::Connect { addr, source } = self else {
             return None;
         };
@@ -96,8 +94,7 @@ impl SessionError {
     }
 
     /// Returns the manager's message if another machine is using this node's identity.
-    // RENAME: duplicate_node_message
-    pub fn says_duplicate(&self) -> Option<&str> {
+    pub fn duplicate_node_message(&self) -> Option<&str> {
         match self {
             Self::Refused { status, .. } if status.code() == Code::AlreadyExists => {
                 Some(status.message())
@@ -116,7 +113,7 @@ pub(crate) async fn report_unavailable(
     outage: &str,
 ) -> SessionError {
     let labels = &mut description.engine.labels;
-    labels.insert(EXECUTOR_TROUBLE_LABEL.to_owned(), outage.to_owned());
+    labels.insert(EXECUTOR_PROBLEM_LABEL.to_owned(), outage.to_owned());
     let client = DispatcherClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     match open(client, &description, machine, String::new()).await {
         Ok(_) => SessionError::Asked,

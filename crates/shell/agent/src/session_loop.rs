@@ -32,8 +32,7 @@ use crate::{exec, logs, networks};
 #[derive(Debug, Clone)]
 pub enum AgentState {
     /// Waiting for the executor. A node that cannot run tasks must not be assigned any.
-    // RENAME: WaitingForExecutor
-    WaitsForExecutor {
+    WaitingForExecutor {
         /// The executor's error; `None` before the first call has returned.
         reason: Option<String>,
     },
@@ -224,7 +223,7 @@ impl SessionLoop {
         }
         let shown = Some(reason.clone());
         self.state
-            .send_replace(AgentState::WaitsForExecutor { reason: shown });
+            .send_replace(AgentState::WaitingForExecutor { reason: shown });
         let is_due = outage
             .reported_at
             .is_none_or(|at| at.elapsed() >= OUTAGE_REPORT_INTERVAL);
@@ -245,7 +244,7 @@ impl SessionLoop {
             }
             Err(error) => error,
         };
-        if answer.says_removed() || answer.says_duplicate().is_some() {
+        if answer.is_node_removed() || answer.duplicate_node_message().is_some() {
             let last = Some(Arc::new(answer));
             self.state.send_replace(AgentState::Connecting { last });
         }

@@ -16,7 +16,7 @@ use executor_sim::{SimConfig, SimEngine, SimExecutor};
 use fake::{Manager, Plain, remove, update};
 use storage::LocalDb;
 use tonic::transport::Channel;
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription, OWN_AGENT_LABEL};
+use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription, OWN_AGENT_LABEL};
 use types::{NodeId, Task, TaskId, TaskState};
 use wire::api;
 
@@ -409,7 +409,12 @@ async fn a_node_that_left_stops_and_removes_every_task_and_takes_no_more() {
     node.assign(5);
     let agent = node.start();
     node.manager.until_all(TaskState::Running).await;
-    assert_eq!(agent.vacate(std::time::Duration::from_secs(20)).await, 0);
+    assert_eq!(
+        agent
+            .remove_all_tasks(std::time::Duration::from_secs(20))
+            .await,
+        0
+    );
     assert_eq!(node.engine.running_count(), 0);
     let executor = SimExecutor::attach(node.engine.clone());
     assert_eq!(executor.adopt(node.id).await.unwrap(), []);
@@ -592,7 +597,8 @@ async fn detects_an_executor_outage_without_a_session() {
     executor
         .is_down
         .store(true, std::sync::atomic::Ordering::SeqCst);
-    let is_waiting = |s: &AgentState| matches!(s, AgentState::WaitsForExecutor { reason: Some(_) });
+    let is_waiting =
+        |s: &AgentState| matches!(s, AgentState::WaitingForExecutor { reason: Some(_) });
     let hour = std::time::Duration::from_secs(3600);
     let noticed = tokio::time::timeout(hour, state.wait_for(is_waiting)).await;
     assert!(noticed.is_ok());
@@ -642,7 +648,7 @@ async fn a_node_that_is_down_for_its_executor_does_not_reconnect_for_each_heartb
 
 fn reported_outage(state: &fake::State) -> Option<String> {
     let engine = state.description.clone()?.engine?;
-    engine.labels.get(EXECUTOR_TROUBLE_LABEL).cloned()
+    engine.labels.get(EXECUTOR_PROBLEM_LABEL).cloned()
 }
 
 #[tokio::test]
@@ -665,7 +671,7 @@ async fn reports_an_executor_outage_and_recovers() {
         .await;
     assert!(matches!(
         &*agent.state().borrow(),
-        AgentState::WaitsForExecutor { reason: Some(_) }
+        AgentState::WaitingForExecutor { reason: Some(_) }
     ));
     executor
         .is_down

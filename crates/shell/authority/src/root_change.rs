@@ -1,7 +1,7 @@
 //! Validates a change of the root CA or of the external CAs before it is written.
 
 use control::ControlError;
-use control::ca::rotation::{Wish, authorities, is_concerned, wish};
+use control::ca::rotation::{RootChange, affects_root, authorities, requested_change};
 use pki::files::NodeCredentials;
 use pki::rotation::{Signer, begin};
 use pki::{RootCa, Serial};
@@ -25,7 +25,7 @@ pub async fn prepare_root_change(
 ) -> Result<Option<Roots>, ControlError> {
     let Some(old) = state
         .cluster()
-        .filter(|c| is_concerned(&c.spec.ca, &spec.ca))
+        .filter(|c| affects_root(&c.spec.ca, &spec.ca))
     else {
         return Ok(None);
     };
@@ -40,7 +40,7 @@ pub async fn prepare_root_change(
     }
     validate::counts(&*spec, Some(&old.spec))?;
     validate::cluster(spec)?;
-    let wish = wish(state, old, &mut spec.ca, now)?;
+    let wish = requested_change(state, old, &mut spec.ca, now)?;
     let mut new = Cluster::clone(old);
     new.spec.ca = spec.ca.clone();
     let signing = Signing {
@@ -50,9 +50,9 @@ pub async fn prepare_root_change(
         serial: Serial::draw(entropy),
     };
     new.root_ca = match wish {
-        Wish::Roots(roots) => roots,
-        Wish::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
-        Wish::Fresh => {
+        RootChange::Roots(roots) => roots,
+        RootChange::Successor(certificate, key) => rotate(signing, old, certificate, key).await?,
+        RootChange::Fresh => {
             let root = RootCa::generate(now, Serial::draw(entropy)).map_err(precondition_error)?;
             let key = SecretBytes::new(root.key_pem().expose().as_bytes());
             rotate(signing, old, root.certificate_pem().to_vec(), key).await?
@@ -81,7 +81,7 @@ async fn rotate(
     let successor = Signer {
         certificate: &certificate,
         key: &key,
-        bridges: &[],
+        intermediates: &[],
     };
     let config = &signing.cluster.spec.ca;
     if authorities(config, &certificate).is_empty() {
@@ -98,7 +98,7 @@ async fn rotate(
 
 #[cfg(test)]
 mod tests {
-    use store::{Action, Draft, Dropped, Step};
+    use store::{Action, Draft, Step, StepError};
     use types::ClusterId;
     use types::entropy::SeededEntropy;
 
@@ -118,7 +118,7 @@ mod tests {
             prepare_root_change(state, (0, &mut spec), None, Timestamp::ZERO, &mut entropy).await;
         assert!(matches!(
             refused,
-            Err(ControlError::Store(Dropped::Action(
+            Err(ControlError::Store(StepError::Action(
                 ApplyError::Stale { .. }
             )))
         ));

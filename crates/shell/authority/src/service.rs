@@ -71,13 +71,13 @@ impl<H: Host> Authority<H> {
     ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
         let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
-        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
+        certificate::check_role_supported(role, is_swarmd).map_err(H::error_status)?;
         let id = NodeId::random(&mut H::entropy());
         let signed = self.sign(&cluster, id, role, csr).await?;
         let node = certificate::new_node(id, role, availability, signed, cluster.vxlan_udp_port);
         let enter = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
-            certificate::enter(draft, node)
+            certificate::register_node(draft, node)
         };
         let node = self.host.commit(enter).await?;
         tracing::info!(node = %node.id, role = role.name(), "node joined");
@@ -96,7 +96,7 @@ impl<H: Host> Authority<H> {
     ) -> Result<Arc<Node>, Status> {
         let cluster = self.cluster()?;
         let role = certificate::next_role(&self.host.state(), id).map_err(H::error_status)?;
-        certificate::check_suits(role, is_swarmd).map_err(H::error_status)?;
+        certificate::check_role_supported(role, is_swarmd).map_err(H::error_status)?;
         let signed = self.sign(&cluster, id, role, csr).await?;
         let renew = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
@@ -145,7 +145,7 @@ impl<H: Host> pb::authority_server::Authority for Authority<H> {
         let pb::ComeBackRequest { chain, csr } = request.into_inner();
         let cluster = self.cluster()?;
         let state = self.host.state();
-        let who = certificate::returning(&state, &cluster, &chain, &csr, H::now());
+        let who = certificate::authenticate_expired(&state, &cluster, &chain, &csr, H::now());
         let (id, role) = who.map_err(H::error_status)?;
         let mut signed = self.sign(&cluster, id, role, csr.into_bytes()).await?;
         // Anyone can read the stored CSR, and could replay this one.

@@ -3,7 +3,7 @@
 use control::ControlError;
 use control::ca::rotation::authorities;
 use pki::csr::CheckedCsr;
-use pki::external::{check_bridge, check_leaf};
+use pki::external::{check_cross_signed, check_leaf};
 use pki::files::NodeCredentials;
 use pki::rotation::Signer;
 use pki::{CertificateOrder, Csr, RootCa, Serial};
@@ -68,7 +68,8 @@ impl Signing<'_> {
         });
         let check = |answer: &str| check_leaf(answer, &order, signer.certificate);
         let leaf = cfssl::sign(&external, self.client_credentials, &request, check).await;
-        Ok(leaf.map_err(ControlError::Unavailable)? + &String::from_utf8_lossy(signer.bridges))
+        Ok(leaf.map_err(ControlError::Unavailable)?
+            + &String::from_utf8_lossy(signer.intermediates))
     }
 
     /// Creates manager credentials with a new key, and verifies them as other nodes would.
@@ -103,7 +104,7 @@ impl Signing<'_> {
         let csr = load(successor)?.request().map_err(precondition_error)?;
         let request = json!({"certificate_request": csr.pem(), "profile": CA_PROFILE});
         let (new, old) = (successor.certificate, trusted.certificate);
-        let check = |answer: &str| check_bridge(answer, new, old, self.now);
+        let check = |answer: &str| check_cross_signed(answer, new, old, self.now);
         let signed = cfssl::sign(&external, self.client_credentials, &request, check).await;
         signed.map_err(precondition_error)
     }

@@ -11,7 +11,7 @@ use executor::{CommandOutput, ExecCommand, Output};
 use tokio::io::AsyncWriteExt;
 use types::Timestamp;
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::Outcome;
+use types::operation::OperationOutcome;
 use wire::swarm::v1::BackupRequest;
 use wire::swarm::v1::cluster_client::ClusterClient;
 
@@ -38,14 +38,14 @@ pub(crate) async fn run(
     journal: &mut Journal,
     method: &Method,
     retention: Option<Retention>,
-) -> Result<Outcome> {
+) -> Result<OperationOutcome> {
     // Backups run one at a time: each needs disk space for a copy, and two must not pause the same
     // container.
     let _exclusive = job.unless_canceled(job.node.backups.lock()).await?;
     let restic = job.restic(journal)?;
     let source = job.source().await?;
     restic.create(false).await?;
-    let mut outcome = Outcome::default();
+    let mut outcome = OperationOutcome::default();
     let dir = capture(job, journal, source.as_deref(), method, &mut outcome).await?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let tags = Tags {
@@ -76,7 +76,7 @@ async fn capture(
     journal: &mut Journal,
     source: Option<&Path>,
     method: &Method,
-    outcome: &mut Outcome,
+    outcome: &mut OperationOutcome,
 ) -> Result<PathBuf> {
     // The staging directory is next to the volume's files, so that they can be cloned. The engine
     // ignores it.
@@ -255,7 +255,7 @@ async fn cluster_state(job: &Job, dir: &Path) -> Result<()> {
     while let Some(chunk) = chunks.message().await.map_err(failed)? {
         bytes.extend_from_slice(&chunk.data);
     }
-    wire::state_backup::checked(&bytes).ok_or("the cluster state broke off")?;
+    wire::state_backup::verify_checksum(&bytes).ok_or("the cluster state broke off")?;
     disk::create_private(dir)?;
     let path = dir.join(CLUSTER_FILE);
     disk::ensure_free_space(dir, bytes.len() as u64).cannot_at("write", &path)?;

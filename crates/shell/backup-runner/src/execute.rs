@@ -1,7 +1,7 @@
 //! Runs one operation from its assignment to its final report, and dispatches on its kind.
 
 use types::backup::SNAPSHOTS_MAX;
-use types::operation::{Outcome, Phase, Work};
+use types::operation::{OperationKind, OperationOutcome, Phase};
 
 use crate::error::Result;
 use crate::job::Job;
@@ -13,7 +13,8 @@ pub(crate) async fn execute(job: Job) {
     let (id, kind) = (job.operation.id, job.operation.work.name());
     let volume = job.operation.volume.as_str();
     if job.operation.phase == Phase::Assigned && !job.order.is_source {
-        job.report(Phase::Running, &Outcome::default()).await;
+        job.report(Phase::Running, &OperationOutcome::default())
+            .await;
     }
     let result = run_journaled(&job).await;
     if job.cancel.is_cancelled() {
@@ -26,16 +27,16 @@ pub(crate) async fn execute(job: Job) {
         }
         Err(message) => {
             tracing::warn!(%id, kind, volume, error = ?message, "operation failed");
-            let outcome = Outcome {
+            let outcome = OperationOutcome {
                 message: format!("node {}: {message}", job.order.hostname),
-                ..Outcome::default()
+                ..OperationOutcome::default()
             };
             job.report(Phase::Failed, &outcome).await;
         }
     }
 }
 
-async fn run_journaled(job: &Job) -> Result<Outcome> {
+async fn run_journaled(job: &Job) -> Result<OperationOutcome> {
     let mut journal = Journal::open(&job.node.dir, job.operation.id)?;
     journal.lock(&job.cancel).await?;
     let result = Box::pin(run(job, &mut journal)).await;
@@ -47,23 +48,25 @@ async fn run_journaled(job: &Job) -> Result<Outcome> {
     result
 }
 
-async fn run(job: &Job, journal: &mut Journal) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
+async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
+    let mut outcome = OperationOutcome::default();
     match &job.operation.work {
-        Work::Check => job.restic(journal)?.create(true).await?,
-        Work::List => {
+        OperationKind::Check => job.restic(journal)?.create(true).await?,
+        OperationKind::List => {
             let restic = job.restic(journal)?;
             let mut all = restic.snapshots(&job.operation.volume).await?;
             outcome.snapshots = all.split_off(all.len().saturating_sub(SNAPSHOTS_MAX));
         }
-        Work::Backup { method, retention } => {
+        OperationKind::Backup { method, retention } => {
             outcome = Box::pin(backup::run(job, journal, method, *retention)).await?;
         }
-        Work::Restore(restore) => outcome = Box::pin(restore::run(job, journal, restore)).await?,
-        Work::Move(moved) if job.order.is_source => {
+        OperationKind::Restore(restore) => {
+            outcome = Box::pin(restore::run(job, journal, restore)).await?
+        }
+        OperationKind::Move(moved) if job.order.is_source => {
             match Box::pin(moves::send::run(job, journal, moved)).await? {}
         }
-        Work::Move(moved) => {
+        OperationKind::Move(moved) => {
             outcome = Box::pin(moves::receive::run(job, journal, moved)).await?;
         }
     }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::Operation;
-use types::operation::{Outcome, Phase};
+use types::operation::{OperationOutcome, Phase};
 use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
@@ -70,7 +70,7 @@ impl Job {
     }
 
     /// Repeats a report until a leader has stored it, or the job is canceled.
-    pub(crate) async fn report(&self, phase: Phase, outcome: &Outcome) {
+    pub(crate) async fn report(&self, phase: Phase, outcome: &OperationOutcome) {
         let request = ReportOperationRequest {
             id: self.operation.id.to_string(),
             phase: OperationPhase::from(phase).into(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::Operation;
 use types::backup::Snapshot;
-use types::operation::{Outcome, Phase, Restore};
+use types::operation::{OperationOutcome, Phase, Restore};
 
 use crate::disk::{self, DATA};
 use crate::error::{CANCELED, Context, Result};
@@ -24,7 +24,11 @@ fn spare_name(operation: &Operation) -> String {
 }
 
 /// Fills the spare volume, waits until the leader has stopped the tasks, and swaps the data in.
-pub(crate) async fn run(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+pub(crate) async fn run(
+    job: &Job,
+    journal: &mut Journal,
+    restore: &Restore,
+) -> Result<OperationOutcome> {
     let mut outcome = job.operation.outcome.clone();
     if job.operation.phase <= Phase::Running {
         outcome = fill(job, journal, restore).await?;
@@ -40,7 +44,7 @@ pub(crate) async fn run(job: &Job, journal: &mut Journal, restore: &Restore) -> 
 }
 
 /// Downloads the snapshot into the spare volume. Tasks keep running meanwhile.
-async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Outcome> {
+async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<OperationOutcome> {
     let (volumes, restic) = (job.node.volumes(), job.restic(journal)?);
     // Refuses a volume that is not local.
     volumes.directory(&job.operation.volume).await?;
@@ -77,9 +81,9 @@ async fn fill(job: &Job, journal: &mut Journal, restore: &Restore) -> Result<Out
         .await?;
     std::fs::rename(&restored, &data).cannot_at("replace", &data)?;
     disk::sync(&data).await?;
-    Ok(Outcome {
+    Ok(OperationOutcome {
         snapshots: vec![snapshot],
-        ..Outcome::default()
+        ..OperationOutcome::default()
     })
 }
 

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use overlay::Attached;
+use overlay::NodeNetworks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
@@ -41,22 +41,20 @@ const FORWARDED_MAX: usize = 1_024;
 /// The state that all queries on a network share.
 struct Resolver {
     network: NetworkId,
-    desired: watch::Receiver<Option<Attached>>,
+    desired: watch::Receiver<Option<NodeNetworks>>,
     permits: Semaphore,
     empty: Mutex<EmptyAnswers>,
 }
 
 /// Serves DNS from a fixed snapshot, on networks that another process created. Stops when dropped.
 #[derive(Debug)]
-// RENAME: SnapshotResolver
-pub struct Names {
+pub struct SnapshotResolver {
     _resolvers: JoinSet<()>,
 }
 
-impl Names {
+impl SnapshotResolver {
     /// Starts serving on each of the networks that exists in the kernel.
-    // RENAME: start
-    pub async fn answer(attached: Attached) -> Self {
+    pub async fn start(attached: NodeNetworks) -> Self {
         let (_nothing_new, desired) = watch::channel(Some(attached.clone()));
         let mut resolvers = JoinSet::new();
         for (id, directory) in &attached.networks {
@@ -74,7 +72,7 @@ impl Names {
 pub(crate) async fn serve(
     sockets: DnsSockets,
     network: NetworkId,
-    desired: watch::Receiver<Option<Attached>>,
+    desired: watch::Receiver<Option<NodeNetworks>>,
 ) {
     let resolver = Arc::new(Resolver {
         network,

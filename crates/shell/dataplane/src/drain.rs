@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use overlay::{Attached, Backend, Directory, Mesh};
+use overlay::{Backend, Directory, Mesh, NodeNetworks};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use types::TaskId;
@@ -27,8 +27,12 @@ struct Balancing {
 
 /// Waits until a stopping task with the main process `pid` may get its signal. The drain time is
 /// skipped if no other task can take its clients, since it would only delay the successor.
-pub(crate) async fn wait(mut desired: watch::Receiver<Option<Attached>>, task: TaskId, pid: i32) {
-    let is_out = |desired: &Option<Attached>| balancing(desired, task).all(|s| !s.serves);
+pub(crate) async fn wait(
+    mut desired: watch::Receiver<Option<NodeNetworks>>,
+    task: TaskId,
+    pid: i32,
+) {
+    let is_out = |desired: &Option<NodeNetworks>| balancing(desired, task).all(|s| !s.serves);
     drop(timeout(UPDATE_TIMEOUT, desired.wait_for(is_out)).await);
     let is_covered = balancing(&desired.borrow(), task).any(|s| s.is_covered);
     if !is_covered {
@@ -41,12 +45,12 @@ pub(crate) async fn wait(mut desired: watch::Receiver<Option<Attached>>, task: T
 }
 
 /// Whether a task has a port in the routing mesh.
-pub(crate) fn is_in_mesh(desired: &Option<Attached>, task: TaskId) -> bool {
+pub(crate) fn is_in_mesh(desired: &Option<NodeNetworks>, task: TaskId) -> bool {
     let mesh = desired.as_ref().and_then(|desired| desired.mesh.as_ref());
     mesh.is_some_and(|mesh| mesh.backends.contains_key(&task))
 }
 
-fn balancing(desired: &Option<Attached>, task: TaskId) -> impl Iterator<Item = Balancing> {
+fn balancing(desired: &Option<NodeNetworks>, task: TaskId) -> impl Iterator<Item = Balancing> {
     desired.iter().flat_map(move |attached| {
         let mesh = attached.mesh.as_ref().and_then(|mesh| in_mesh(mesh, task));
         let networks = attached.networks.values();

@@ -48,17 +48,17 @@ mod uplink;
 mod wireguard;
 
 pub use diagnosis::{KernelSettings, PathProbe, probe_paths};
-pub use dns::{Names, name_servers};
+pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;
 pub use host::{address_of, is_own_interface, routes};
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{
-    ADDRESS_OPTION, ATTACHMENT_OPTION, Attaching, DRIVER, DockerPlugin, Granted,
-    IPV6_ADDRESS_OPTION, NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, Pending, PluginError, TASK_OPTION,
-    TRY_AGAIN,
+    ADDRESS_OPTION, ATTACHMENT_OPTION, AttachmentHandler, DRIVER, DockerPlugin, GrantedAddress,
+    HandlerFuture, IPV6_ADDRESS_OPTION, NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, PluginError,
+    TASK_OPTION, TRY_AGAIN,
 };
 pub use ports::Ports;
-pub use process::Stage;
+pub use process::ProcessStage;
 pub use script::MAC_PREFIX;
 pub use wireguard::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use overlay::{Attached, Gate, Mesh, Underlay};
+use overlay::{Mesh, MeshNode, NodeNetworks, Underlay};
 use types::{NodeId, Subnet, TaskId};
 
 use self::targets::{Local, PortTargets};
@@ -68,7 +68,7 @@ pub(crate) struct DesiredMesh<'a> {
 
 impl<'a> DesiredMesh<'a> {
     /// `None` if the node takes no part in a mesh.
-    pub(crate) fn of(attached: &'a Attached, uplinks: BTreeSet<TaskId>) -> Option<Self> {
+    pub(crate) fn of(attached: &'a NodeNetworks, uplinks: BTreeSet<TaskId>) -> Option<Self> {
         let mesh = attached.mesh.as_deref()?;
         let ipam = attached.networks.values().flat_map(|d| &d.network.ipam);
         let subnets = ipam.flat_map(|ipam| &ipam.configs);
@@ -94,11 +94,11 @@ impl<'a> DesiredMesh<'a> {
 
     /// Returns the mesh with each node's host replaced by its underlay destination.
     fn routed(&self) -> Mesh {
-        let route = |(node, mesh_node): (&NodeId, &Gate)| {
+        let route = |(node, mesh_node): (&NodeId, &MeshNode)| {
             let host = self.underlay.destination(*node, mesh_node.host);
             (
                 *node,
-                Gate {
+                MeshNode {
                     host,
                     ..mesh_node.clone()
                 },
@@ -137,7 +137,7 @@ impl Gateway {
     async fn reconcile(
         mut self,
         desired: &DesiredMesh<'_>,
-        mesh_node: &Gate,
+        mesh_node: &MeshNode,
         running: &Running,
     ) -> Result<Self, CommandError> {
         let mesh = desired.routed();

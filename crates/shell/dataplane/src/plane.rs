@@ -5,7 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use overlay::{Attached, Directory, Entry, News, Underlay, VXLAN_PORT_DEFAULT};
+use overlay::{
+    Directory, DirectoryEntry, NetworkUpdate, NodeNetworks, Underlay, VXLAN_PORT_DEFAULT,
+};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +27,7 @@ use crate::namespace::{CommandError, on_own_thread};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::problems::{self, Problems, Topic};
-use crate::process::{Running, Stage};
+use crate::process::{ProcessStage, Running};
 use crate::segment::{self, Segment};
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
@@ -71,7 +73,7 @@ impl LazyPlane {
     }
 
     /// Returns the latest network state from the managers.
-    pub fn attached(&self) -> Option<Attached> {
+    pub fn attached(&self) -> Option<NodeNetworks> {
         self.get()?.desired.borrow().clone()
     }
 }
@@ -79,7 +81,7 @@ impl LazyPlane {
 /// The networks of this node.
 #[derive(Debug)]
 pub struct Plane {
-    desired: watch::Sender<Option<Attached>>,
+    desired: watch::Sender<Option<NodeNetworks>>,
     applied: watch::Receiver<u64>,
     ports: Ports,
     running: watch::Sender<Running>,
@@ -145,8 +147,7 @@ impl Plane {
     }
 
     /// Describes this node's network problems and their fixes.
-    // RENAME: problem
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         self.problems.text()
     }
 
@@ -157,7 +158,7 @@ impl Plane {
         let routes: Vec<_> = routes.map(|route| route.to_string()).collect();
         engine.labels.insert(ROUTES_LABEL.into(), routes.join(" "));
         engine.labels.insert(PROBES_LABEL.into(), "1".into());
-        engine.plugins.push(PluginDescription::of_networks());
+        engine.plugins.push(PluginDescription::overlay_networks());
         let blocks_mesh = self.problems.has(Topic::BlockedMesh);
         let listed = [
             (data_path::PLUGIN, self.wireguard.can_encrypt()),
@@ -187,8 +188,7 @@ impl Plane {
     }
 
     /// Returns the channel that receives the network state from the managers.
-    // RENAME: desired
-    pub fn told(&self) -> &watch::Sender<Option<Attached>> {
+    pub fn desired(&self) -> &watch::Sender<Option<NodeNetworks>> {
         &self.desired
     }
 
@@ -198,8 +198,7 @@ impl Plane {
     }
 
     /// Records the process of a task, or `None` once it has exited.
-    // RENAME: set_process
-    pub fn runs(&self, task: TaskId, process: Option<(i32, Stage)>) {
+    pub fn set_process(&self, task: TaskId, process: Option<(i32, ProcessStage)>) {
         self.running.send_if_modified(|running| {
             let had = running.remove(&task);
             let process = match (had, process) {
@@ -217,9 +216,11 @@ impl Plane {
         if let Some((pid, _)) = process {
             drain::wait(self.desired.subscribe(), task, pid).await;
             self.running.send_modify(|running| {
-                running.entry(task).and_modify(|p| p.1 = Stage::Stopping);
+                running
+                    .entry(task)
+                    .and_modify(|p| p.1 = ProcessStage::Stopping);
             });
-            self.settle(task).await;
+            self.wait_for_mesh(task).await;
         }
     }
 
@@ -227,8 +228,7 @@ impl Plane {
     ///
     /// Other nodes forward to this node, whose rules pick the task. The rules must include a task
     /// before peers learn that it serves, and avoid it before it gets its stop signal.
-    // RENAME: wait_for_mesh
-    pub async fn settle(&self, task: TaskId) {
+    pub async fn wait_for_mesh(&self, task: TaskId) {
         if !drain::is_in_mesh(&self.desired.borrow(), task) {
             return;
         }
@@ -285,7 +285,7 @@ async fn load_modules() {
 }
 
 /// Builds a dummy network with one service for [`check_machine`].
-fn dummy_network() -> Attached {
+fn dummy_network() -> NodeNetworks {
     let pid = std::process::id();
     let mut entropy = SeededEntropy::new(pid.into());
     let network = Arc::new(Network {
@@ -307,7 +307,7 @@ fn dummy_network() -> Attached {
         }),
         pending_delete: false,
     });
-    let entry = Entry {
+    let entry = DirectoryEntry {
         node: NodeId::random(&mut entropy),
         host: Some(Ipv4Addr::LOCALHOST.into()),
         task: TaskId::random(&mut entropy),
@@ -323,13 +323,13 @@ fn dummy_network() -> Attached {
         answers_probes: false,
         endpoint: String::new(),
     };
-    let mut attached = Attached::new(NodeId::random(&mut entropy));
+    let mut attached = NodeNetworks::new(NodeId::random(&mut entropy));
     let id = network.id;
-    attached.learn(News::Joined {
+    attached.apply(NetworkUpdate::Joined {
         network,
         vxlan_port: VXLAN_PORT_DEFAULT,
     });
-    attached.learn(News::Changed {
+    attached.apply(NetworkUpdate::Changed {
         network: id,
         entries: vec![(Ipv4Addr::new(192, 0, 2, 3), entry)],
         gone: Vec::new(),
@@ -339,7 +339,7 @@ fn dummy_network() -> Attached {
 
 /// Runs the reconciliation loop until it is cancelled.
 async fn reconcile(
-    mut desired: watch::Receiver<Option<Attached>>,
+    mut desired: watch::Receiver<Option<NodeNetworks>>,
     (mut running_rx, processes_tx): (watch::Receiver<Running>, watch::Sender<Running>),
     (networks_tx, version_tx): (watch::Sender<AppliedNetworks>, watch::Sender<u64>),
     problems: Problems,
@@ -400,7 +400,7 @@ async fn reconcile(
 
 /// Checks for conflicts with the host's routes, ports and firewall.
 async fn check_host_conflicts(
-    desired: &watch::Receiver<Option<Attached>>,
+    desired: &watch::Receiver<Option<NodeNetworks>>,
     problems: Problems,
     mut firewall: Firewall,
 ) -> Firewall {
@@ -420,7 +420,7 @@ async fn check_host_conflicts(
 
 /// Probes the other nodes until cancelled.
 async fn probe_peers(
-    desired: watch::Receiver<Option<Attached>>,
+    desired: watch::Receiver<Option<NodeNetworks>>,
     problems: Problems,
     stop: CancellationToken,
 ) {
@@ -441,9 +441,9 @@ async fn probe_peers(
 
 /// Applies the changed networks, and returns whether no retry is needed.
 async fn apply_networks(
-    attached: &Attached,
+    attached: &NodeNetworks,
     open: &mut BTreeMap<NetworkId, OpenNetwork>,
-    desired: &watch::Receiver<Option<Attached>>,
+    desired: &watch::Receiver<Option<NodeNetworks>>,
     networks_tx: &watch::Sender<AppliedNetworks>,
     problems: &Problems,
 ) -> bool {
@@ -499,7 +499,7 @@ async fn apply_network(
     directory: &Arc<Directory>,
     underlay: &Underlay,
     open: &mut BTreeMap<NetworkId, OpenNetwork>,
-    desired: &watch::Receiver<Option<Attached>>,
+    desired: &watch::Receiver<Option<NodeNetworks>>,
 ) -> Result<(), CommandError> {
     let id = directory.network.id;
     if let Some(open) = open.get_mut(&id) {

@@ -25,7 +25,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 use types::{NetworkId, TaskId};
 
 use crate::namespace::CommandError;
@@ -64,13 +64,11 @@ pub const NO_OWN_MAC: &str = "on networks of the cluster hardware addresses cann
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A future that an object-safe trait can return.
-// RENAME: HandlerFuture
-pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type HandlerFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The addresses that the managers allocated to a standalone container.
 #[derive(Debug)]
-// RENAME: GrantedAddress
-pub struct Granted {
+pub struct GrantedAddress {
     /// The network.
     pub network: NetworkId,
     /// The attachment task.
@@ -82,17 +80,16 @@ pub struct Granted {
 }
 
 /// Registers standalone containers with the managers, regardless of who starts and stops them.
-// RENAME: AttachmentHandler
-pub trait Attaching: Send + Sync {
+pub trait AttachmentHandler: Send + Sync {
     /// Called when the engine creates an endpoint with this [`ATTACHMENT_OPTION`].
     fn begin<'a>(
         &'a self,
         endpoint: &'a str,
         option: &'a str,
-    ) -> Pending<'a, Result<Granted, String>>;
+    ) -> HandlerFuture<'a, Result<GrantedAddress, String>>;
 
     /// Called when the engine deletes such an endpoint.
-    fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()>;
+    fn end<'a>(&'a self, endpoint: &'a str) -> HandlerFuture<'a, ()>;
 
     /// Called when a start fails with [`TRY_AGAIN`] after [`Self::begin`] succeeded.
     fn deferred(&self);
@@ -100,7 +97,12 @@ pub trait Attaching: Send + Sync {
     /// The engine has connected an endpoint of this task or attachment, and has written its
     /// address to the container's files. A container that is starting waits until this returns.
     /// It may be repeated.
-    fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()>;
+    fn joined<'a>(
+        &'a self,
+        endpoint: &'a str,
+        task: TaskId,
+        address: Ipv4Addr,
+    ) -> HandlerFuture<'a, ()>;
 }
 
 /// The maximum request size. Real requests have a few hundred bytes.
@@ -163,7 +165,7 @@ impl DockerPlugin {
     pub async fn start(
         plane: &LazyPlane,
         dir: &Path,
-        handler: Arc<dyn Attaching>,
+        handler: Arc<dyn AttachmentHandler>,
     ) -> Result<Self, PluginError> {
         let listener = bind(dir).await?;
         let plane = plane.start().await.inspect_err(|_| unbind(dir))?;
@@ -288,11 +290,11 @@ struct Endpoint {
 struct Driver {
     ports: Ports,
     endpoints: Mutex<HashMap<String, Endpoint>>,
-    handler: Arc<dyn Attaching>,
+    handler: Arc<dyn AttachmentHandler>,
 }
 
 /// Serves the engine until the task is aborted.
-async fn serve(listener: UnixListener, ports: Ports, handler: Arc<dyn Attaching>) {
+async fn serve(listener: UnixListener, ports: Ports, handler: Arc<dyn AttachmentHandler>) {
     let driver = Arc::new(Driver {
         ports,
         endpoints: Mutex::default(),
@@ -402,7 +404,7 @@ impl Driver {
                 options[IPV6_ADDRESS_OPTION].as_str().map(str::to_owned),
             ),
         };
-        let (Some(network), Some(address)) = (network, plain_address(&cidr)) else {
+        let (Some(network), Some(address)) = (network, ipv4_without_prefix(&cidr)) else {
             return Err(
                 "name the network as the cluster does, at swarmd's Engine API socket".into(),
             );

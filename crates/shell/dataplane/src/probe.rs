@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use overlay::Attached;
+use overlay::NodeNetworks;
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -61,7 +61,7 @@ pub(crate) fn inner_address(host: IpAddr) -> Ipv4Addr {
 
 impl Peers {
     /// Collects the peers on unencrypted networks, if there are any.
-    pub(crate) fn of(attached: &Attached) -> Option<Self> {
+    pub(crate) fn of(attached: &NodeNetworks) -> Option<Self> {
         let is_plain = |network: &types::Network| !attached.underlay(network).is_encrypted();
         let plain = attached.networks.values().filter(|d| is_plain(&d.network));
         let tasks = plain.flat_map(|directory| {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use overlay::{Attached, Backend};
+use overlay::{Backend, NodeNetworks};
 use types::Subnet;
 use types::service::{PortConfig, Protocol};
 
@@ -60,7 +60,7 @@ impl Problems {
 
 /// Describes an overlay network that overlaps with a host route. Very wide routes, such as a VPN's
 /// 10.0.0.0/8, are ignored, because they do not show where hosts are.
-pub(crate) fn route_conflict(attached: &Attached) -> Option<String> {
+pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
     let routes = host::routes();
     attached.networks.values().find_map(|directory| {
         let subnet: Subnet = directory.network.subnet()?.subnet.parse().ok()?;
@@ -75,7 +75,7 @@ pub(crate) fn route_conflict(attached: &Attached) -> Option<String> {
 }
 
 /// Describes a published port that shadows a listener on the host.
-pub(crate) fn port_conflict(attached: &Attached) -> Option<String> {
+pub(crate) fn port_conflict(attached: &NodeNetworks) -> Option<String> {
     let backends = &attached.mesh.as_ref()?.backends;
     let hidden = |protocol: Protocol| {
         let ports = backends.values().flat_map(Backend::ports);

@@ -6,8 +6,7 @@ use types::TaskId;
 
 /// The lifecycle stage of a task's process. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-// RENAME: ProcessStage
-pub enum Stage {
+pub enum ProcessStage {
     /// Its health check has not passed yet, so it might not be listening.
     Starting,
     /// It takes connections, whether or not the managers know.
@@ -17,4 +16,4 @@ pub enum Stage {
 }
 
 /// The processes of tasks that run here.
-pub(crate) type Running = BTreeMap<TaskId, (i32, Stage)>;
+pub(crate) type Running = BTreeMap<TaskId, (i32, ProcessStage)>;

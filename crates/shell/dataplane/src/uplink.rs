@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 
-use overlay::Attached;
+use overlay::NodeNetworks;
 use types::TaskId;
 
 use crate::family::{Family, mapped};
@@ -42,7 +42,7 @@ impl Uplinks {
     /// Creates the missing uplinks. One failure does not block the others.
     pub(crate) async fn apply(
         &mut self,
-        attached: &Attached,
+        attached: &NodeNetworks,
         running: &Running,
     ) -> Result<(), CommandError> {
         let wanted = wanted(attached, running);
@@ -75,7 +75,7 @@ impl Uplinks {
     }
 }
 
-fn wanted(attached: &Attached, running: &Running) -> BTreeMap<TaskId, i32> {
+fn wanted(attached: &NodeNetworks, running: &Running) -> BTreeMap<TaskId, i32> {
     let networks = attached.networks.values();
     let networks = networks.filter(|directory| directory.network.has_external_ipv6());
     let entries = networks.flat_map(|directory| directory.entries().values());

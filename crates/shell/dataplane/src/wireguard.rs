@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use overlay::{Attached, Encryption, KeyStep};
+use overlay::{Encryption, KeyStep, NodeNetworks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -38,7 +38,7 @@ const SWITCH_DELAY: Duration = Duration::from_millis(250);
 /// Pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
-type DesiredState = watch::Receiver<Option<Attached>>;
+type DesiredState = watch::Receiver<Option<NodeNetworks>>;
 
 /// The status of the interface, shared with the plane.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use docker_api::route::{self, Route, Version};
 use docker_api::{ApiError, Query, Result};
 use executor_docker::query_of;
 use http::{Method, StatusCode};
-use manager::Ledger;
+use manager::ReplicatedStore;
 use manager::control_api::access::Masks;
 use node::{Handle, LocalChannel, LocalManager, Reader};
 use policy::Reach;
@@ -144,7 +144,7 @@ impl Context {
     }
 
     /// Returns the unmasked store, only to callers that have access to every engine anyway.
-    pub(crate) fn store(&self) -> Result<Arc<Ledger>> {
+    pub(crate) fn store(&self) -> Result<Arc<ReplicatedStore>> {
         let store = match self.grant.reach {
             Reach::Engines => self.reader_of(&self.manager()?).unrestricted(),
             Reach::Cluster => None,

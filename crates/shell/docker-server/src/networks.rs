@@ -12,7 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use store::Record;
 use types::Network;
-use types::network::OLD_LEADERS_REFUSAL;
+use types::network::ATTACHABLE_UNSUPPORTED_ERROR;
 use wire::api;
 
 use crate::body::{self, Request, Response, uri};
@@ -99,7 +99,7 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
     // Many stack files set `attachable` without needing it.
     if created
         .as_ref()
-        .is_err_and(|refusal| refusal.message().contains(OLD_LEADERS_REFUSAL))
+        .is_err_and(|refusal| refusal.message().contains(ATTACHABLE_UNSUPPORTED_ERROR))
     {
         (spec.attachable, warning) = (
             false,

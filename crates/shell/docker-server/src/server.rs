@@ -83,8 +83,7 @@ impl Server {
 
     /// Returns the receiver of init, join and leave requests. They are rejected until this is
     /// called.
-    // RENAME: membership_requests
-    pub fn orders(&self) -> mpsc::Receiver<MembershipRequest> {
+    pub fn membership_requests(&self) -> mpsc::Receiver<MembershipRequest> {
         let (membership_requests, queue) = mpsc::channel(1);
         self.shared
             .membership_requests

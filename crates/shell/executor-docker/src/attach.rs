@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use bollard::models::ContainerSummary;
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use dataplane::{Attaching, Granted, Pending, TRY_AGAIN};
+use dataplane::{AttachmentHandler, GrantedAddress, HandlerFuture, TRY_AGAIN};
 use executor::{Attacher, ExecError};
 use overlay::read_attached_network_name;
 use serde::{Deserialize, Serialize};
@@ -192,7 +192,7 @@ impl Attachments {
         rows.await.ok()?.ok()?.pop()
     }
 
-    async fn grant(&self, endpoint: &str, option: &str) -> Result<Granted, String> {
+    async fn grant(&self, endpoint: &str, option: &str) -> Result<GrantedAddress, String> {
         let unreadable = || format!("the option {option} cannot be read");
         let request: AttachmentRequest = serde_json::from_str(option).map_err(|_| unreadable())?;
         let row = self.listed("id", &request.container).await;
@@ -207,12 +207,12 @@ impl Attachments {
         })?;
         let mut addresses = addresses.into_iter();
         let address = addresses.next().unwrap_or_default();
-        if let Some(plain) = types::network::plain_address(&address)
+        if let Some(plain) = types::network::ipv4_without_prefix(&address)
             && self.engine.quirks().maps_addresses
         {
             self.hosts.attach(endpoint, wanted.container, plain);
         }
-        Ok(Granted {
+        Ok(GrantedAddress {
             network: wanted.network,
             task,
             address,
@@ -244,12 +244,12 @@ fn endpoints_of(row: &ContainerSummary) -> impl Iterator<Item = &String> {
     ours.filter_map(|(_, endpoint)| endpoint.endpoint_id.as_ref().filter(|id| !id.is_empty()))
 }
 
-impl Attaching for Attachments {
+impl AttachmentHandler for Attachments {
     fn begin<'a>(
         &'a self,
         endpoint: &'a str,
         option: &'a str,
-    ) -> Pending<'a, Result<Granted, String>> {
+    ) -> HandlerFuture<'a, Result<GrantedAddress, String>> {
         Box::pin(async move {
             self.record_event(endpoint, EndpointEvent::Created);
             let granted = self.grant(endpoint, option).await;
@@ -262,7 +262,7 @@ impl Attaching for Attachments {
         })
     }
 
-    fn end<'a>(&'a self, endpoint: &'a str) -> Pending<'a, ()> {
+    fn end<'a>(&'a self, endpoint: &'a str) -> HandlerFuture<'a, ()> {
         Box::pin(async move {
             self.record_event(endpoint, EndpointEvent::Deleted);
             self.hosts.detach(endpoint);
@@ -272,7 +272,12 @@ impl Attaching for Attachments {
         })
     }
 
-    fn joined<'a>(&'a self, endpoint: &'a str, task: TaskId, address: Ipv4Addr) -> Pending<'a, ()> {
+    fn joined<'a>(
+        &'a self,
+        endpoint: &'a str,
+        task: TaskId,
+        address: Ipv4Addr,
+    ) -> HandlerFuture<'a, ()> {
         Box::pin(async move {
             if !self.engine.quirks().maps_addresses {
                 return;

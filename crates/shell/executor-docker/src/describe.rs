@@ -21,7 +21,7 @@ pub(crate) fn description(
     managed: Vec<PluginDescription>,
 ) -> NodeDescription {
     let nano_cpus = nano_cpus(&info);
-    let own = PluginDescription::of_networks();
+    let own = PluginDescription::overlay_networks();
     let mut plugins = plugins(info.plugins.unwrap_or_default(), managed);
     plugins.retain(|plugin| *plugin != own);
     let mut labels = labels(info.labels.unwrap_or_default());

@@ -75,7 +75,7 @@ impl Client {
     async fn connect(address: &EngineAddress) -> Result<Self, ConnectError> {
         let unreachable = |error: Error| ConnectError::Unreachable {
             address: address.to_string(),
-            why: words(&error),
+            why: root_cause(&error),
         };
         let version = bollard::API_DEFAULT_VERSION;
         let text = address.to_string();
@@ -173,8 +173,7 @@ impl Engine {
 
     /// Converts the error of an operation. An error response is normally permanent, and a missing
     /// response is temporary.
-    // RENAME: operation_error
-    pub(crate) fn failed(&self, context: &str, error: &Error) -> ExecError {
+    pub(crate) fn operation_error(&self, context: &str, error: &Error) -> ExecError {
         match error {
             Error::DockerResponseServerError {
                 status_code: SERVICE_UNAVAILABLE,
@@ -196,7 +195,7 @@ impl Engine {
             other => ExecError::retry(format!(
                 "{context}: the Docker Engine at {} does not answer: {}",
                 self.address,
-                words(other)
+                root_cause(other)
             )),
         }
     }
@@ -212,7 +211,7 @@ impl Engine {
     /// Converts the error of a query. It is always temporary, because a failed query must not fail
     /// a task.
     pub(crate) fn query_error(&self, context: &str, error: &Error) -> ExecError {
-        ExecError::retry(self.failed(context, error).to_string())
+        ExecError::retry(self.operation_error(context, error).to_string())
     }
 }
 
@@ -242,8 +241,7 @@ pub(crate) fn is_conflict(error: &Error) -> bool {
 }
 
 /// Returns the message of the innermost error. The outer errors add no information.
-// RENAME: root_cause
-pub(crate) fn words(error: &Error) -> String {
+pub(crate) fn root_cause(error: &Error) -> String {
     if let Error::DockerResponseServerError { message, .. } = error {
         return message.clone();
     }

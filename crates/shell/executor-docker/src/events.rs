@@ -15,7 +15,7 @@ use executor::{LABEL_TASK, LABEL_TASK_ID};
 use futures_util::StreamExt;
 use types::{TaskId, Timestamp};
 
-use crate::engine::{Engine, words};
+use crate::engine::{Engine, root_cause};
 use crate::tasks::TaskTable;
 
 /// The delays before the stream is reopened. An engine restart is noticed within two seconds.
@@ -63,7 +63,10 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
                 notify(tasks, &event);
             }
             Err(error) => {
-                tracing::debug!(error = words(&error), "the engine's event stream broke");
+                tracing::debug!(
+                    error = root_cause(&error),
+                    "the engine's event stream broke"
+                );
                 break;
             }
         }

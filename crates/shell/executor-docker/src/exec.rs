@@ -57,7 +57,7 @@ pub(crate) async fn run(
         working_dir: some(command.dir),
         ..ExecConfig::default()
     };
-    let refused = |error| engine.failed("cannot run a command", &error);
+    let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
     let id = docker
         .create_exec(&container, config)
@@ -122,7 +122,7 @@ impl ExecSession {
             Ok(()) => self.exit_code().await.map(CommandOutput::Exit),
             Err(error) => Err(error),
         };
-        let last = last.map_err(|error| self.engine.failed("lost the command", &error));
+        let last = last.map_err(|error| self.engine.operation_error("lost the command", &error));
         let _receiver_dropped = sender.send(last).await;
     }
 

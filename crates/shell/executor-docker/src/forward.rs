@@ -5,8 +5,8 @@ use std::io;
 
 use bytes::Bytes;
 use executor::{
-    CommandChannels, CommandInput, CommandOutput, EngineRequest, ExecError, Output,
-    PIECE_BYTES_MAX, RunningCommand,
+    CHUNK_BYTES_MAX, CommandChannels, CommandInput, CommandOutput, EngineRequest, ExecError,
+    Output, RunningCommand,
 };
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -38,14 +38,14 @@ async fn path(
 ) -> Result<String, ExecError> {
     let operation = &request.operation;
     let Some(container) = container else {
-        executor::offered_by_node(&request.method, operation)?;
+        executor::check_node_request(&request.method, operation)?;
         return Ok(operation.clone());
     };
-    let Some(exec) = executor::offered(&request.method, operation)? else {
+    let Some(exec) = executor::check_container_request(&request.method, operation)? else {
         return Ok(format!("containers/{container}/{operation}"));
     };
     let found = engine.docker().inspect_exec(exec).await;
-    let found = found.map_err(|e| engine.failed("cannot find the command", &e))?;
+    let found = found.map_err(|e| engine.operation_error("cannot find the command", &e))?;
     match found.container_id == Some(container) {
         true => Ok(operation.clone()),
         false => Err(ExecError::rejected("the command is another container's")),
@@ -146,14 +146,14 @@ async fn read(
         let connection = hyper::upgrade::on(&mut response).await.map_err(broken)?;
         let (reader, writer) = tokio::io::split(TokioIo::new(connection));
         let _nobody_writes = upgraded.send(writer);
-        ReaderStream::with_capacity(reader, PIECE_BYTES_MAX).boxed()
+        ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX).boxed()
     } else {
         let body = response.into_body().into_data_stream();
         body.map_err(broken).boxed()
     };
     while let Some(mut rest) = chunks.try_next().await? {
         while !rest.is_empty() {
-            let chunk = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+            let chunk = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
             send_output(sender, CommandOutput::Data(Output::Stdout, chunk)).await?;
         }
     }

@@ -18,7 +18,7 @@ use types::ContainerSpec;
 use types::container::PullOptions;
 use types::node::{Platform, UNKNOWN_TAG};
 
-use crate::engine::{Engine, is_not_found, words};
+use crate::engine::{Engine, is_not_found, root_cause};
 use crate::image_gc::PulledImages;
 
 /// Timeout for resolving a tag. A user is waiting, and can create the service without a digest.
@@ -94,7 +94,7 @@ impl Images {
     /// Notes the architecture of the engine's machine, as its kernel names it.
     pub(crate) fn runs_on(&self, machine: &str) {
         // For other architectures, the kernel's name does not determine the name in images.
-        let name = types::node::normal_arch(machine);
+        let name = types::node::normalize_arch(machine);
         if ["amd64", "arm64", "ppc64le", "riscv64", "s390x"].contains(&name.as_str()) {
             self.architecture.get_or_init(|| name);
         }
@@ -171,7 +171,7 @@ impl Images {
             .await;
         let error = removed.err().filter(|error| !is_not_found(error));
         let warn =
-            |error: &_| tracing::warn!(reference, error = words(error), "cannot untag image");
+            |error: &_| tracing::warn!(reference, error = root_cause(error), "cannot untag image");
         error.inspect(warn).is_none()
     }
 
@@ -264,7 +264,11 @@ async fn is_present(engine: &Engine, image: &str) -> bool {
         Ok(_) => true,
         Err(error) => {
             if !is_not_found(&error) {
-                tracing::debug!(image, error = words(&error), "cannot inspect the image");
+                tracing::debug!(
+                    image,
+                    error = root_cause(&error),
+                    "cannot inspect the image"
+                );
             }
             false
         }
@@ -305,10 +309,13 @@ async fn pull(engine: &Engine, spec: &ContainerSpec) -> Result<(), ExecError> {
             }
             Err(_) => return Err(stalled(&spec.image)),
         };
-        let step = step.map_err(|error| match engine.failed("pulling the image", &error) {
-            ExecError::Rejected(_) => refused(&spec.image, words(&error)),
-            interrupted => interrupted,
-        })?;
+        let step =
+            step.map_err(
+                |error| match engine.operation_error("pulling the image", &error) {
+                    ExecError::Rejected(_) => refused(&spec.image, root_cause(&error)),
+                    interrupted => interrupted,
+                },
+            )?;
         if let Some(detail) = step.error_detail {
             let why = detail.message;
             let why = why.unwrap_or_else(|| "the registry gave no reason".to_owned());
@@ -388,7 +395,7 @@ async fn resolve(
     let silent = || format!("no answer within {} seconds", RESOLVE_TIMEOUT.as_secs());
     let found = answer
         .map_err(|_| silent())
-        .and_then(|answer| answer.map_err(|error| words(&error)));
+        .and_then(|answer| answer.map_err(|error| root_cause(&error)));
     // Clients refuse an unknown tag unless a node has it, and this node's report may be stale.
     if matches!(&found, Err(why) if why.contains(UNKNOWN_TAG)) && is_present(engine, image).await {
         return Err(ExecError::retry(

@@ -14,7 +14,7 @@ use executor::ExecError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::engine::{Engine, is_not_found, words};
+use crate::engine::{Engine, is_not_found, root_cause};
 
 /// Newer images are kept, because their containers may not have been created yet.
 const AGE_MIN: Duration = Duration::from_secs(60);
@@ -121,7 +121,11 @@ impl PulledImages {
                     images.retain(|other| other.id != image.id);
                 }
                 Err(error) => {
-                    tracing::debug!(image.id, error = words(&error), "cannot remove an image");
+                    tracing::debug!(
+                        image.id,
+                        error = root_cause(&error),
+                        "cannot remove an image"
+                    );
                 }
             }
         }

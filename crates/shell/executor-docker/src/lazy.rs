@@ -24,8 +24,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Connects on the first call that reaches the engine. Until then, calls fail with a temporary
 /// error.
 #[derive(Debug)]
-// RENAME: LazyDockerExecutor
-pub struct PatientDocker {
+pub struct LazyDockerExecutor {
     config: DockerConfig,
     plane: Arc<LazyPlane>,
     connected: OnceCell<DockerExecutor>,
@@ -33,7 +32,7 @@ pub struct PatientDocker {
     loader: Loader,
 }
 
-impl PatientDocker {
+impl LazyDockerExecutor {
     /// Creates the executor without connecting.
     #[must_use]
     pub fn new(config: DockerConfig, plane: Arc<LazyPlane>) -> Self {
@@ -62,7 +61,7 @@ impl PatientDocker {
     }
 }
 
-impl Executor for PatientDocker {
+impl Executor for LazyDockerExecutor {
     fn name(&self) -> &'static str {
         "docker"
     }
@@ -203,7 +202,7 @@ impl Executor for PatientDocker {
     }
 }
 
-impl Volumes for PatientDocker {
+impl Volumes for LazyDockerExecutor {
     fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>> {
         Box::pin(async { self.get_volumes().await?.list().await })
     }
@@ -233,7 +232,7 @@ impl Volumes for PatientDocker {
     }
 }
 
-impl EngineAccess for PatientDocker {
+impl EngineAccess for LazyDockerExecutor {
     fn request(
         &self,
         task: Option<TaskId>,
@@ -266,7 +265,7 @@ mod tests {
             address: address.parse().unwrap(),
             ..DockerConfig::default()
         };
-        let docker = PatientDocker::new(config, Arc::default());
+        let docker = LazyDockerExecutor::new(config, Arc::default());
         assert!(docker.is_local());
         let error = docker.describe().await.unwrap_err();
         assert!(error.is_temporary(), "{error}");

@@ -59,7 +59,7 @@ pub use engine::{ConnectError, unpause};
 pub use engine_client::{EngineAddress, LongQuery, query_of};
 pub use forward::header_pairs;
 pub use image::PullPolicy;
-pub use lazy::PatientDocker;
+pub use lazy::LazyDockerExecutor;
 pub use networks::LABEL_NETWORK_ID;
 
 use crate::attach::Proxy;

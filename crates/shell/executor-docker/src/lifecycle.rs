@@ -18,7 +18,7 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, ListContainersOptionsBuilder, StartContainerOptions,
 };
-use dataplane::Stage;
+use dataplane::ProcessStage;
 use executor::{
     ExecCommand, ExecError, Exit, ExitCause, FoundTask, LABEL_NODE_ID, LABEL_TASK_ID, LogOptions,
     LogStream, RunningCommand, Started, TaskRun,
@@ -34,7 +34,7 @@ use types::task::ContainerStatus;
 use types::{NodeId, TaskId};
 
 use crate::attach::{self, Proxy};
-use crate::engine::{Engine, is_conflict, is_not_found, words};
+use crate::engine::{Engine, is_conflict, is_not_found, root_cause};
 use crate::image::{self, Images, PullPolicy};
 use crate::image_gc::PulledImages;
 use crate::info::InfoCache;
@@ -270,10 +270,14 @@ impl Lifecycle {
                 Err(error) if is_conflict(&error) => {
                     this.handle_conflict(&run, &name, &entry, &error).await
                 }
-                Err(error) if is_not_found(&error) && !words(&error).contains(VOLUME_PLUGIN) => {
-                    Ok(Created::ImageMissing(words(&error)))
+                Err(error)
+                    if is_not_found(&error) && !root_cause(&error).contains(VOLUME_PLUGIN) =>
+                {
+                    Ok(Created::ImageMissing(root_cause(&error)))
                 }
-                Err(error) => Err(this.engine.failed("cannot create the container", &error)),
+                Err(error) => Err(this
+                    .engine
+                    .operation_error("cannot create the container", &error)),
             }
         })
         .await
@@ -299,10 +303,12 @@ impl Lifecycle {
             Some(_) => Err(ExecError::rejected(format!(
                 "a container that is not this task's has the name {name:?}"
             ))),
-            None if words(conflict).contains(NAME_TAKEN) => Err(ExecError::retry(format!(
+            None if root_cause(conflict).contains(NAME_TAKEN) => Err(ExecError::retry(format!(
                 "the container {name:?} is being removed"
             ))),
-            None => Err(self.engine.failed("cannot create the container", conflict)),
+            None => Err(self
+                .engine
+                .operation_error("cannot create the container", conflict)),
         }
     }
 
@@ -329,7 +335,7 @@ impl Lifecycle {
             match phase {
                 Phase::Running(started) => {
                     self.record_process(&entry, &started.container);
-                    let process = (started.container.pid, Stage::Listening);
+                    let process = (started.container.pid, ProcessStage::Listening);
                     self.networks.set_process(run.id(), Some(process));
                     self.networks.wait_until_routed(run.id()).await;
                     return Ok(started);
@@ -356,7 +362,7 @@ impl Lifecycle {
                 }
                 // Set up the network path before other nodes learn that the task is ready.
                 Phase::Starting(early) => {
-                    let process = (early.container.pid, Stage::Starting);
+                    let process = (early.container.pid, ProcessStage::Starting);
                     self.networks.set_process(run.id(), Some(process));
                 }
                 Phase::Created => {}
@@ -408,13 +414,15 @@ impl Lifecycle {
                 Err(ExecError::NotFound(task))
             }
             // The next start finds the container missing, and creates a new one.
-            Err(error) if words(&error).contains(BEING_REMOVED) => {
+            Err(error) if root_cause(&error).contains(BEING_REMOVED) => {
                 entry.observed().never_ran = true;
                 Err(self
                     .engine
                     .query_error("cannot start the container", &error))
             }
-            Err(error) => Err(self.engine.failed("cannot start the container", &error)),
+            Err(error) => Err(self
+                .engine
+                .operation_error("cannot start the container", &error)),
         }
     }
 
@@ -460,7 +468,7 @@ impl Lifecycle {
                         .for_each(|c| self.record_process(&entry, c));
                     let pid = last_seen.as_ref().map(|container| container.pid);
                     self.networks
-                        .set_process(task, pid.zip(Some(Stage::Listening)));
+                        .set_process(task, pid.zip(Some(ProcessStage::Listening)));
                 }
                 Err(error) => {
                     let since = *absent_since.get_or_insert_with(Instant::now);

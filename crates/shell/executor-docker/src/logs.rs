@@ -43,7 +43,7 @@ pub(crate) fn open(
         if let Err(error) = reader {
             // The reader may have disconnected.
             let _ = sender
-                .send(Err(engine.failed("cannot read the output", &error)))
+                .send(Err(engine.operation_error("cannot read the output", &error)))
                 .await;
         }
     });

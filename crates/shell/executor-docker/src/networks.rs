@@ -10,13 +10,13 @@ use bollard::models::{Ipam, NetworkConnectRequest, NetworkCreateRequest};
 use bollard::query_parameters::{
     InspectNetworkOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
 };
-use dataplane::{DRIVER, DockerPlugin, LazyPlane, Plane, PluginError, Stage};
+use dataplane::{DRIVER, DockerPlugin, LazyPlane, Plane, PluginError, ProcessStage};
 use executor::{ExecError, TaskRun};
-use overlay::Attached;
+use overlay::NodeNetworks;
 use tokio::sync::{Mutex, Notify, OwnedRwLockReadGuard, RwLock, watch};
 use tokio::time::{Instant, sleep_until};
-use types::network::{NetworkAttachment, plain_address};
-use types::network_status::TROUBLE_LABEL;
+use types::network::{NetworkAttachment, ipv4_without_prefix};
+use types::network_status::PROBLEM_LABEL;
 use types::node::EngineDescription;
 use types::{Network, TaskId};
 
@@ -99,8 +99,8 @@ impl Networks {
     }
 
     /// Subscribes to the network state from the managers. Returns `None` without a data plane.
-    pub(crate) fn subscribe(&self) -> Option<watch::Receiver<Option<Attached>>> {
-        self.plane().ok().map(|plane| plane.told().subscribe())
+    pub(crate) fn subscribe(&self) -> Option<watch::Receiver<Option<NodeNetworks>>> {
+        self.plane().ok().map(|plane| plane.desired().subscribe())
     }
 
     /// Adds the node's networking capabilities to its description. The engine's plugin list is
@@ -111,12 +111,12 @@ impl Networks {
             Err(why) => Some(format!("{UNABLE}: {why}")),
             Ok(plane) => {
                 plane.describe(engine, of.api() >= API_INTERFACE_SYSCTLS);
-                plane.trouble()
+                plane.problem()
             }
         };
         engine
             .labels
-            .extend(problem.map(|text| (TROUBLE_LABEL.to_owned(), text)));
+            .extend(problem.map(|text| (PROBLEM_LABEL.to_owned(), text)));
     }
 
     /// Removes the networks of the cluster from engine and kernel.
@@ -181,22 +181,23 @@ impl Networks {
                 .docker()
                 .connect_network(&endpoint.name, request)
                 .await;
-            connected.map_err(|error| engine.failed("cannot attach the container", &error))?;
+            connected
+                .map_err(|error| engine.operation_error("cannot attach the container", &error))?;
         }
         Ok(())
     }
 
     /// Records the process of a task, or that it has none, for the routing mesh.
-    pub(crate) fn set_process(&self, task: TaskId, process: Option<(i32, Stage)>) {
+    pub(crate) fn set_process(&self, task: TaskId, process: Option<(i32, ProcessStage)>) {
         if let Ok(plane) = self.plane() {
-            plane.runs(task, process.filter(|(pid, _)| *pid != 0));
+            plane.set_process(task, process.filter(|(pid, _)| *pid != 0));
         }
     }
 
     /// Waits until the routing mesh can reach a running task.
     pub(crate) async fn wait_until_routed(&self, task: TaskId) {
         if let Ok(plane) = self.plane() {
-            plane.settle(task).await;
+            plane.wait_for_mesh(task).await;
         }
     }
 
@@ -251,7 +252,7 @@ fn address(attached: &NetworkAttachment) -> Option<std::net::Ipv4Addr> {
     attached
         .addresses
         .first()
-        .and_then(|text| plain_address(text))
+        .and_then(|text| ipv4_without_prefix(text))
 }
 
 async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
@@ -262,7 +263,7 @@ async fn exists(engine: &Engine, name: &str) -> Result<bool, ExecError> {
     {
         Ok(_) => Ok(true),
         Err(error) if is_not_found(&error) => Ok(false),
-        Err(error) => Err(engine.failed("cannot look at the network", &error)),
+        Err(error) => Err(engine.operation_error("cannot look at the network", &error)),
     }
 }
 
@@ -309,7 +310,7 @@ async fn ensure_created(engine: &Engine, name: &str, network: &Network) -> Resul
         ..NetworkCreateRequest::default()
     };
     let created = engine.docker().create_network(request).await;
-    created.map_err(|error| engine.failed("cannot make the network", &error))?;
+    created.map_err(|error| engine.operation_error("cannot make the network", &error))?;
     Ok(())
 }
 
@@ -344,7 +345,7 @@ pub(crate) async fn remove_unused(networks: Arc<Networks>, engine: Engine) {
 }
 
 /// The names of the engine's networks that the tasks of this node are on.
-fn wanted(attached: &Attached) -> HashSet<String> {
+fn wanted(attached: &NodeNetworks) -> HashSet<String> {
     let of_all = attached.networks.values().flat_map(|directory| {
         let here = directory.entries().values();
         let here = here.filter(|entry| entry.node == attached.node);

@@ -188,7 +188,8 @@ pub(crate) async fn export(engine: &Engine, image: &str, sink: ByteSink) -> Resu
     let docker = engine.docker_for_stop();
     let mut chunks = Box::pin(docker.export_image(&name));
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|error| engine.failed("cannot export the image", &error))?;
+        let chunk =
+            chunk.map_err(|error| engine.operation_error("cannot export the image", &error))?;
         if sink.send(chunk).await.is_err() {
             break;
         }

@@ -112,7 +112,7 @@ impl Executor for SimExecutor {
             engine: EngineDescription {
                 version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
                 labels: config.labels.clone(),
-                plugins: vec![PluginDescription::of_networks(), types::seed::plugin()],
+                plugins: vec![PluginDescription::overlay_networks(), types::seed::plugin()],
             },
             ..NodeDescription::default()
         };

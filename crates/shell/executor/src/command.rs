@@ -7,15 +7,13 @@ use crate::error::ExecError;
 use crate::log::Output;
 
 /// The flow control window: the maximum number of input chunks that are not yet acknowledged.
-// RENAME: INPUT_CHUNKS_MAX
-pub const INPUT_PIECES_MAX: usize = 16;
+pub const INPUT_CHUNKS_MAX: usize = 16;
 
 /// The maximum size of a chunk of a request or response. It makes the window a memory limit.
-// RENAME: CHUNK_BYTES_MAX
-pub const PIECE_BYTES_MAX: usize = 32 << 10;
+pub const CHUNK_BYTES_MAX: usize = 32 << 10;
 
 /// The queue length in each direction. Input never fills it, and a slow reader blocks the command.
-const QUEUE_CHUNKS_MAX: usize = 2 * INPUT_PIECES_MAX;
+const QUEUE_CHUNKS_MAX: usize = 2 * INPUT_CHUNKS_MAX;
 
 /// A command to run in a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -40,8 +40,10 @@ pub struct EngineRequest {
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.
-// RENAME: check_container_request
-pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, ExecError> {
+pub fn check_container_request<'a>(
+    method: &str,
+    operation: &'a str,
+) -> Result<Option<&'a str>, ExecError> {
     let is_id = |id: &str| !id.is_empty() && id.bytes().all(|b| b.is_ascii_hexdigit());
     let exec = operation.strip_prefix("exec/");
     let (table, id, word) = match exec.and_then(|rest| rest.split_once('/')) {
@@ -61,17 +63,16 @@ pub fn offered<'a>(method: &str, operation: &'a str) -> Result<Option<&'a str>, 
 ///
 /// # Errors
 /// [`ExecError::Rejected`] if it is not.
-// RENAME: check_node_request
-pub fn offered_by_node(method: &str, path: &str) -> Result<(), ExecError> {
+pub fn check_node_request(method: &str, path: &str) -> Result<(), ExecError> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_.:@-".contains(&b);
     let is_name = |part: &&str| !matches!(*part, "" | "." | "..") && part.bytes().all(is_plain);
     let parts: Vec<_> = path.split('/').collect();
     let is_allowed = match (method, &parts[..]) {
         _ if !parts.iter().all(is_name) => false,
-        (_, ["exec", ..]) => offered(method, path).is_ok(),
+        (_, ["exec", ..]) => check_container_request(method, path).is_ok(),
         (_, ["containers", id, rest @ ..]) if id.len() == ID_LEN => match (method, rest) {
             ("DELETE", []) | ("POST", ["rename" | "update"]) => true,
-            (_, [operation]) => offered(method, operation).is_ok(),
+            (_, [operation]) => check_container_request(method, operation).is_ok(),
             _ => false,
         },
         ("GET", ["containers", "json"] | ["images", .., "json" | "history" | "get"])
@@ -104,14 +105,21 @@ mod tests {
             ("DELETE", "images/%2e%2e/networks/a", false),
             ("DELETE", "volumes/a?b", false),
         ] {
-            assert_eq!(offered_by_node(method, path).is_ok(), is_allowed, "{path}");
+            assert_eq!(
+                check_node_request(method, path).is_ok(),
+                is_allowed,
+                "{path}"
+            );
         }
     }
 
     #[test]
     fn rejects_operations_outside_the_container() {
-        assert_eq!(offered("POST", "exec"), Ok(None));
-        assert_eq!(offered("POST", "exec/0a/start"), Ok(Some("0a")));
+        assert_eq!(check_container_request("POST", "exec"), Ok(None));
+        assert_eq!(
+            check_container_request("POST", "exec/0a/start"),
+            Ok(Some("0a"))
+        );
         for (method, operation) in [
             ("DELETE", ""),
             ("POST", "rename"),
@@ -121,7 +129,10 @@ mod tests {
             ("GET", "exec//json"),
             ("POST", "exec/0a/kill"),
         ] {
-            assert!(offered(method, operation).is_err(), "{operation}");
+            assert!(
+                check_container_request(method, operation).is_err(),
+                "{operation}"
+            );
         }
     }
 }

@@ -42,11 +42,11 @@ use types::node::NodeDescription;
 use types::{ContainerSpec, NodeId, TaskId};
 
 pub use command::{
-    CommandChannels, CommandInput, CommandOutput, ExecCommand, INPUT_PIECES_MAX, PIECE_BYTES_MAX,
+    CHUNK_BYTES_MAX, CommandChannels, CommandInput, CommandOutput, ExecCommand, INPUT_CHUNKS_MAX,
     RunningCommand, TerminalSize,
 };
 pub use engine_access::{Attacher, EngineAccess, EngineProxy, HttpBody};
-pub use engine_request::{EngineRequest, offered, offered_by_node};
+pub use engine_request::{EngineRequest, check_container_request, check_node_request};
 pub use error::ExecError;
 pub use expand::expand;
 pub use images::{ByteSink, ImageSource};

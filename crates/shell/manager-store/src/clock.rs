@@ -32,13 +32,12 @@ pub async fn sleep_until(at: Option<Instant>) {
 
 /// A clock that starts at a given time and never jumps.
 #[derive(Debug, Clone, Copy)]
-// RENAME: MonotonicClock
-pub struct Steady {
+pub struct MonotonicClock {
     start: Timestamp,
     since: Instant,
 }
 
-impl Steady {
+impl MonotonicClock {
     /// Creates a clock that starts at `start`, regardless of the wall clock.
     pub fn at(start: Timestamp) -> Self {
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leadership::HISTORY_CHANGES_MAX;
 use tokio::time::sleep;
 
-use crate::replicated::Ledger;
+use crate::replicated::ReplicatedStore;
 
 /// A mass removal stays in the feed for between one and two of these periods.
 const REMOVALS_KEPT: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ const REMOVALS_FEW: usize = 256;
 /// displace them, and the objects that they retain fragment the heap.
 ///
 /// After each mass removal, `compact` frees the log entries of those objects.
-pub async fn evict_mass_removals<F: Future>(store: Arc<Ledger>, compact: impl Fn() -> F) {
+pub async fn evict_mass_removals<F: Future>(store: Arc<ReplicatedStore>, compact: impl Fn() -> F) {
     let mut limit = REMOVALS_MANY;
     loop {
         let is_due = store.feed().removals() > limit;

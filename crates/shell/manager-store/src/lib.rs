@@ -24,5 +24,5 @@ pub mod report;
 pub mod state_machine;
 
 pub use replicated::{
-    Cursor, FeedItem, Head, Leadership, Ledger, Log, Proposal, ProposeFailure, WriteError,
+    Cursor, FeedItem, Head, Leadership, Log, Proposal, ProposeFailure, ReplicatedStore, WriteError,
 };

@@ -16,7 +16,7 @@ use wire::swarm::v1 as pb;
 
 use crate::quorum::Quorum;
 use crate::raft::Raft;
-use crate::report::{ManagerReport, Reports};
+use crate::report::{ManagerReport, ManagerReports};
 
 /// The polling interval.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ pub async fn run(raft: Arc<Raft>, dialer: Dialer, own: u64) {
         let answers = channels.keys().zip(answers);
         let reports =
             answers.filter_map(|((id, _), answer)| Some((*id, ManagerReport::of(answer.ok()?)?)));
-        let reports: Reports = reports.collect();
+        let reports: ManagerReports = reports.collect();
         // Reconnect after a failure, because the connection may be using an outdated certificate.
         channels.retain(|(id, _), _| reports.contains_key(id));
         raft.set_peer_reports(reports);

@@ -33,7 +33,7 @@ pub trait Quorum: Send + Sync + 'static {
     fn raft_status(&self) -> RaftStatus;
 
     /// Returns the status reports of the members, including this one.
-    fn reports(&self) -> crate::report::Reports;
+    fn reports(&self) -> crate::report::ManagerReports;
 
     /// Adds the manager at `addr` as a learner, and returns its raft ID. It becomes a voter when it
     /// has caught up.

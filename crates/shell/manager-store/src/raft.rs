@@ -12,7 +12,7 @@ use crate::entropy::SystemEntropy;
 use crate::health;
 use crate::quorum::{BoxFuture, Quorum, RaftStatus};
 use crate::replicated::{Leadership, Log, Proposal, ProposeFailure};
-use crate::report::{ManagerReport, Reports};
+use crate::report::{ManagerReport, ManagerReports};
 use control::Member;
 
 /// The timeout of a leadership transfer: a few election timeouts.
@@ -29,7 +29,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct Raft {
     handle: OnceLock<Handle>,
-    reports: arc_swap::ArcSwap<Reports>,
+    reports: arc_swap::ArcSwap<ManagerReports>,
     /// Address of a former manager that runs a second cluster.
     rival: arc_swap::ArcSwapOption<String>,
 }
@@ -42,7 +42,7 @@ impl Raft {
     }
 
     /// Stores the reports of the other members.
-    pub(crate) fn set_peer_reports(&self, reports: Reports) {
+    pub(crate) fn set_peer_reports(&self, reports: ManagerReports) {
         self.reports.store(reports.into());
     }
 
@@ -186,8 +186,8 @@ impl Quorum for Raft {
         }
     }
 
-    fn reports(&self) -> Reports {
-        let mut reports = Reports::clone(&self.reports.load());
+    fn reports(&self) -> ManagerReports {
+        let mut reports = ManagerReports::clone(&self.reports.load());
         if let Some(status) = self.handle.get().map(Handle::status_now) {
             let mut problems = health::problems(&status);
             let rival = self.rival.load_full();

@@ -15,14 +15,14 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 pub use leadership::Leadership;
 use leadership::{
-    Basis, CLOCK_PERIOD, Encode, FeedReader, HISTORY_CHANGES_MAX, Leading, Limits,
+    Basis, CLOCK_PERIOD, Encode, FeedReader, HISTORY_CHANGES_MAX, LeaderState, Limits,
     TRANSACTION_BYTES_MAX,
 };
-use store::{Change, Commit, Commitment, Draft, History, Plan, Resume, State, Transaction};
+use store::{Change, Commit, CommittedState, Draft, History, Plan, Resume, State, Transaction};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
-use crate::clock::{self, Steady, WallClock};
+use crate::clock::{self, MonotonicClock, WallClock};
 use crate::quorum::BoxFuture;
 
 /// Applied entries are published in batches of about this many changes, far fewer than a feed
@@ -110,13 +110,12 @@ impl Drop for DetachOnDrop {
 
 /// The leader's state, with the clock of its leadership.
 struct LeaderState {
-    core: Leading,
-    clock: Steady,
+    core: LeaderState,
+    clock: MonotonicClock,
 }
 
 /// One manager's copy of the cluster state, replicated through the raft log.
-// RENAME: ReplicatedStore
-pub struct Ledger {
+pub struct ReplicatedStore {
     committed: ArcSwap<State>,
     committed_version: watch::Sender<u64>,
     /// The version at which the state diverged from the leader's, or 0.
@@ -133,7 +132,7 @@ pub struct Ledger {
     wall: WallClock,
 }
 
-impl Ledger {
+impl ReplicatedStore {
     /// Creates a store with the initial state `state`.
     pub fn new(state: State, log: Box<dyn Log>, encode: Encode) -> Arc<Self> {
         Self::with_clock(state, log, encode, Arc::new(clock::now))
@@ -203,8 +202,8 @@ impl Ledger {
         let mut leading = self.leading();
         let state = State::clone(&self.state());
         let wall = (self.wall)();
-        let core = Leading::new(leadership, state, wall, self.encode, Limits::default());
-        let clock = Steady::at(core.began());
+        let core = LeaderState::new(leadership, state, wall, self.encode, Limits::default());
+        let clock = MonotonicClock::at(core.began());
         *leading = Some(LeaderState { core, clock });
         self.moved.notify_waiters();
     }
@@ -222,7 +221,7 @@ impl Ledger {
     }
 
     /// Returns the clock of a leadership, or `None` if the leadership has ended.
-    pub fn clock(&self, leadership: Leadership) -> Option<Steady> {
+    pub fn clock(&self, leadership: Leadership) -> Option<MonotonicClock> {
         self.with_leadership(leadership, |l| l.clock)
     }
 
@@ -387,7 +386,7 @@ impl Ledger {
         self.with_leadership(leadership, |l| Head {
             state: l.core.head().clone(),
             clock: l.clock,
-            commits: l.core.news(seen),
+            commits: l.core.commits_since(seen),
         })
     }
 
@@ -399,8 +398,10 @@ impl Ledger {
 
     /// Waits until few enough transactions are in flight for the next plan, or the leadership ends.
     pub async fn wait_for_capacity(&self, leadership: Leadership) {
-        self.wait(&self.capacity_freed, leadership, |l| l.has_room_for_plans())
-            .await;
+        self.wait(&self.capacity_freed, leadership, |l| {
+            l.has_capacity_for_plans()
+        })
+        .await;
     }
 
     /// Waits until a condition holds or the leadership ends. Checks again at each notification.
@@ -408,7 +409,7 @@ impl Ledger {
         &self,
         notify: &Notify,
         leadership: Leadership,
-        condition: impl Fn(&Leading) -> bool,
+        condition: impl Fn(&LeaderState) -> bool,
     ) {
         loop {
             let notified = notify.notified();
@@ -448,7 +449,7 @@ impl Ledger {
         state: State,
         term: u64,
         decode: impl FnOnce() -> Transaction,
-    ) -> Commitment {
+    ) -> CommittedState {
         let commit = |l: &mut LeaderState| l.core.commit(term, state.version() + 1);
         if let Some(own) = self.leading().as_mut().and_then(commit) {
             return own;
@@ -459,13 +460,13 @@ impl Ledger {
             applied.unwrap_or_else(|e| panic!("a committed entry cannot be applied: {e}"));
         self.check_digest(&state, &tx);
         let commit = Arc::new(commit);
-        Commitment { state, commit }
+        CommittedState { state, commit }
     }
 
     /// Records a digest mismatch with the leader. The manager keeps running: the leader's state may
     /// be the wrong one, and then all followers would stop.
     fn check_digest(&self, state: &State, tx: &Transaction) {
-        if !tx.made(state) && self.diverged_since().is_none() {
+        if !tx.matches_digest(state) && self.diverged_since().is_none() {
             self.diverged_since.store(tx.version, Ordering::Relaxed);
             tracing::error!(
                 version = tx.version,
@@ -532,14 +533,14 @@ pub struct Head {
     /// Committed state plus everything in flight.
     pub state: State,
     /// The clock of the leadership.
-    pub clock: Steady,
+    pub clock: MonotonicClock,
     /// The commits since the requested version.
     pub commits: Resume,
 }
 
 /// A reader of the committed feed.
 pub struct Cursor {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     reader: FeedReader,
     version: watch::Receiver<u64>,
 }
@@ -549,8 +550,7 @@ pub enum FeedItem {
     /// The commits since the last call, and the state after them.
     Commits(Vec<Arc<Commit>>, Arc<State>),
     /// The reader fell behind or a snapshot was installed, so anything may have changed.
-    // RENAME: Resync
-    Afresh(Arc<State>),
+    Resync(Arc<State>),
 }
 
 impl Cursor {
@@ -570,7 +570,7 @@ impl Cursor {
     pub async fn next_where(&mut self, is_wanted: impl Fn(&Change) -> bool) -> Option<Arc<State>> {
         loop {
             match self.next().await? {
-                FeedItem::Afresh(state) => return Some(state),
+                FeedItem::Resync(state) => return Some(state),
                 FeedItem::Commits(commits, state) => {
                     let mut changes = commits.iter().flat_map(|commit| &commit.changes);
                     if changes.any(&is_wanted) {
@@ -596,7 +596,7 @@ impl Cursor {
         let feed = lock(&self.store.feed);
         match self.reader.take(&feed) {
             Resume::Commits(commits) => FeedItem::Commits(commits, self.store.state()),
-            Resume::Compacted => FeedItem::Afresh(self.store.state()),
+            Resume::Compacted => FeedItem::Resync(self.store.state()),
         }
     }
 }

@@ -20,8 +20,7 @@ pub struct ManagerReport {
 }
 
 /// The reports of the members that answer, by raft id.
-// RENAME: ManagerReports
-pub type Reports = BTreeMap<u64, ManagerReport>;
+pub type ManagerReports = BTreeMap<u64, ManagerReport>;
 
 impl ManagerReport {
     /// Creates this manager's report.

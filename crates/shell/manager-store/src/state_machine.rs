@@ -10,20 +10,20 @@ use tokio::sync::watch;
 use wire::log::decode_transaction;
 use wire::snapshot::{Reader, Writer};
 
-use crate::replicated::Ledger;
+use crate::replicated::ReplicatedStore;
 
 /// The buffer size for reading a snapshot.
 const READ_BYTES: usize = 256 * 1024;
 
 /// Applies committed entries to the store.
 pub struct StoreStateMachine {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     membership: watch::Sender<Arc<Membership>>,
 }
 
 impl StoreStateMachine {
     /// Creates the state machine, and a receiver for membership changes.
-    pub fn new(store: Arc<Ledger>) -> (Self, watch::Receiver<Arc<Membership>>) {
+    pub fn new(store: Arc<ReplicatedStore>) -> (Self, watch::Receiver<Arc<Membership>>) {
         let (membership, changes) = watch::channel(Arc::default());
         (Self { store, membership }, changes)
     }

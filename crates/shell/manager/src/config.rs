@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use control::recovery::Alive;
+use control::recovery::ClusterAlive;
 use manager_store::clock::{self, WallClock};
 use replica::{SystemThreads, Threads};
 use transport::Credentials;
@@ -24,8 +24,7 @@ pub struct ForceOptions {
 #[derive(Clone)]
 pub enum Origin {
     /// Create a new cluster.
-    // RENAME: Init
-    Found(Seed),
+    Init(Seed),
     /// Resume from the log on disk. The seed is set if `init` crashed before its first write.
     Resume(Option<Seed>),
     /// Join the other managers through any of these addresses.
@@ -51,7 +50,7 @@ pub struct ManagerConfig {
     /// Directory of the blobs of stored images.
     pub image_dir: PathBuf,
     /// The encryption keys of the log.
-    pub vault: storage::Vault,
+    pub vault: storage::KeyStore,
     /// Where the log comes from.
     pub origin: Origin,
     /// The root certificate in PEM, for nodes that join before the cluster state is loaded.
@@ -119,7 +118,7 @@ pub enum StartError {
         "cannot force a new cluster: {0}; start without --force-new-cluster, or add \
          --allow-second-cluster for a cluster beside it that runs every service once more"
     )]
-    NotLost(Alive),
+    NotLost(ClusterAlive),
     /// The request to join the raft group failed.
     #[error("cannot join the managers: {0}")]
     Join(String),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use manager_store::{Cursor, Ledger};
+use manager_store::{Cursor, ReplicatedStore};
 use store::{Change, State};
 use tokio::time::sleep;
 
@@ -26,7 +26,7 @@ pub(crate) trait Controller: Send + 'static {
     /// One pass over the committed state.
     fn reconcile(
         &mut self,
-        store: &Arc<Ledger>,
+        store: &Arc<ReplicatedStore>,
         state: Arc<State>,
     ) -> impl Future<Output = Next> + Send;
 
@@ -86,7 +86,10 @@ impl Next {
 }
 
 /// Runs a controller until the future is dropped or the manager is gone. Returns its name.
-pub(crate) async fn drive<C: Controller>(mut controller: C, store: Arc<Ledger>) -> &'static str {
+pub(crate) async fn drive<C: Controller>(
+    mut controller: C,
+    store: Arc<ReplicatedStore>,
+) -> &'static str {
     elapsed(Some(C::START_DELAY)).await;
     let mut backoff = RETRY_BACKOFF;
     loop {

@@ -1,6 +1,6 @@
 //! The feature levels that managers support, and why the cluster's level has not risen.
 
-use leadership::level::{GRACE, Outlook, Support, outlook};
+use leadership::level::{GRACE, LevelStatus, MemberLevel, level_status};
 use manager_store::peer_status;
 use manager_store::quorum::Quorum;
 use store::State;
@@ -25,9 +25,9 @@ pub(crate) fn caller_level<T>(request: &tonic::Request<T>) -> u32 {
 }
 
 /// Returns the newest level that each manager supports.
-pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
+pub(crate) fn support(quorum: &dyn Quorum) -> Vec<MemberLevel> {
     let reports = quorum.reports();
-    let of = |member: &control::Member| Support {
+    let of = |member: &control::Member| MemberLevel {
         node: member.node_id,
         level_max: reports.get(&member.raft_id).map(|report| report.level_max),
     };
@@ -37,29 +37,29 @@ pub(crate) fn support(quorum: &dyn Quorum) -> Vec<Support> {
 /// Explains why the cluster is not at the newest level. Returns an empty string if it is.
 pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
     let next = state.feature_level() + 1;
-    let behind = |member: &Support| {
+    let behind = |member: &MemberLevel| {
         let name = peer_status::name(state, member.node);
         match member.level_max {
             Some(level) => format!("{name} (knows level {level}: upgrade it)"),
             None => format!("{name} (does not answer: start it, or `swarmctl node demote` it)"),
         }
     };
-    match outlook(state, &support(quorum)) {
-        Outlook::Newest => String::new(),
-        Outlook::Held => {
+    match level_status(state, &support(quorum)) {
+        LevelStatus::Newest => String::new(),
+        LevelStatus::Held => {
             "held; `swarmctl cluster update --feature-level auto` lets it rise".to_owned()
         }
-        Outlook::HeldBackBy(members) => {
+        LevelStatus::HeldBackBy(members) => {
             let members: Vec<_> = members.iter().map(behind).collect();
             format!("held back by {}", members.join(", "))
         }
-        Outlook::AfterGrace => {
+        LevelStatus::AfterGrace => {
             let minutes = GRACE.as_secs() / 60;
             format!(
                 "rises when all managers have known level {next} for {minutes} minutes; `swarmctl \
                  cluster update --feature-level hold` keeps a downgrade possible"
             )
         }
-        Outlook::Now => format!("rises to {next} now"),
+        LevelStatus::Now => format!("rises to {next} now"),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use consensus::{LogPosition, RaftId};
 use control::recovery;
-pub use control::recovery::Alive;
+pub use control::recovery::ClusterAlive;
 use futures_util::future::join_all;
 use manager_store::{former_managers, peer_status};
 use replica::Storage;
@@ -28,7 +28,11 @@ const FORKS_METADATA: &str = "swarm-forks-bin";
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// Asks the managers at `addrs` for evidence that the cluster is running without the node `own`.
-pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -> Option<Alive> {
+pub async fn objection(
+    dialer: &Dialer,
+    addrs: &BTreeSet<String>,
+    own: NodeId,
+) -> Option<ClusterAlive> {
     let round = || join_all(addrs.iter().map(|addr| probe(dialer, addr, own)));
     if round()
         .await
@@ -49,7 +53,7 @@ pub async fn objection(dialer: &Dialer, addrs: &BTreeSet<String>, own: NodeId) -
 enum ProbeResult {
     NoResponse,
     Leaderless,
-    Objection(Alive),
+    Objection(ClusterAlive),
 }
 
 async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
@@ -63,7 +67,7 @@ async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
     let objection = match peer_status::fetch_status(channel).await {
         Ok(status) => recovery::objection(&status, addr, own),
         Err(refusal) if refusal.code() == Code::PermissionDenied => {
-            Some(Alive::Excluded(addr.to_owned()))
+            Some(ClusterAlive::Excluded(addr.to_owned()))
         }
         Err(_) => return ProbeResult::NoResponse,
     };
@@ -71,11 +75,11 @@ async fn probe(dialer: &Dialer, addr: &str, own: NodeId) -> ProbeResult {
 }
 
 /// A manager that is running but fails the handshake may be the leader.
-fn failed_handshake(addr: &str, error: &DialError) -> Option<Alive> {
+fn failed_handshake(addr: &str, error: &DialError) -> Option<ClusterAlive> {
     match error {
-        _ if error.is_other_root() => Some(Alive::OtherRoot(addr.to_owned())),
+        _ if error.is_other_root() => Some(ClusterAlive::OtherRoot(addr.to_owned())),
         DialError::Clock { .. } | DialError::CertificateRefused { .. } => {
-            Some(Alive::Unverified(error.to_string()))
+            Some(ClusterAlive::Unverified(error.to_string()))
         }
         _ => None,
     }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{Membership, Role};
-use leadership::stages::MakeStages;
-use leadership::{End, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
+use leadership::stages::StageFactory;
+use leadership::{EndReason, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
 use manager_store::quorum::Quorum;
-use manager_store::{Ledger, Proposal};
+use manager_store::{Proposal, ReplicatedStore};
 use replica::net::Addresses;
 use replica::{Disk, Handle, ProposeError, Status, Threads};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -48,7 +48,7 @@ const OUTCOMES_QUEUE: usize = 4_096;
 /// Everything a leadership needs.
 pub struct Leader {
     /// The replicated store.
-    pub store: Arc<Ledger>,
+    pub store: Arc<ReplicatedStore>,
     /// The raft group.
     pub quorum: Arc<dyn Quorum>,
     /// The raft node.
@@ -64,7 +64,7 @@ pub struct Leader {
     /// The CPU usage of tasks, for the autoscaler.
     pub usage: crate::services::usage::UsageTable,
     /// Creates the stages of the pipeline.
-    pub stages: Arc<MakeStages>,
+    pub stages: Arc<StageFactory>,
     /// Spawns the threads of the pipeline and the dispatcher.
     pub threads: Arc<dyn Threads>,
     /// This node.
@@ -97,7 +97,7 @@ impl Leader {
                 return tracing::info!(term, why = %"the manager stops", "leadership ended");
             };
             tracing::info!(term, why = %end, "leadership ended");
-            if end.gives_way()
+            if end.transfers_leadership()
                 && let Err(why) = self.quorum.transfer(None).await
             {
                 tracing::warn!(%why, "leadership could not be given away");
@@ -122,11 +122,11 @@ impl Leader {
     }
 
     /// Runs one leadership and returns why it ended, or `None` if the manager is stopping.
-    async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<End> {
+    async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<EndReason> {
         let _guard = StepDownGuard::begin(&self.store, leadership);
         self.logs.reset();
         if let Err(why) = seed::bootstrap(&self.store, self.seed.as_ref(), self.own).await {
-            return Some(End::Refused(why));
+            return Some(EndReason::Refused(why));
         }
         let (proposals, outcomes) = mpsc::channel(OUTCOMES_QUEUE);
         let mut components = JoinSet::new();
@@ -138,10 +138,10 @@ impl Leader {
         });
         self.ready.send_replace(true);
         let end = tokio::select! {
-            () = deposed(self.handle.status(), leadership) => Some(End::Deposed),
-            why = self.store.wait_for_refusal(leadership) => Some(End::Refused(why)),
-            () = self.store.wait_until_clock_lags(leadership) => Some(End::Behind),
-            ended = components.join_next() => Some(End::Lost(match ended {
+            () = deposed(self.handle.status(), leadership) => Some(EndReason::Deposed),
+            why = self.store.wait_for_refusal(leadership) => Some(EndReason::Refused(why)),
+            () = self.store.wait_until_clock_lags(leadership) => Some(EndReason::Behind),
+            ended = components.join_next() => Some(EndReason::Lost(match ended {
                 Some(Ok(name)) => name,
                 _ => "a part that panicked",
             })),
@@ -236,10 +236,10 @@ async fn run_on_thread(
 }
 
 /// Steps down when dropped, so that the pipeline's thread exits even if the runtime shuts down.
-struct StepDownGuard<'a>(&'a Ledger);
+struct StepDownGuard<'a>(&'a ReplicatedStore);
 
 impl<'a> StepDownGuard<'a> {
-    fn begin(store: &'a Ledger, leadership: Leadership) -> Self {
+    fn begin(store: &'a ReplicatedStore, leadership: Leadership) -> Self {
         store.become_leader(leadership);
         Self(store)
     }
@@ -257,7 +257,7 @@ fn log_status(status: &Status) -> LogStatus {
         leads: leads.then_some(status.term),
         ready_term: status.ready_term,
         applied: status.applied,
-        has_room: status.disk != Disk::Full,
+        has_free_space: status.disk != Disk::Full,
     }
 }
 

@@ -31,8 +31,8 @@ pub use leader::pipeline;
 pub use manager::{ExitReason, Manager};
 pub use manager_store::offload::blocking;
 pub use manager_store::{
-    Cursor, FeedItem, Ledger, clock, entropy, former_managers, health, peer_status, quorum, raft,
-    report, state_machine,
+    Cursor, FeedItem, ReplicatedStore, clock, entropy, former_managers, health, peer_status,
+    quorum, raft, report, state_machine,
 };
 pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};
 pub use services::{

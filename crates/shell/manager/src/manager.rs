@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use authority::Authority;
 use consensus::{Member, Membership, RaftId, Removal};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::entropy::SystemEntropy;
 use manager_store::quorum::Quorum;
 use manager_store::raft::Raft;
@@ -15,7 +15,7 @@ use manager_store::state_machine::StoreStateMachine;
 use manager_store::{former_managers, health, peer_status, raft};
 use overlay::Registry;
 use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
-use replica::{Config, Failure, Handle, Replica, Status, Stopped, Storage};
+use replica::{Config, Failure, Handle, RaftNode, Status, Stopped, Storage};
 use store::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -68,7 +68,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// A running manager.
 pub struct Manager {
     handle: Handle,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     view: Arc<View>,
     leader: watch::Receiver<LeaderAt>,
@@ -99,7 +99,7 @@ struct Services {
 impl Services {
     fn new(
         config: &ManagerConfig,
-        store: &Arc<Ledger>,
+        store: &Arc<ReplicatedStore>,
         quorum: &Arc<dyn Quorum>,
         registry: watch::Receiver<Registry>,
         raft: RaftService,
@@ -221,7 +221,7 @@ async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
     };
     match (&config.origin, saved_raft_id(config)?) {
         (_, Some(id)) => Ok(id),
-        (Origin::Found(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
+        (Origin::Init(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
         (Origin::Join(addrs), None) => {
             let free_bytes = storage::available_bytes(&config.raft_dir);
             require_free_space(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
@@ -255,7 +255,7 @@ async fn start_replica(
     let mut settings = Config::new(id, SystemEntropy.next_u64());
     settings.threads = config.environment.threads.clone();
     let mut storage = Storage::open(&config.raft_dir, id, config.vault.keys())?;
-    let found = matches!(config.origin, Origin::Found(_) | Origin::Resume(Some(_)));
+    let found = matches!(config.origin, Origin::Init(_) | Origin::Resume(Some(_)));
     let first_member = Member {
         raft_id: id,
         node_id: config.node_id.to_string(),
@@ -263,20 +263,20 @@ async fn start_replica(
     };
     Ok(match &config.origin {
         _ if found && storage.is_new() => {
-            Replica::bootstrap(settings, machine, storage, peers, &first_member)?
+            RaftNode::bootstrap(settings, machine, storage, peers, &first_member)?
         }
         Origin::ForceNewCluster(order) => {
             force_new_cluster::prepare(order, config, id, &mut storage).await?;
             let addr = &config.advertise_addr;
-            Replica::force_new_cluster(settings, machine, storage, peers, addr)?
+            RaftNode::force_new_cluster(settings, machine, storage, peers, addr)?
         }
-        _ => Replica::start(settings, machine, storage, peers)?,
+        _ => RaftNode::start(settings, machine, storage, peers)?,
     })
 }
 
 fn seed_of(origin: Origin) -> Option<Seed> {
     match origin {
-        Origin::Found(seed) | Origin::Resume(Some(seed)) => Some(seed),
+        Origin::Init(seed) | Origin::Resume(Some(seed)) => Some(seed),
         _ => None,
     }
 }
@@ -301,7 +301,7 @@ impl Manager {
             wire::log::encode_transaction,
             config.environment.wall.clone(),
         );
-        let store = Ledger::with_clock(State::default(), log, encode, wall);
+        let store = ReplicatedStore::with_clock(State::default(), log, encode, wall);
         let (machine, membership) = StoreStateMachine::new(store.clone());
         let identity = Identity {
             cluster_id: config.cluster_id.to_string(),
@@ -353,7 +353,7 @@ impl Manager {
     fn assemble(
         config: ManagerConfig,
         (handle, membership, moved): ReplicatedLog,
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
         raft: RaftService,
     ) -> Self {
@@ -369,7 +369,7 @@ impl Manager {
             logs: services.logs.clone(),
             scaling: services.scaling.clone(),
             usage: services.usage.clone(),
-            stages: Arc::new(leadership::stages::make),
+            stages: Arc::new(leadership::stages::create),
             threads: config.environment.threads,
             own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),
@@ -498,8 +498,7 @@ impl Manager {
     }
 
     /// Returns the replicated store.
-    // RENAME: store
-    pub fn ledger(&self) -> &Arc<Ledger> {
+    pub fn store(&self) -> &Arc<ReplicatedStore> {
         &self.store
     }
 
@@ -530,7 +529,7 @@ impl Manager {
         managers: impl Iterator<Item = (&'a String, &'a String)>,
     ) {
         if *self.leader.borrow() == LeaderAt::Unknown {
-            managers.for_each(|(node, addr)| self.services.raft.heard(node, addr));
+            managers.for_each(|(node, addr)| self.services.raft.record_address_hint(node, addr));
         }
     }
 
@@ -556,7 +555,7 @@ impl Manager {
         match status.wait_for(over).await.map(|s| s.clone()) {
             Ok(s) => match &s.stopped {
                 Some(Stopped::Failed(why)) => ExitReason::Failed(why.clone()),
-                Some(Stopped::Asked) => ExitReason::Stopped,
+                Some(Stopped::Requested) => ExitReason::Stopped,
                 None => ExitReason::Removed,
             },
             Err(_) => ExitReason::Stopped,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus::{Membership, RaftId};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::raft::Raft;
 use manager_store::state_machine::StoreStateMachine;
 use replica::Storage;
@@ -40,7 +40,9 @@ pub fn last_entry(dir: &StateDir) -> Result<consensus::LogPosition, StartError> 
     let id = member_of(raft_dir).ok_or_else(|| StartError::NoLog {
         path: raft_dir.display().to_string(),
     })?;
-    Ok(Storage::open(raft_dir, id, dir.vault().keys())?.end()?.0)
+    Ok(Storage::open(raft_dir, id, dir.key_store().keys())?
+        .end()?
+        .0)
 }
 
 impl ReplayedLog {
@@ -50,9 +52,9 @@ impl ReplayedLog {
     /// If a manager could not start from it either.
     pub fn read(dir: &StateDir) -> Result<Self, StartError> {
         let log = Box::new(Arc::new(Raft::default()));
-        let store = Ledger::new(State::default(), log, wire::log::encode_transaction);
+        let store = ReplicatedStore::new(State::default(), log, wire::log::encode_transaction);
         let (mut machine, _) = StoreStateMachine::new(store.clone());
-        let membership = Storage::replay(&dir.raft(), dir.vault().keys(), &mut machine)?;
+        let membership = Storage::replay(&dir.raft(), dir.key_store().keys(), &mut machine)?;
         Ok(Self {
             state: store.state(),
             membership,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use replica::{Handle, Retention};
 use store::{Change, State};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +30,11 @@ fn wanted(state: &State) -> Option<Retention> {
 }
 
 /// Keeps the raft node's retention up to date, until `stop` is cancelled.
-pub(crate) async fn sync_retention(store: Arc<Ledger>, handle: Handle, stop: CancellationToken) {
+pub(crate) async fn sync_retention(
+    store: Arc<ReplicatedStore>,
+    handle: Handle,
+    stop: CancellationToken,
+) {
     let (_, mut cursor) = store.subscribe();
     let mut applied = None;
     let mut newest = wanted(&store.state());

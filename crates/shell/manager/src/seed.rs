@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::entropy::SystemEntropy;
 use store::{Action, Draft, State};
 use types::cluster::{CLUSTER_NAME, RootCa};
@@ -46,7 +46,7 @@ pub struct Seed {
 /// # Errors
 /// If the write fails.
 pub async fn bootstrap(
-    store: &Arc<Ledger>,
+    store: &Arc<ReplicatedStore>,
     seed: Option<&Seed>,
     own: NodeId,
 ) -> Result<(), String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use control::{ControlError, recovery};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::quorum::Quorum;
 use manager_store::state_machine::StateSnapshot;
 use manager_store::{clock, raft};
@@ -57,7 +57,11 @@ impl Throttle {
 }
 
 /// Streams a backup of `state`. A state is immutable, so this blocks no writes.
-pub(crate) fn chunks(state: Arc<State>, store: &Arc<Ledger>, quorum: &dyn Quorum) -> Chunks {
+pub(crate) fn chunks(
+    state: Arc<State>,
+    store: &Arc<ReplicatedStore>,
+    quorum: &dyn Quorum,
+) -> Chunks {
     let header = Header {
         taken_at: clock::now(),
         term: quorum.raft_status().term,
@@ -128,7 +132,7 @@ pub fn write_log(
         node_id: own.to_string(),
         addr,
     };
-    let storage = Storage::open(&dir.raft(), first_member.raft_id, dir.vault().keys())?;
+    let storage = Storage::open(&dir.raft(), first_member.raft_id, dir.key_store().keys())?;
     Ok(storage.import(
         first_member,
         header.term.max(1),

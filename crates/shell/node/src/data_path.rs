@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dataplane::{LazyPlane, Plane};
-use overlay::Attached;
+use overlay::NodeNetworks;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -140,8 +140,8 @@ fn of_new_node(addresses: &Addresses) -> Option<String> {
 pub(crate) struct PlaneSink(pub(crate) Arc<LazyPlane>);
 
 impl agent::NetworkSink for PlaneSink {
-    fn state(&self) -> Option<&watch::Sender<Option<Attached>>> {
-        self.0.get().map(Plane::told)
+    fn state(&self) -> Option<&watch::Sender<Option<NodeNetworks>>> {
+        self.0.get().map(Plane::desired)
     }
 
     fn applied(&self) -> Option<watch::Receiver<u64>> {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use manager::Ledger;
 use manager::Manager;
-use seal::Protection;
-use storage::Vault;
+use manager::ReplicatedStore;
+use seal::KeyProtection;
+use storage::KeyStore;
 use store::{Change, State};
 use tokio::sync::watch;
 use transport::Leader;
@@ -28,8 +28,8 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::fr
 
 /// Applies the cluster's encryption settings to one state directory.
 pub(crate) struct EncryptionReconciler {
-    vault: Vault,
-    store: Arc<Ledger>,
+    vault: KeyStore,
+    store: Arc<ReplicatedStore>,
     replica: manager::Replica,
     leader: watch::Receiver<Leader>,
 }
@@ -39,10 +39,10 @@ async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io:
 }
 
 impl EncryptionReconciler {
-    pub(crate) fn new(vault: Vault, manager: &Manager) -> Self {
+    pub(crate) fn new(vault: KeyStore, manager: &Manager) -> Self {
         Self {
             vault,
-            store: manager.ledger().clone(),
+            store: manager.store().clone(),
             replica: manager.replica().clone(),
             leader: manager.leader(),
         }
@@ -108,11 +108,11 @@ impl EncryptionReconciler {
 
 /// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
 /// key.
-fn apply_settings(vault: &Vault, state: &State, leads: bool) -> io::Result<()> {
+fn apply_settings(vault: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
     storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
     let before = vault.unlock_key();
-    if let Some(wanted) = state.cluster().and_then(|c| Protection::of(c)) {
-        vault.follow(&wanted, leads)?;
+    if let Some(wanted) = state.cluster().and_then(|c| KeyProtection::of(c)) {
+        vault.reconcile(&wanted, leads)?;
     }
     match vault.unlock_key() {
         now if now == before => {}

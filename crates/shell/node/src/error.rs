@@ -73,7 +73,7 @@ pub enum NodeError {
         "cannot restore: {0}; stop its managers first, or try the backup with --drill; if that \
          address now belongs to an unrelated cluster, add --allow-second-cluster"
     )]
-    NotLost(manager::force_new_cluster::Alive),
+    NotLost(manager::force_new_cluster::ClusterAlive),
     /// A restore would replace a log that is newer than the backup.
     #[error(
         "cannot restore: {dir} holds cluster state that may be intact and newer than the backup\n\

@@ -9,8 +9,8 @@ use agent::SessionFacts;
 use dataplane::LazyPlane;
 use executor::{EngineProxy, Executor};
 use http::{Request, Response};
-use manager::Ledger;
 use manager::Manager;
+use manager::ReplicatedStore;
 use manager::alerts::Alerts;
 use manager::control_api::access::Masks;
 use manager::voter_progress::VoterProgress;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Layer;
 use tower::util::{BoxCloneSyncService, MapRequest};
-use transport::{Credentials, GateLayer, Leader, PeerInfo};
+use transport::{AuthorizationLayer, Credentials, Leader, PeerInfo};
 use types::access::{Login, User};
 use types::node::NodeDescription;
 use types::{Network, NodeId};
@@ -36,7 +36,7 @@ pub type LocalChannel = BoxCloneSyncService<Request<Body>, Response<Body>, Infal
 #[derive(Clone)]
 pub struct LocalManager {
     /// Private, so that every read names a peer: see [`Self::reader`].
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     /// The problems of the cluster.
     pub alerts: Alerts,
     services: LocalChannel,
@@ -47,10 +47,10 @@ impl LocalManager {
     pub(crate) fn new(manager: &Manager, credentials: Arc<Credentials>, images: Images) -> Self {
         let authorization = (
             AuditLayer::default(),
-            GateLayer::new(credentials, manager.view()),
+            AuthorizationLayer::new(credentials, manager.view()),
         );
         Self {
-            store: manager.ledger().clone(),
+            store: manager.store().clone(),
             alerts: manager.alerts(),
             services: LocalChannel::new(
                 authorization.layer(manager.routes().with(ImagesServer::new(images))),

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use proxy::{Addresses, Supervisor, Wanted};
+use proxy::{Addresses, ProxyConfig, Supervisor};
 use routes::Table;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -123,7 +123,7 @@ async fn supervise(
             let _the_sender_outlives_this = config.changed().await;
             continue;
         };
-        let wanted = Wanted {
+        let wanted = ProxyConfig {
             table: table.clone(),
             addresses: tasks.addresses(table).await,
         };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dataplane::{LazyPlane, Names};
+use dataplane::{LazyPlane, SnapshotResolver};
 use executor::Executor;
-use overlay::{Attached, News};
+use overlay::{NetworkUpdate, NodeNetworks};
 use pki::PrivateKeyPem;
 use pki::files::NodeCredentials;
 use prost::Message;
@@ -83,7 +83,7 @@ impl Handover {
         }
         let attached = plane.attached();
         let directories = attached.iter().flat_map(|all| all.networks.values());
-        let news = directories.flat_map(|directory| News::of(directory));
+        let news = directories.flat_map(|directory| NetworkUpdate::of(directory));
         let networks: Vec<_> = news
             .map(|news| NetworkNews::from(&news).encode_to_vec())
             .collect();
@@ -140,7 +140,7 @@ struct Shared {
 pub struct KeepAlive {
     shared: Arc<Shared>,
     calls: JoinSet<()>,
-    _names: Names,
+    _names: SnapshotResolver,
 }
 
 impl KeepAlive {
@@ -151,10 +151,10 @@ impl KeepAlive {
     pub async fn start(handover: Handover) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let (key, now) = (PrivateKeyPem::new(handover.key), manager::clock::now());
         let own = NodeCredentials::check(&handover.roots, &handover.chain, key, now)?;
-        let mut attached = Attached::new(own.identity.node_id);
+        let mut attached = NodeNetworks::new(own.identity.node_id);
         for bytes in &handover.networks {
             let news = wire::convert::network_news(NetworkNews::decode(bytes.as_slice())?)?;
-            news.into_iter().for_each(|news| attached.learn(news));
+            news.into_iter().for_each(|news| attached.apply(news));
         }
         let credentials = Credentials::new(own)?;
         let (shared, mut calls) = (Arc::<Shared>::default(), JoinSet::new());
@@ -166,7 +166,7 @@ impl KeepAlive {
         Ok(Self {
             shared,
             calls,
-            _names: Names::answer(attached).await,
+            _names: SnapshotResolver::start(attached).await,
         })
     }
 

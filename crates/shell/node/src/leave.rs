@@ -73,7 +73,7 @@ pub async fn leave(
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
         departure::announce_leave(credentials, &others, machine).await;
     }
-    proxy::dismiss(&crate::ingress::dir(&dir.worker()));
+    proxy::retire_all(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;
     forget(&dir, tasks_left.is_none())?;
     Ok(Left {
@@ -133,7 +133,7 @@ fn forget(dir: &StateDir, tasks_ended: bool) -> Result<(), NodeError> {
             });
         }
     }
-    key_files::discard(dir.vault())?;
+    key_files::discard(dir.key_store())?;
     if tasks_ended {
         let path = dir.worker();
         std::fs::remove_dir_all(&path).map_err(|source| NodeError::File {

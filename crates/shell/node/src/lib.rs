@@ -44,7 +44,7 @@ pub use dataplane::{LazyPlane, USERSPACE_LAUNCHER, check_wireguard, run_userspac
 pub use departure::AnnounceError;
 pub use error::NodeError;
 pub use handle::{Handle, LocalChannel, LocalManager};
-pub use identity::bootstrap::{NewCluster, found};
+pub use identity::bootstrap::{NewCluster, create_cluster};
 pub use identity::enroll::first as enroll;
 pub use keep_alive::{Handover, KeepAlive, KeepAliveNotNeeded, TaskProcess};
 pub use leave::{Left, leave};

@@ -9,7 +9,7 @@ use agent::{Agent, AgentState, Peer};
 use manager::Origin;
 use manager::force_new_cluster::ForceOptions;
 use pki::files::NodeCredentials;
-use seal::Protection;
+use seal::KeyProtection;
 use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -83,10 +83,10 @@ pub struct Node {
     state: watch::Receiver<AgentState>,
     facts: watch::Receiver<Option<agent::SessionFacts>>,
     running_manager: watch::Receiver<Option<RunningManager>>,
-    store_watch: watch::Receiver<Option<Arc<manager::Ledger>>>,
+    store_watch: watch::Receiver<Option<Arc<manager::ReplicatedStore>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
-    vault: storage::Vault,
+    vault: storage::KeyStore,
     executor: Arc<dyn executor::Executor>,
     plane: Arc<dataplane::LazyPlane>,
     processes: agent::Processes,
@@ -110,7 +110,7 @@ struct Startup {
 fn require_no_cluster(dir: &StateDir, action: &'static str) -> Result<(), NodeError> {
     match repair::cluster(dir)? {
         // An interrupted `init` or `join` may have left its keys.
-        None => key_files::discard(dir.vault()),
+        None => key_files::discard(dir.key_store()),
         Some(cluster) => Err(NodeError::AlreadyMember {
             action,
             dir: dir.root().display().to_string(),
@@ -139,13 +139,13 @@ async fn begin(
             require_no_cluster(dir, "init")?;
             let port = Some(addresses.bind()?);
             saved.store(dir)?;
-            let protection = Protection {
+            let protection = KeyProtection {
                 unlock_key: config.unlock_key.clone(),
                 version: 0,
             };
-            let adopted = dir.vault().adopt(&protection);
-            adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
-            let new_cluster = bootstrap::found(dir, config.availability)?;
+            let adopted = dir.key_store().adopt(&protection);
+            adopted.map_err(|e| key_files::failed(dir.key_store(), e))?;
+            let new_cluster = bootstrap::create_cluster(dir, config.availability)?;
             let managers = vec![peer(&addresses.advertise)];
             Ok(Startup {
                 credentials: new_cluster.node,
@@ -418,7 +418,7 @@ impl Node {
         let machine = connect::machine(dir.root());
         let connect = MemberConnect::new(credentials.clone(), addresses.listen, machine);
         let connect = Arc::new(connect);
-        let (database, vault, worker) = (database(&dir)?, dir.vault().clone(), dir.worker());
+        let (database, vault, worker) = (database(&dir)?, dir.key_store().clone(), dir.worker());
         let (shared, creds, addrs) = (config.clone(), credentials.clone(), addresses.clone());
         let mut supervisor = Supervisor::new(dir, shared, creds, addrs, saved);
         Box::pin(supervisor.begin(startup.origin, startup.port)).await?;
@@ -559,7 +559,7 @@ impl Node {
         }
         let is_manager = self.credentials.identity().role == NodeRole::Manager;
         Some(match &*self.state.borrow() {
-            AgentState::WaitsForExecutor {
+            AgentState::WaitingForExecutor {
                 reason: Some(reason),
             } => reason.clone(),
             AgentState::Connecting { last: Some(why) } => no_session(why),
@@ -572,12 +572,12 @@ impl Node {
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
+    pub fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::ReplicatedStore>>> {
         self.store_watch.clone()
     }
 
     /// Returns the state directory's keys, with which this process can restart the node.
-    pub fn vault(&self) -> &storage::Vault {
+    pub fn vault(&self) -> &storage::KeyStore {
         &self.vault
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn no_leader(other_root: Option<&str>, is_locking: bool) -> String {
 
 /// Explains why an agent has no session.
 pub(crate) fn no_session(error: &SessionError) -> String {
-    match (error.other_root(), error) {
+    match (error.root_ca_mismatch(), error) {
         (Some(addr), _) => has_other_root(addr),
         (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {MOVED_HINT}"),
         (None, _) => error.to_string(),

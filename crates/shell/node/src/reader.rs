@@ -9,7 +9,7 @@ use control::ControlError;
 use control::access::{Principal, masked_commit};
 use manager::clock;
 use manager::control_api::access::Masks;
-use manager::{Cursor, FeedItem, Ledger};
+use manager::{Cursor, FeedItem, ReplicatedStore};
 use store::{Commit, Resume, State};
 use types::access::Login;
 
@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 /// The cluster state as one peer may see it.
 #[derive(Clone)]
 pub struct Reader {
-    pub(crate) store: Arc<Ledger>,
+    pub(crate) store: Arc<ReplicatedStore>,
     /// `None` for a peer on a local socket.
     pub(crate) login: Option<Login>,
     pub(crate) masks: Masks,
@@ -62,7 +62,7 @@ impl Reader {
     }
 
     /// Returns the store itself, if nothing is hidden from the peer.
-    pub fn unrestricted(&self) -> Option<Arc<Ledger>> {
+    pub fn unrestricted(&self) -> Option<Arc<ReplicatedStore>> {
         let principal = self.principal(&self.store.state()).ok()?;
         (principal == Principal::Unrestricted).then(|| self.store.clone())
     }
@@ -101,13 +101,13 @@ impl Feed {
     pub async fn next(&mut self) -> Option<Commits> {
         match self.cursor.next().await? {
             FeedItem::Commits(commits, state) => self.reader.visible(commits, state).ok(),
-            FeedItem::Afresh(_) => None,
+            FeedItem::Resync(_) => None,
         }
     }
 }
 
 /// Returns all retained commits up to a version. The oldest is found by binary search.
-fn history(store: &Ledger, upto: u64) -> Vec<Arc<Commit>> {
+fn history(store: &ReplicatedStore, upto: u64) -> Vec<Arc<Commit>> {
     let (mut low, mut high, mut kept) = (0, upto, Vec::new());
     while low < high {
         let middle = low.midpoint(high);

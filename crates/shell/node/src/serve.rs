@@ -16,7 +16,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Server;
 use tower::{Layer, Service, ServiceExt};
-use transport::{Closer, Credentials, GateLayer, Incoming, Listener, LocalListener, Routes};
+use transport::{
+    AuthorizationLayer, Closer, Credentials, Incoming, Listener, LocalListener, Routes,
+};
 use wire::swarm::v1::doctor_server::DoctorServer;
 use wire::swarm::v1::images_server::ImagesServer;
 use wire::swarm::v1::lock_server::LockServer;
@@ -86,7 +88,7 @@ pub(crate) fn manager(
     let listener = Listener::over(port, credentials.clone())?.of_cluster(manager.view());
     let authorization = (
         AuditLayer::default(),
-        GateLayer::new(credentials, manager.view()),
+        AuthorizationLayer::new(credentials, manager.view()),
     );
     let server = transport::server_builder();
     Ok(ServerHandle::start(
@@ -106,13 +108,13 @@ pub(crate) async fn control(
     credentials: Arc<Credentials>,
     path: &Path,
     images: Images,
-    vault: storage::Vault,
+    vault: storage::KeyStore,
     doctor: Doctor,
 ) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let authorization = (
         AuditLayer::default(),
-        GateLayer::new(credentials, manager.view()),
+        AuthorizationLayer::new(credentials, manager.view()),
     );
     let routes = manager.routes().with(ImagesServer::new(images));
     let routes = routes.with(LockServer::new(LockApi::Running(vault)));

@@ -69,7 +69,7 @@ pub(crate) struct Supervisor {
     needs_retry: bool,
     /// Whether the last attempt to save the node's state succeeded.
     is_saved: bool,
-    store_tx: watch::Sender<Option<Arc<manager::Ledger>>>,
+    store_tx: watch::Sender<Option<Arc<manager::ReplicatedStore>>>,
     running_manager_tx: watch::Sender<Option<RunningManager>>,
     /// The managers' addresses, for the error messages of a worker's control socket.
     managers_tx: watch::Sender<Vec<String>>,
@@ -132,7 +132,7 @@ impl Supervisor {
     }
 
     /// Watches the local manager's store, which is `None` while no manager runs.
-    pub(crate) fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::Ledger>>> {
+    pub(crate) fn store_watch(&self) -> watch::Receiver<Option<Arc<manager::ReplicatedStore>>> {
         self.store_tx.subscribe()
     }
 
@@ -228,8 +228,8 @@ impl Supervisor {
     async fn vacate(&self, agent: &Agent, stop: &CancellationToken) -> NodeError {
         tracing::warn!("this node was removed from its cluster; its tasks are stopped");
         let tasks_left = tokio::select! {
-            left = agent.vacate(TASK_STOP_TIMEOUT) => left,
-            () = stop.cancelled() => agent.vacate(Duration::ZERO).await,
+            left = agent.remove_all_tasks(TASK_STOP_TIMEOUT) => left,
+            () = stop.cancelled() => agent.remove_all_tasks(Duration::ZERO).await,
         };
         NodeError::Removed { tasks_left }
     }
@@ -385,7 +385,7 @@ impl Supervisor {
         if facts.root_ca.is_empty() || roots.pem() == facts.root_ca {
             return Ok(());
         }
-        let is_stale = |offered| pki::rotation::is_step_back(chain, roots, &offered);
+        let is_stale = |offered| pki::rotation::is_older_root(chain, roots, &offered);
         if RootBundle::parse(&facts.root_ca).is_ok_and(is_stale) {
             return Ok(());
         }
@@ -493,13 +493,13 @@ impl Supervisor {
             credentials: self.credentials.clone(),
             raft_dir,
             image_dir: files::image_dir(&self.dir),
-            vault: self.dir.vault().clone(),
+            vault: self.dir.key_store().clone(),
             origin,
             root_pem: self.credentials.current().node().roots.pem().to_vec(),
             environment: manager::Environment::default(),
         })
         .await?;
-        manager.spawn(EncryptionReconciler::new(self.dir.vault().clone(), &manager).run());
+        manager.spawn(EncryptionReconciler::new(self.dir.key_store().clone(), &manager).run());
         manager.spawn(ImageCopier::new(&manager, self.config.executor.clone()).run());
         let port = match serve::manager(&manager, self.credentials.clone(), port) {
             Ok(port) => port,
@@ -526,10 +526,10 @@ impl Supervisor {
         };
         let path = &self.config.control_socket;
         let images = Images::new(&self.config.executor);
-        let (credentials, vault) = (self.credentials.clone(), self.dir.vault().clone());
+        let (credentials, vault) = (self.credentials.clone(), self.dir.key_store().clone());
         let control = serve::control(manager, credentials, path, images, vault, self.doctor());
         self.control = Some(control.await?);
-        self.store_tx.send_replace(Some(manager.ledger().clone()));
+        self.store_tx.send_replace(Some(manager.store().clone()));
         self.running_manager_tx.send_replace(Some(RunningManager {
             leader: manager.leader(),
             voter_progress: manager.voter_progress(),
@@ -635,10 +635,10 @@ impl Supervisor {
 async fn rejected(state: &mut watch::Receiver<AgentState>) -> Event {
     loop {
         if let AgentState::Connecting { last: Some(why) } = &*state.borrow_and_update() {
-            if why.says_removed() {
+            if why.is_node_removed() {
                 return Event::Removed;
             }
-            if let Some(message) = why.says_duplicate() {
+            if let Some(message) = why.duplicate_node_message() {
                 return Event::Duplicate(message.to_owned());
             }
         }

@@ -1,7 +1,7 @@
 //! Accepts the unlock key from an operator, and returns it on request while the manager runs.
 
 use seal::Key;
-use storage::{Vault, WrongKey};
+use storage::{KeyStore, WrongKey};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
@@ -13,18 +13,18 @@ pub const LOCKED: &str = "this manager is locked; give it the unlock key with `s
 /// Accepts the key for a [`Locked`](crate::Locked).
 #[derive(Clone)]
 pub struct Unlocker {
-    vault: Vault,
+    vault: KeyStore,
     given: watch::Sender<Option<Key>>,
 }
 
 /// Serves `swarm.v1.Lock`.
 pub(crate) enum LockApi {
     Locked(Unlocker),
-    Running(Vault),
+    Running(KeyStore),
 }
 
 impl Unlocker {
-    pub(crate) fn new(vault: Vault) -> Self {
+    pub(crate) fn new(vault: KeyStore) -> Self {
         let given = watch::Sender::new(None);
         Self { vault, given }
     }

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::local::Reachable;
-use crate::metrics::Figures;
+use crate::metrics::ProxyMetrics;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: u64 = 256 << 20;
@@ -63,7 +63,7 @@ pub(crate) struct Reply {
     pub(crate) ports: Vec<Port>,
     pub(crate) open: usize,
     pub(crate) problems: Vec<String>,
-    pub(crate) figures: Figures,
+    pub(crate) figures: ProxyMetrics,
 }
 
 pub(crate) fn send(

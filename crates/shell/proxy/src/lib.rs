@@ -38,7 +38,9 @@ mod upstream;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use supervisor::{Addresses, Report, Supervisor, Wanted, dismiss, open_requests, take_figures};
+pub use supervisor::{
+    Addresses, ProxyConfig, ProxyStatus, Supervisor, drain_task, retire_all, take_metrics,
+};
 
 /// Locks a mutex and ignores poisoning, so that a panic in one request does not stop all others.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

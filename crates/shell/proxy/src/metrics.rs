@@ -16,8 +16,7 @@ pub const BUCKET_MILLIS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500
 /// The metrics of a proxy since the last collection.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-// RENAME: ProxyMetrics
-pub struct Figures {
+pub struct ProxyMetrics {
     /// The routes that had traffic.
     pub routes: Vec<RouteMetrics>,
     /// The ID, response count and error count of each task that responded.
@@ -37,7 +36,7 @@ pub struct RouteMetrics {
     /// The ID of the service.
     pub service: String,
     /// The request counters.
-    pub counts: Counts,
+    pub counts: RequestCounts,
     /// The requests that are open now.
     pub open: u64,
     /// The time that the counts cover, in microseconds.
@@ -47,8 +46,7 @@ pub struct RouteMetrics {
 /// Counts of requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-// RENAME: RequestCounts
-pub struct Counts {
+pub struct RequestCounts {
     /// Requests that needed a task.
     pub begun: u64,
     /// The total time for which they were open, in microseconds.
@@ -61,7 +59,7 @@ pub struct Counts {
     pub wait_micros: u64,
 }
 
-impl Counts {
+impl RequestCounts {
     /// Adds other counts.
     pub fn add(&mut self, other: &Self) {
         let own = [
@@ -98,7 +96,7 @@ pub(crate) struct Meter {
 }
 
 struct MeterState {
-    counts: Counts,
+    counts: RequestCounts,
     open: u64,
     /// When `counts.open_micros` was last updated.
     summed_at: Instant,
@@ -126,7 +124,7 @@ impl Meter {
     pub(crate) fn new(route: String, owner: routes::Owner, before: Option<&Self>) -> Arc<Self> {
         let fresh = || {
             Arc::new(Mutex::new(MeterState {
-                counts: Counts::default(),
+                counts: RequestCounts::default(),
                 open: 0,
                 summed_at: Instant::now(),
                 taken_at: Instant::now(),
@@ -163,7 +161,7 @@ impl Meter {
         let now = reading.accumulate();
         let since = std::mem::replace(&mut reading.taken_at, now);
         let counts = std::mem::take(&mut reading.counts);
-        (counts != Counts::default()).then(|| RouteMetrics {
+        (counts != RequestCounts::default()).then(|| RouteMetrics {
             route: self.route.clone(),
             service: self.owner.id.clone(),
             counts,

@@ -19,7 +19,7 @@ use crate::body::BoxError;
 use crate::hop::{HopClient, Reservations};
 use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
-use crate::metrics::{Figures, Meter};
+use crate::metrics::{Meter, ProxyMetrics};
 use crate::{lock, sticky, tls};
 
 /// How long a task that failed is chosen only if there is no other.
@@ -133,7 +133,7 @@ impl Proxy {
         self.view.subscribe()
     }
 
-    pub(crate) fn take_metrics(&self) -> Figures {
+    pub(crate) fn take_metrics(&self) -> ProxyMetrics {
         let (view, (log, log_dropped)) = (self.view(), self.log.take());
         let pools = view.iter().flat_map(|view| view.routes.iter());
         let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
@@ -142,7 +142,7 @@ impl Proxy {
             let (responses, errors) = std::mem::take(&mut *lock(&load.outcomes));
             (responses > 0).then(|| (task.clone(), responses, errors))
         });
-        Figures {
+        ProxyMetrics {
             routes: meters.filter_map(|meter| meter.take()).collect(),
             tasks: tasks.collect(),
             log,

@@ -19,7 +19,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::control::{self, Call, Port, Reply};
 use crate::launch::{PROGRAM, launch};
-use crate::metrics::Figures;
+use crate::metrics::ProxyMetrics;
 use crate::unix_socket::with_socket_path;
 use crate::{port_owner, tls};
 
@@ -37,8 +37,7 @@ pub struct Addresses {
 
 /// The desired configuration of a node's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: ProxyConfig
-pub struct Wanted {
+pub struct ProxyConfig {
     /// The leader's table.
     pub table: Arc<Table>,
     /// The addresses of the table's local tasks that take new requests.
@@ -47,8 +46,7 @@ pub struct Wanted {
 
 /// The status of a proxy, which the node reports to the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: ProxyStatus
-pub struct Report {
+pub struct ProxyStatus {
     /// The fingerprint of its certificate for the hop.
     pub fingerprint: String,
     /// Errors with ports and certificates.
@@ -68,7 +66,7 @@ pub struct Supervisor {
     /// Caches the processes that occupy needed ports, because finding one scans all processes.
     port_owners: BTreeMap<SocketAddr, Option<String>>,
     /// The current proxy's name, the configuration that it last received, and its errors.
-    applied: Option<(String, Wanted, Vec<String>)>,
+    applied: Option<(String, ProxyConfig, Vec<String>)>,
 }
 
 fn call(
@@ -93,8 +91,7 @@ fn pid_file(dir: &Path, name: &str) -> PathBuf {
 }
 
 /// Tells all proxies in `dir` to close their ports, finish their requests and exit.
-// RENAME: retire_all
-pub fn dismiss(dir: &Path) {
+pub fn retire_all(dir: &Path) {
     for name in names(dir) {
         let _already_retired = fs::remove_file(pid_file(dir, &name));
     }
@@ -102,8 +99,7 @@ pub fn dismiss(dir: &Path) {
 
 /// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
 /// ones. A running proxy that does not respond counts as one request.
-// RENAME: drain_task
-pub fn open_requests(dir: &Path, task: &str) -> usize {
+pub fn drain_task(dir: &Path, task: &str) -> usize {
     let drain = Call::Drain(task.to_owned());
     let open = |name: &String| match call(dir, name, &drain, &[]) {
         Ok((reply, _)) => reply.open,
@@ -113,8 +109,7 @@ pub fn open_requests(dir: &Path, task: &str) -> usize {
 }
 
 /// Collects and resets the metrics of all proxies in `dir` that respond.
-// RENAME: take_metrics
-pub fn take_figures(dir: &Path) -> Vec<Figures> {
+pub fn take_metrics(dir: &Path) -> Vec<ProxyMetrics> {
     let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
     names(dir).iter().filter_map(take).collect()
 }
@@ -145,7 +140,7 @@ impl Supervisor {
 
     /// Closes the ports, and retires the proxy.
     pub fn stop(&mut self) {
-        dismiss(&self.dir);
+        retire_all(&self.dir);
         self.listeners.clear();
         self.applied = None;
     }
@@ -184,7 +179,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if the proxy cannot start or does not respond. An older proxy then stays in service.
-    pub fn reconcile(&mut self, desired: &Wanted) -> io::Result<Report> {
+    pub fn reconcile(&mut self, desired: &ProxyConfig) -> io::Result<ProxyStatus> {
         let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
         let own = others
@@ -228,7 +223,7 @@ impl Supervisor {
         }
         problems.extend(proxy_problems.iter().cloned());
         self.applied = Some((name, desired.clone(), proxy_problems));
-        Ok(Report {
+        Ok(ProxyStatus {
             fingerprint,
             problems,
         })
@@ -291,7 +286,7 @@ impl Supervisor {
     }
 }
 
-fn configuration(desired: &Wanted, identity: KeyedChain) -> Call {
+fn configuration(desired: &ProxyConfig, identity: KeyedChain) -> Call {
     let reachable = desired.table.tasks.iter().filter_map(|(id, task)| {
         Some((
             id.clone(),

@@ -26,7 +26,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::body::{self, Body};
-use crate::{Addresses, Supervisor, Wanted, headers, open_requests, process, tls};
+use crate::{Addresses, ProxyConfig, Supervisor, drain_task, headers, process, tls};
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const HTTP: u16 = 18_080;
@@ -128,7 +128,7 @@ impl Node {
     }
 
     fn apply(&mut self) -> Peer {
-        let wanted = Wanted {
+        let wanted = ProxyConfig {
             table: Arc::new(self.table.clone()),
             addresses: self
                 .table
@@ -321,7 +321,7 @@ async fn http2_reaches_an_h2c_task_and_brings_back_its_trailers() {
 async fn a_drain_waits_for_an_upload_and_new_uploads_go_to_another_task() {
     let pair = Pair::new().await;
     let (body, length) = (vec![0; 200_000], "Content-Length: 200000\r\n");
-    let open = |task| open_requests(pair.worker.dir.path(), task);
+    let open = |task| drain_task(pair.worker.dir.path(), task);
     assert_eq!(open("a"), 0);
     for _ in 0..8 {
         assert_contains(
@@ -377,6 +377,6 @@ async fn a_websocket_and_the_ports_survive_the_replacement_of_both_proxies() {
         assert_eq!(socket.read_u8().await.unwrap(), round);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let open = ["a", "b"].map(|task| open_requests(pair.worker.dir.path(), task));
+    let open = ["a", "b"].map(|task| drain_task(pair.worker.dir.path(), task));
     assert!(open[0] + open[1] > 0, "the retired proxy's tunnel counts");
 }

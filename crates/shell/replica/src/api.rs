@@ -156,8 +156,7 @@ pub enum Disk {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stopped {
     /// A shutdown was requested.
-    // RENAME: Requested
-    Asked,
+    Requested,
     /// It has failed, and the manager must stop.
     Failed(Failure),
 }

@@ -297,7 +297,7 @@ impl Driver {
                 self.consensus.handle(Input::SnapshotSent { to, ok });
             }
             Event::RemovalNotice { by, fork } => {
-                self.consensus.handle(Input::ToldRemoved { by, fork });
+                self.consensus.handle(Input::RemovalNotice { by, fork });
             }
             Event::PeerExited(member) => self.consensus.handle(Input::PeerExited(member)),
             Event::DuplicateNotice { original } => {
@@ -402,7 +402,7 @@ impl Driver {
                 reads,
                 rejected,
                 refused,
-                tell_removed,
+                notify_removed: tell_removed,
                 want_snapshot,
                 status,
             } = effects;
@@ -579,7 +579,7 @@ impl Driver {
         // `Consensus` may be inconsistent after a panic, so start from the last published status.
         let mut status = Status::clone(&self.status.borrow());
         status.stopped = Some(match ended {
-            Ok(()) => Stopped::Asked,
+            Ok(()) => Stopped::Requested,
             Err(failure) => {
                 tracing::error!(detail = %failure, "the raft replica has stopped");
                 if !matches!(failure, Failure::Program(_)) {

@@ -38,5 +38,5 @@ pub use api::{
 };
 pub use handle::{Closed, Handle, PeerReports};
 pub use peers::Peers;
-pub use start::{Replica, StartError, Storage};
+pub use start::{RaftNode, StartError, Storage};
 pub use threads::{SystemThreads, ThreadWork, Threads};

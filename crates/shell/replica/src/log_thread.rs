@@ -116,7 +116,7 @@ impl LogThread {
                 // A received snapshot restarts the log; it gets a write of its own.
                 Ok(LogTask::Persist(later)) if later.snapshot.is_none() => {
                     bytes += later.entries.iter().map(|e| e.data.len()).sum::<usize>();
-                    persist.absorb(later);
+                    persist.merge(later);
                 }
                 Ok(other) => return Some(other),
                 Err(_) => return None,

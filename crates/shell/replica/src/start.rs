@@ -107,8 +107,7 @@ struct Recovered {
 
 /// Starts a raft node. A running node is used through its [`Handle`].
 #[derive(Debug)]
-// RENAME: RaftNode
-pub struct Replica;
+pub struct RaftNode;
 
 // === impl Storage ===
 
@@ -244,7 +243,7 @@ impl Storage {
 
 // === impl RaftNode ===
 
-impl Replica {
+impl RaftNode {
     /// Starts a member from its storage. With empty storage, it waits to be added to a cluster.
     pub fn start<S: StateMachine>(
         config: Config,

@@ -12,7 +12,7 @@ use consensus::{ChangeRefused, Membership, Rejected, Removal, Role};
 use harness::{Begin, Cluster, Node};
 use machine::{Recorded, Recorder, TICK, TIMEOUT, member, raft_id, wait};
 use replica::{
-    Applied, ChangeError, Config, Disk, Failure, Handle, ProposeError, ReadError, Replica,
+    Applied, ChangeError, Config, Disk, Failure, Handle, ProposeError, RaftNode, ReadError,
     RestoreError, SnapshotSource, StartError, StateMachine, Stopped, Storage,
 };
 use storage::{MemoryDisk, MemoryLog, SnapshotInfo, SnapshotStore};
@@ -236,7 +236,7 @@ async fn ignores_a_local_snapshot_that_a_received_one_supersedes() {
         restoring: restoring.clone(),
     };
     let peers = cluster.net.peers(3);
-    let handle = Replica::start(cluster.config(3), machine, storage, peers).unwrap();
+    let handle = RaftNode::start(cluster.config(3), machine, storage, peers).unwrap();
     cluster.adopt(Node {
         handle: handle.clone(),
         recorded,
@@ -399,7 +399,7 @@ fn begin_in_memory(cluster: &mut Cluster, disk: &MemoryDisk) {
     let storage = Storage::from_parts(Box::new(log), loaded, snapshots);
     let (recorded, peers) = (Recorded::default(), cluster.net.peers(3));
     let machine = Recorder(recorded.clone());
-    let handle = Replica::start(cluster.config(3), machine, storage, peers).unwrap();
+    let handle = RaftNode::start(cluster.config(3), machine, storage, peers).unwrap();
     let faults = disk.faults().clone();
     cluster.adopt(Node {
         handle,
@@ -579,7 +579,7 @@ async fn the_wrong_or_emptied_directory_is_refused() {
     let machine = Recorder(Recorded::default());
     let first_member = member(1, "memory");
     let peers = cluster.net.peers(1);
-    let error = Replica::bootstrap(cluster.config(1), machine, storage, peers, &first_member);
+    let error = RaftNode::bootstrap(cluster.config(1), machine, storage, peers, &first_member);
     assert!(matches!(error.err().unwrap(), StartError::NotEmpty));
 
     std::fs::remove_dir_all(dir.join("log")).unwrap();
@@ -638,7 +638,7 @@ async fn a_log_without_its_snapshot_is_refused() {
     std::fs::remove_dir_all(&snapshots).unwrap();
     let (storage, _) = cluster.storage(1);
     let (machine, peers) = (Recorder(Recorded::default()), cluster.net.peers(1));
-    let error = Replica::start(cluster.config(1), machine, storage, peers)
+    let error = RaftNode::start(cluster.config(1), machine, storage, peers)
         .err()
         .unwrap();
     assert!(

@@ -13,7 +13,7 @@ use std::time::Duration;
 use consensus::{Membership, Removal};
 use machine::{Recorded, Recorder, TICK, TIMEOUT, has_dropped, member, raft_id, wait};
 use replica::net::{Dial, DialError, GrpcPeers, Identity, RaftService, endpoint_settings};
-use replica::{Config, Handle, Replica, Storage};
+use replica::{Config, Handle, RaftNode, Storage};
 use storage::{
     AppendError, LogBatch, LogStore, MemoryDisk, MemoryLog, SnapshotMark, SnapshotStore,
 };
@@ -113,9 +113,9 @@ async fn start_on(storage: Storage, id: u64, addr: Option<&str>, bootstrap: bool
     config.retention.keep_snapshots = 3;
     let machine = Recorder(recorded.clone());
     let handle = if bootstrap {
-        Replica::bootstrap(config, machine, storage, peers.clone(), &member(id, &addr))
+        RaftNode::bootstrap(config, machine, storage, peers.clone(), &member(id, &addr))
     } else {
-        Replica::start(config, machine, storage, peers.clone())
+        RaftNode::start(config, machine, storage, peers.clone())
     };
     let handle = handle.unwrap();
     let service = RaftService::new(handle.clone(), CLUSTER, peers.clone(), node_of).into_server();

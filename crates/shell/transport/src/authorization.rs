@@ -18,7 +18,7 @@ use http::{Request, Response};
 use pki::Identity;
 use pki::renewal::{ClockProblem, validity_problem};
 use policy::{
-    Call, CallerKind, Decision, Denied, DeniedKind, Forwarded, Peer, Route, Serve, Standing,
+    Call, CallerKind, Decision, Denied, DeniedKind, Forwarded, NodeMembership, Peer, Route, Serve,
     Subject, decide,
 };
 use tokio::sync::watch;
@@ -62,8 +62,7 @@ pub struct Caller {
 
 /// Puts a [`Authorization`] in front of a server's services.
 #[derive(Clone, Debug)]
-// RENAME: AuthorizationLayer
-pub struct GateLayer<V> {
+pub struct AuthorizationLayer<V> {
     shared: Arc<Shared<V>>,
 }
 
@@ -137,7 +136,7 @@ impl Caller {
     }
 }
 
-impl<V: ClusterView> GateLayer<V> {
+impl<V: ClusterView> AuthorizationLayer<V> {
     /// Creates the layer for the node with these credentials. Clones share the connection to the
     /// leader.
     #[must_use]
@@ -154,7 +153,7 @@ impl<V: ClusterView> GateLayer<V> {
     }
 }
 
-impl<S, V> Layer<S> for GateLayer<V> {
+impl<S, V> Layer<S> for AuthorizationLayer<V> {
     type Service = Authorization<S, V>;
 
     fn layer(&self, inner: S) -> Authorization<S, V> {
@@ -478,7 +477,7 @@ impl<V: ClusterView> policy::ClusterFacts for PolicyFacts<'_, V> {
         self.view.cluster_id()
     }
 
-    fn membership(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
         self.view.membership(node_id)
     }
 
@@ -537,8 +536,8 @@ mod tests {
             ClusterId::MIN
         }
 
-        fn membership(&self, _: NodeId) -> Standing {
-            Standing::Known(NodeRole::Manager)
+        fn membership(&self, _: NodeId) -> NodeMembership {
+            NodeMembership::Known(NodeRole::Manager)
         }
 
         fn access_changes(&self) -> watch::Receiver<u64> {
@@ -598,7 +597,7 @@ mod tests {
             let silent = tower::service_fn(|_: Request<Body>| {
                 std::future::pending::<Result<Response<Body>, Infallible>>()
             });
-            let mut authorization = GateLayer::new(credentials(), view).layer(silent);
+            let mut authorization = AuthorizationLayer::new(credentials(), view).layer(silent);
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(WATCH);
             request
@@ -633,7 +632,8 @@ mod tests {
             let body = Body::new(http_body_util::StreamBody::new(frames));
             Ok::<_, Infallible>(Response::new(body))
         });
-        let mut authorization = GateLayer::new(credentials(), view.clone()).layer(hanging_stream);
+        let mut authorization =
+            AuthorizationLayer::new(credentials(), view.clone()).layer(hanging_stream);
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = http::Uri::from_static(WATCH);
         request

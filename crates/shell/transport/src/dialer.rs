@@ -347,7 +347,7 @@ mod tests {
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::network::{Accepts, Soon, Wire};
+    use crate::network::{IoFuture, SimulatedListener, SimulatedStream};
 
     /// Resolves a name to two addresses. The first never responds.
     #[derive(Debug)]
@@ -358,14 +358,14 @@ mod tests {
             Ok([1, 2].map(|host| ([10, 0, 0, host], 2377).into()).to_vec())
         }
 
-        fn connect(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Wire>> {
+        fn connect(&self, addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedStream>> {
             if addr.to_string() == "10.0.0.1:2377" {
                 return Box::pin(std::future::pending());
             }
-            Box::pin(async { Ok(Box::new(tokio::io::duplex(1).0) as Box<dyn Wire>) })
+            Box::pin(async { Ok(Box::new(tokio::io::duplex(1).0) as Box<dyn SimulatedStream>) })
         }
 
-        fn listen(&self, _addr: SocketAddr) -> Soon<'_, Box<dyn Accepts>> {
+        fn listen(&self, _addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedListener>> {
             Box::pin(std::future::pending())
         }
     }

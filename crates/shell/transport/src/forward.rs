@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
-use policy::{Denied, Forwarded, Standing};
+use policy::{Denied, Forwarded, NodeMembership};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::Status;
@@ -62,7 +62,7 @@ pub trait ClusterView: Send + Sync + 'static {
     fn cluster_id(&self) -> ClusterId;
 
     /// Returns a node's membership and role according to the cluster state.
-    fn membership(&self, node_id: NodeId) -> Standing;
+    fn membership(&self, node_id: NodeId) -> NodeMembership;
 
     /// Returns the user's role for a credential, if it is valid.
     fn role(&self, _login: Login) -> Option<Role> {
@@ -85,7 +85,7 @@ impl<V: ClusterView> ClusterView for Arc<V> {
         (**self).cluster_id()
     }
 
-    fn membership(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
         (**self).membership(node_id)
     }
 

@@ -32,7 +32,7 @@ mod routes;
 mod server;
 mod verify;
 
-pub use authorization::{Authorization, Caller, GateLayer};
+pub use authorization::{Authorization, AuthorizationLayer, Caller};
 pub use connection::{Closer, Connection, PeerInfo};
 pub use credentials::{Credentials, ReplaceError, Snapshot};
 pub use dial_error::{DialError, RejectionReason, ValidityError, explain};
@@ -42,8 +42,8 @@ pub use listener::{BindError, Incoming, Listener};
 pub use local::LocalListener;
 pub use login::{as_manager, current_login};
 pub use metadata::{KEYS as FORWARDING_METADATA, is_forwarded};
-pub use network::{Accepts, Network, Soon, Wire};
-pub use policy::Standing;
+pub use network::{IoFuture, Network, SimulatedListener, SimulatedStream};
+pub use policy::NodeMembership;
 pub use routes::Routes;
 pub use server::{local_server_builder, server_builder};
 

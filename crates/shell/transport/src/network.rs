@@ -14,14 +14,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 /// The future of an operation on a [`Network`].
-// RENAME: IoFuture
-pub type Soon<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+pub type IoFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
 /// A connection of a simulated network.
-// RENAME: SimulatedStream
-pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait SimulatedStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> SimulatedStream for T {}
 
 /// A simulated network.
 pub trait Network: std::fmt::Debug + Send + Sync {
@@ -29,20 +27,19 @@ pub trait Network: std::fmt::Debug + Send + Sync {
     fn lookup(&self, addr: &str) -> io::Result<Vec<SocketAddr>>;
 
     /// Connects to an address.
-    fn connect(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Wire>>;
+    fn connect(&self, addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedStream>>;
 
     /// Binds an address of this machine.
-    fn listen(&self, addr: SocketAddr) -> Soon<'_, Box<dyn Accepts>>;
+    fn listen(&self, addr: SocketAddr) -> IoFuture<'_, Box<dyn SimulatedListener>>;
 }
 
 /// A listener on a simulated network.
-// RENAME: SimulatedListener
-pub trait Accepts: Send + Sync {
+pub trait SimulatedListener: Send + Sync {
     /// The address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
     /// Accepts a connection, and returns it with its remote address.
-    fn accept(&self) -> Soon<'_, (Box<dyn Wire>, SocketAddr)>;
+    fn accept(&self) -> IoFuture<'_, (Box<dyn SimulatedStream>, SocketAddr)>;
 }
 
 /// A node's network. `None` selects the system's.
@@ -51,13 +48,13 @@ pub(crate) type NetworkChoice = Option<Arc<dyn Network>>;
 /// A connection.
 pub(crate) enum Stream {
     System(TcpStream),
-    Simulated(Box<dyn Wire>),
+    Simulated(Box<dyn SimulatedStream>),
 }
 
 /// A bound address.
 pub(crate) enum Port {
     System(TcpListener),
-    Simulated(Box<dyn Accepts>),
+    Simulated(Box<dyn SimulatedListener>),
 }
 
 /// Resolves `HOST:PORT`.

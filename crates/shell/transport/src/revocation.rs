@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pki::chain::{ChainError, Usage};
-use policy::Standing;
+use policy::NodeMembership;
 use rustls_pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
@@ -48,7 +48,7 @@ async fn removed(members: Members, node: NodeId) -> Option<()> {
     let view = members.0?;
     let mut access_changes = view.access_changes();
     access_changes.mark_unchanged();
-    while view.membership(node) != Standing::Removed {
+    while view.membership(node) != NodeMembership::Removed {
         access_changes.changed().await.ok()?;
     }
     Some(())

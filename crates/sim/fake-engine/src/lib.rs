@@ -98,15 +98,13 @@ impl FakeEngine {
     }
 
     /// Executes the next matching request, and closes its connection without a response.
-    // RENAME: lose_response
-    pub fn lose_answer(&self, request: &'static str) {
+    pub fn lose_response(&self, request: &'static str) {
         self.shared.inject(request, Fault::LoseResponse);
     }
 
     /// Executes the next matching request, and delays its response. The test can then make the
     /// response stale.
-    // RENAME: hold_response
-    pub fn hold_answer(&self, request: &'static str) -> Hold {
+    pub fn hold_response(&self, request: &'static str) -> Hold {
         let ((arrived, reached), (release, released)) = (mpsc::channel(), oneshot::channel());
         self.shared.inject(request, Fault::Hold(arrived, released));
         Hold {

@@ -172,7 +172,7 @@ fn update(world: &mut World, id: ServiceId) -> Result<()> {
     let old = world.state.services().get(id).context("it is gone")?;
     let mut spec = ServiceSpec::clone(&old.spec);
     spec.task.force_update += 1;
-    let update = service::Update::to(old, spec);
+    let update = service::ServiceUpdate::to(old, spec);
     let now = world.state.time();
     world.write(|draft, _| service::update(draft, update, now))?;
     Ok(())

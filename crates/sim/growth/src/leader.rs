@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use control::network;
-use leadership::{Leadership, Leading, Limits, Pipeline, stages};
+use leadership::{LeaderState, Leadership, Limits, Pipeline, stages};
 use overlay::Registry;
-use store::{Action, Commit, Commitment, Draft, State};
+use store::{Action, Commit, CommittedState, Draft, State};
 use test_cluster::{Leader, TestCluster, cluster_object, overlay_engine, ready_node};
 use types::network::{IpamConfig, IpamOptions};
 use types::node::NodeDescription;
@@ -50,7 +50,7 @@ pub(crate) fn new_world() -> Result<World> {
 }
 
 pub(crate) struct CountedLeader {
-    proposals: Leading,
+    proposals: LeaderState,
     pipeline: Pipeline,
     registry: Registry,
 }
@@ -59,8 +59,8 @@ impl CountedLeader {
     fn new(state: &State, now: Timestamp) -> Self {
         let encode = wire::log::encode_transaction;
         Self {
-            proposals: Leading::new(LEADERSHIP, state.clone(), now, encode, Limits::default()),
-            pipeline: Pipeline::new(Arc::new(stages::make), state.clone(), now),
+            proposals: LeaderState::new(LEADERSHIP, state.clone(), now, encode, Limits::default()),
+            pipeline: Pipeline::new(Arc::new(stages::create), state.clone(), now),
             registry: Registry::new(state),
         }
     }
@@ -85,7 +85,7 @@ impl Leader for CountedLeader {
         world.leader.pipeline.timer()
     }
 
-    fn commit(&mut self, draft: Draft) -> Commitment {
+    fn commit(&mut self, draft: Draft) -> CommittedState {
         let entry = self.proposals.accept(draft).ok();
         let version = self.proposals.head().version();
         let committed = entry.and_then(|_| self.proposals.commit(LEADERSHIP.term, version));
@@ -96,7 +96,7 @@ impl Leader for CountedLeader {
         for change in &commit.changes {
             self.registry.observe(change, after);
         }
-        let changes = self.proposals.news(before.version());
+        let changes = self.proposals.commits_since(before.version());
         self.pipeline.catch_up(after.clone(), changes, now);
     }
 }

@@ -23,8 +23,7 @@ const RECORDS_NEEDED_MAX: usize = 5;
 ///
 /// # Errors
 /// Returns the first task or service that has not converged.
-// RENAME: check_converged
-pub fn as_desired(state: &State) -> Verdict {
+pub fn check_converged(state: &State) -> Verdict {
     for task in state.tasks().iter() {
         let live = task.service_id.is_none_or(|s| state.services().contains(s));
         let lost = || is_lost(state, task);

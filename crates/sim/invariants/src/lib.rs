@@ -23,7 +23,8 @@ mod volumes;
 pub use access::{Certificate, Certificates, ForeignReports, Proof, admitted};
 pub use checker::Checker;
 pub use convergence::{
-    as_desired, history_is_bounded, is_updating, must_run, nothing_misplaced, updates_timed_out,
+    check_converged, history_is_bounded, is_updating, must_run, nothing_misplaced,
+    updates_timed_out,
 };
 pub use replication::{Position, Replication};
 pub use state_equality::{first_difference, state_hash};

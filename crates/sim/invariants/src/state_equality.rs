@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use store::{ImageItem, Object, State};
+use store::{Object, SnapshotItem, State};
 
 /// FNV-1a over what is written to it; no allocation.
 struct Hasher(u64);
@@ -21,7 +21,7 @@ impl Write for Hasher {
 pub fn state_hash(state: &State) -> u64 {
     let mut hasher = Hasher(0xcbf2_9ce4_8422_2325);
     let written = state
-        .image()
+        .snapshot_items()
         .try_for_each(|item| write!(hasher, "{item:?}"));
     debug_assert!(written.is_ok(), "hashing cannot fail");
     hasher.0
@@ -32,7 +32,7 @@ pub fn first_difference(a: &State, b: &State) -> Option<String> {
     if a.version() != b.version() {
         return Some(format!("version {} and {}", a.version(), b.version()));
     }
-    let (mut left, mut right) = (a.image(), b.image());
+    let (mut left, mut right) = (a.snapshot_items(), b.snapshot_items());
     loop {
         match (left.next(), right.next()) {
             (None, None) => return None,
@@ -42,16 +42,16 @@ pub fn first_difference(a: &State, b: &State) -> Option<String> {
     }
 }
 
-fn same(a: &ImageItem, b: &ImageItem) -> bool {
+fn same(a: &SnapshotItem, b: &SnapshotItem) -> bool {
     match (a, b) {
-        (ImageItem::Object(a), ImageItem::Object(b)) => same_object(a, b),
+        (SnapshotItem::Object(a), SnapshotItem::Object(b)) => same_object(a, b),
         (
-            ImageItem::Revision {
+            SnapshotItem::Revision {
                 service: s,
                 version: v,
                 spec: x,
             },
-            ImageItem::Revision {
+            SnapshotItem::Revision {
                 service,
                 version,
                 spec,

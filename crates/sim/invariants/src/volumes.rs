@@ -58,7 +58,7 @@ fn is_pinned_to_its_node(state: &State, task: &Task) -> bool {
 /// Whether a move or a restore keeps a task from one of its volumes.
 pub(crate) fn is_held(state: &State, task: &Task) -> bool {
     let mut all = needed(state, task).into_iter();
-    all.any(|one| state.hold_on(&one.volume).is_some())
+    all.any(|one| state.operation_holding(&one.volume).is_some())
 }
 
 /// Whether a commit ends the last phase of an operation that has brought the data to this node.

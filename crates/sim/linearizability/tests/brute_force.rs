@@ -1,6 +1,8 @@
 //! Compares the checker with a brute-force search over all subsets and orders.
 
-use linearizability::models::{Objects, ObjectsInput, ObjectsOutput, Seen, Touch};
+use linearizability::models::{
+    Objects, ObjectsInput, ObjectsOutput, ObservedObject, VersionWriters,
+};
 use linearizability::models::{Register, RegisterInput, RegisterOutput};
 use linearizability::{CONFIGURATIONS_MAX, Failure, Model, Operation, Outcome, check};
 use proptest::prelude::*;
@@ -123,8 +125,11 @@ fn of_objects() -> impl Strategy<Value = (ObjectsInput, Option<ObjectsOutput>)> 
     let value = || prop_oneof![Just("u".to_owned()), Just("v".to_owned())];
     let version = || 1..5_u64;
     let stored = (id(), version()).prop_map(|(id, version)| ObjectsOutput::Stored { id, version });
-    let seen =
-        (id(), version(), value()).prop_map(|(id, version, value)| Seen { id, version, value });
+    let seen = (id(), version(), value()).prop_map(|(id, version, value)| ObservedObject {
+        id,
+        version,
+        value,
+    });
     prop_oneof![
         (
             value(),
@@ -191,8 +196,8 @@ proptest! {
         history in proptest::collection::vec(operation(of_objects()), 0..6),
         cluster_too in any::<bool>(),
     ) {
-        let touch = if cluster_too { Touch::ClusterToo } else { Touch::OnlyClients };
-        agrees(&Objects { touch }, &history).map_err(TestCaseError::fail)?;
+        let touch = if cluster_too { VersionWriters::ClusterToo } else { VersionWriters::OnlyClients };
+        agrees(&Objects { version_writers: touch }, &history).map_err(TestCaseError::fail)?;
     }
 
     /// Takes responses from a real execution, then optionally corrupts one.

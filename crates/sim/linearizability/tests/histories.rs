@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use linearizability::models::{
-    Names, NamesInput, NamesOutput, Objects, ObjectsInput, ObjectsOutput, Register, RegisterInput,
-    RegisterOutput, Seen, Touch,
+    Names, NamesInput, NamesOutput, Objects, ObjectsInput, ObjectsOutput, ObservedObject, Register,
+    RegisterInput, RegisterOutput, VersionWriters,
 };
 use linearizability::{CONFIGURATIONS_MAX, Failure, Model, Operation, Outcome, Violation, check};
 
@@ -379,7 +379,7 @@ fn stored(id: &str, version: u64) -> ObjectsOutput {
 }
 
 fn found(client: u64, from: u64, to: u64, seen: Option<(&str, u64, &str)>) -> O {
-    let seen = seen.map(|(id, version, value)| Seen {
+    let seen = seen.map(|(id, version, value)| ObservedObject {
         id: id.to_owned(),
         version,
         value: value.to_owned(),
@@ -541,8 +541,19 @@ fn classifies_known_object_histories() {
         ),
     ];
     for (what, (clients, cluster), history) in table {
-        let judge = |touch| passes(&Objects { touch }, &history);
-        assert_eq!(judge(Touch::OnlyClients), clients, "{what}");
-        assert_eq!(judge(Touch::ClusterToo), cluster, "{what}, cluster too");
+        let judge = |touch| {
+            passes(
+                &Objects {
+                    version_writers: touch,
+                },
+                &history,
+            )
+        };
+        assert_eq!(judge(VersionWriters::OnlyClients), clients, "{what}");
+        assert_eq!(
+            judge(VersionWriters::ClusterToo),
+            cluster,
+            "{what}, cluster too"
+        );
     }
 }

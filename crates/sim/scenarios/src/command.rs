@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use control::ControlError;
-use control::service::{self, Update};
+use control::service::{self, ServiceUpdate};
 use scheduler::rebalance as planner;
 use store::{Action, Draft, Key};
 use test_cluster::{Behaviour, overlay_engine, ready_node, status_report};
@@ -212,11 +212,11 @@ fn on_service(world: &mut World, words: &[String]) -> Outcome {
         }
         "update" => {
             let spec = changed(world, name, words)?;
-            let to = Update::to(world.service(name)?, spec);
+            let to = ServiceUpdate::to(world.service(name)?, spec);
             update(world, to)?;
         }
         "rollback" => {
-            let back = Update::back(world.service(name)?);
+            let back = ServiceUpdate::roll_back(world.service(name)?);
             update(world, back)?;
         }
         "remove" => {
@@ -251,7 +251,7 @@ fn create(world: &mut World, spec: ServiceSpec) -> Result<(), String> {
     })
 }
 
-fn update(world: &mut World, update: Update) -> Result<(), String> {
+fn update(world: &mut World, update: ServiceUpdate) -> Result<(), String> {
     let now = world.now;
     edit(world, |draft, _| service::update(draft, update, now))
 }
@@ -260,7 +260,7 @@ fn update(world: &mut World, update: Update) -> Result<(), String> {
 fn plan(world: &World, name: &str, words: &[String]) -> Outcome {
     let mut draft = Draft::new(&world.state, world.now);
     let drafted = if let Ok(known) = world.service(name) {
-        let to = Update::to(known, changed(world, name, words)?);
+        let to = ServiceUpdate::to(known, changed(world, name, words)?);
         service::update(&mut draft, to, world.now)
     } else {
         let mut builder = SpecBuilder::new(name);

@@ -85,7 +85,7 @@ impl Leader for ScriptLeader {
 }
 
 fn pipeline(state: &State, now: Timestamp) -> Pipeline {
-    Pipeline::new(Arc::new(stages::make), state.clone(), now)
+    Pipeline::new(Arc::new(stages::create), state.clone(), now)
 }
 
 fn running(state: &State, service: ServiceId) -> usize {

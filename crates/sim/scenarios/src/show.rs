@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduler::rebalance::{Outlook, Skip};
+use scheduler::rebalance::{RebalancePlan, SkipReason};
 use scheduler::simulate;
 use types::{Node, NodeId, ServiceSpec, SlotKey, Task, TaskState};
 
@@ -217,7 +217,7 @@ pub(crate) fn simulation(world: &World, spec: &ServiceSpec) -> String {
 }
 
 /// Moves with their reasons.
-pub(crate) fn moves(world: &World, outlook: &Outlook) -> String {
+pub(crate) fn moves(world: &World, outlook: &RebalancePlan) -> String {
     let mut text = String::new();
     for found in &outlook.moves {
         let task = world.state.tasks().get(found.task);
@@ -230,7 +230,7 @@ pub(crate) fn moves(world: &World, outlook: &Outlook) -> String {
         let service = world.state.services().get(*id);
         let service = service.map_or("", |s| &s.spec.annotations.name);
         match why {
-            Skip::Mode => {}
+            SkipReason::Mode => {}
             why => text.push_str(&format!("{service} is left: {why:?}\n")),
         }
     }

@@ -655,7 +655,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
     let mut engine = EngineDescription::default();
     let label = types::node::OWN_AGENT_LABEL.into();
     engine.labels.insert(label, "true".into());
-    engine.plugins.push(PluginDescription::of_networks());
+    engine.plugins.push(PluginDescription::overlay_networks());
     engine
         .plugins
         .extend(can_encrypt.then(types::data_path::plugin));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use invariants::{
-    Verdict, Violation, as_desired, history_is_bounded, is_updating, must_run, nothing_misplaced,
-    state_hash, updates_timed_out,
+    Verdict, Violation, check_converged, history_is_bounded, is_updating, must_run,
+    nothing_misplaced, state_hash, updates_timed_out,
 };
 use types::defaults::UPDATE_MONITOR;
 use types::node::IssuanceState;
@@ -170,7 +170,7 @@ impl World {
                 "the leader has not planned all there is",
             ));
         }
-        as_desired(state)?;
+        check_converged(state)?;
         self.check_rebalanced(self.clock(leader))?;
         self.members_settled()?;
         self.roots_settled()?;

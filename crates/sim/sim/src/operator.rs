@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use control::crud;
-use control::service::rebalance::Asked;
+use control::service::rebalance::RebalanceOptions;
 use store::{Action, Draft, Object, State, Step as StoreStep};
 use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
@@ -417,7 +417,7 @@ impl World {
     /// Requests a rebalance.
     fn rebalance(&mut self, at: usize) {
         let (clock, head) = (self.clock(at), self.head(at));
-        let Ok(asked) = Asked::read(&head, &RebalanceRequest::default()) else {
+        let Ok(asked) = RebalanceOptions::read(&head, &RebalanceRequest::default()) else {
             return;
         };
         let moves = control::service::rebalance::plan(&head, asked, clock)
@@ -427,7 +427,7 @@ impl World {
         if moves > 0 {
             self.mark("an operator has tasks moved");
             self.edit(at, |draft| {
-                control::service::rebalance::ask(draft, asked, moves, clock)
+                control::service::rebalance::start(draft, asked, moves, clock)
             });
         }
     }
@@ -437,7 +437,9 @@ impl World {
         self.rotate_tokens(at, rng);
         for node in self.head(at).nodes().iter() {
             let id = node.id.to_string();
-            self.edit(at, |draft| control::node::rotate(draft, &id).map(drop));
+            self.edit(at, |draft| {
+                control::node::rotate_certificate(draft, &id).map(drop)
+            });
         }
         self.mark("tokens and all certificates rotated");
     }

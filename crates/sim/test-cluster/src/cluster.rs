@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Commit, Commitment, Draft, Dropped, Object, State, Step};
+use store::{Action, Commit, CommittedState, Draft, Object, State, Step, StepError};
 use types::entropy::SeededEntropy;
 use types::{Service, Timestamp};
 
@@ -24,10 +24,10 @@ pub trait Leader: Sized {
     fn observe(&mut self, before: &State, commit: &Arc<Commit>, after: &State, now: Timestamp);
 
     /// Commits a transaction.
-    fn commit(&mut self, draft: Draft) -> Commitment {
+    fn commit(&mut self, draft: Draft) -> CommittedState {
         let (_, commit, state) = draft.finish();
         let commit = Arc::new(commit);
-        Commitment { state, commit }
+        CommittedState { state, commit }
     }
 }
 
@@ -36,7 +36,7 @@ pub trait Leader: Sized {
 pub enum ClusterError {
     /// The cluster state rejected an action.
     #[error(transparent)]
-    Rejected(#[from] Dropped),
+    Rejected(#[from] StepError),
     /// No service has this name.
     #[error("no service {0}")]
     NoService(String),
@@ -136,7 +136,7 @@ impl<L: Leader> TestCluster<L> {
         if draft.is_empty() {
             return;
         }
-        let Commitment { state, commit } = self.leader.commit(draft);
+        let CommittedState { state, commit } = self.leader.commit(draft);
         let before = std::mem::replace(&mut self.state, state);
         self.now = self.now.plus(L::COMMIT_TIME);
         commit.changes.iter().for_each(|c| self.agents.observe(c));

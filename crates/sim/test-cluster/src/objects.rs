@@ -34,7 +34,7 @@ pub fn ready_node(id: NodeId, description: NodeDescription) -> Node {
 /// Describes an engine that supports overlay networks.
 pub fn overlay_engine() -> EngineDescription {
     EngineDescription {
-        plugins: vec![PluginDescription::of_networks()],
+        plugins: vec![PluginDescription::overlay_networks()],
         ..EngineDescription::default()
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use integration::{Cluster, program_or_skip};
 
 use super::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 
 const SLOW: Duration = Duration::from_secs(120);
 
@@ -60,23 +60,23 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
         ("/a --cron nightly", "not a cron expression"),
         (&store, "restic is not installed\nhint: install restic 0.17"),
     ] {
-        has(refused(&format!("backup target add a {rest}"))?, cause);
+        assert_has(refused(&format!("backup target add a {rest}"))?, cause);
     }
     let add = format!("backup target add a {store}");
     install(cluster, "echo restic 0.14.0 compiled with go1.19")?;
-    has(refused(&add)?, "restic has version \"0.14.0\"");
+    assert_has(refused(&add)?, "restic has version \"0.14.0\"");
     install(cluster, "echo restic 0.18.0")?;
-    has(
+    assert_has(
         refused(&format!("{add}/typo"))?,
         "does not exist on this node",
     );
 
     let stderr = refused("cluster backup --target a")?;
-    let list = advice("`swarmctl backup target ls` lists the targets").heard(&stderr)?;
+    let list = advice("`swarmctl backup target ls` lists the targets").printed_in(&stderr)?;
     let mount = "src=data,dst=/d,volume-label=swarm.volume.backup.to=a";
     let create = format!("service create -d --no-resolve-image --mount={mount} image");
-    has(refused(&create)?, "backup target \"a\" of volume \"data\"");
-    has(list.run(&mut own, 0)?, "unverified");
+    assert_has(refused(&create)?, "backup target \"a\" of volume \"data\"");
+    assert_has(list.run(&mut own, 0)?, "unverified");
     Ok(())
 }
 
@@ -92,20 +92,20 @@ fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
             .then_some(()))
     })?;
     let output = ctl(cluster, "cluster backup --target disk")?.refused(1)?;
-    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").heard(&output)?;
+    let cancel = advice("wait for it, or run `swarmctl backup cancel {}`").printed_in(&output)?;
     cancel.run(cluster, 0)?;
-    has(
+    assert_has(
         ctl(cluster, "cluster status")?.err,
         "the cluster state failed: it was canceled",
     );
     let output = ctl(cluster, "alert ls --format json")?.ok()?;
-    let status = advice("`swarmctl cluster status` shows the cause").heard(&output)?;
+    let status = advice("`swarmctl cluster status` shows the cause").printed_in(&output)?;
     status.run(cluster, 0)?;
     let scrape = format!(
         "curl -s --noproxy '*' {}:9323/metrics",
         cluster.node(0).address
     );
-    has(sh(cluster, &scrape)?, "target=\"disk\",kind=\"failed\"} 1");
+    assert_has(sh(cluster, &scrape)?, "target=\"disk\",kind=\"failed\"} 1");
     Ok(())
 }
 
@@ -121,7 +121,7 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     let store = cluster.dir().join("store").display().to_string();
     let stderr = ctl(cluster, "backup ls")?.refused(1)?;
     let password = advice("add one with `swarmctl backup target add NAME LOCATION`")
-        .heard(&stderr)?
+        .printed_in(&stderr)?
         .with(&["disk", &store])
         .run(cluster, 0)?;
     assert_eq!(ctl(cluster, "backup target password disk")?.ok()?, password);
@@ -162,8 +162,8 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     let (drill, file) = (cluster.add(&[]), cluster.dir().join("file"));
     cluster.start(drill, &["restore", "--drill", &file.display().to_string()])?;
     cluster.ready(drill)?;
-    has(cluster.ctl_ok(drill, &["network", "ls"])?, "kept");
-    has(
+    assert_has(cluster.ctl_ok(drill, &["network", "ls"])?, "kept");
+    assert_has(
         cluster.ctl_ok(drill, &["backup", "target", "ls"])?,
         "read-only",
     );
@@ -171,7 +171,7 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
     // Existing backups open only with their password.
     ctl(cluster, "backup target rm disk")?.ok()?;
     let add = format!("backup target add again {store}");
-    has(ctl(cluster, &add)?.refused(1)?, "--password-file");
+    assert_has(ctl(cluster, &add)?.refused(1)?, "--password-file");
     std::fs::write(&file, format!("\u{feff}{}\r\n", password.trim()))?;
     ctl(
         cluster,

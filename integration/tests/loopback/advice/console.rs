@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use integration::Cluster;
 
 use super::{Advice, advice, commands_in, words};
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
 
 /// Builds the suggested command, to run in the cluster's directory.
@@ -64,10 +64,11 @@ fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
     ctl(&cluster, line)?.ok()?;
     let explain = cluster.wait("the problem", SOON, |cluster| {
         let output = ctl(cluster, "alert ls --format json")?.ok()?;
-        let explain = advice("`swarmctl task explain {name}` shows the cause").heard(&output)?;
+        let explain =
+            advice("`swarmctl task explain {name}` shows the cause").printed_in(&output)?;
         Ok((!cluster.list_tasks(0, "web")?.is_empty()).then_some(explain))
     })?;
-    has(explain.run(&mut cluster, 0)?, "node.labels.missing");
+    assert_has(explain.run(&mut cluster, 0)?, "node.labels.missing");
     Ok(())
 }
 
@@ -76,11 +77,11 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     let cluster = &mut Cluster::loopback("sim")?;
     cluster.form(3, 1)?;
     let hint = advice("`swarmd status` on {name} says why it is away");
-    has(hint.run(cluster, 3)?, "worker");
+    assert_has(hint.run(cluster, 3)?, "worker");
     let doctor = advice("`swarmctl doctor` examines the nodes and suggests a fix");
     // The exit code is ignored, because `doctor` may find real problems on the test machine.
     let examined = command(cluster, &doctor)?.output()?;
-    has(String::from_utf8(examined.stdout)?, "quorum");
+    assert_has(String::from_utf8(examined.stdout)?, "quorum");
     // Simulated tasks run no commands.
     advice("swarmctl exec").with(&["--help"]).run(cluster, 0)?;
 
@@ -98,9 +99,9 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
         if node == 2 {
             let refused = ctl(cluster, "node rm n3")?.refused(1)?;
             let demote = advice("make it a worker first with `swarmctl node demote {name}`");
-            demote.heard(&refused)?.run(cluster, 0)?;
+            demote.printed_in(&refused)?.run(cluster, 0)?;
         }
-        remove.heard(&output)?.run(cluster, 0)?;
+        remove.printed_in(&output)?.run(cluster, 0)?;
     }
     assert_eq!(ctl(cluster, "node ls -q")?.ok()?.lines().count(), 2);
 
@@ -108,9 +109,9 @@ fn the_hints_of_problems_remove_the_nodes_that_are_gone() -> Result<()> {
     let hint = cluster.wait("the quorum to be lost", SOON * 3, |cluster| {
         let output = ctl(cluster, "alert ls --format json")?.ok()?;
         advice("that are down; `swarmctl cluster status` lists them")
-            .heard(&output)
+            .printed_in(&output)
             .map(Some)
     })?;
-    has(hint.run(cluster, 0)?, "n2");
+    assert_has(hint.run(cluster, 0)?, "n2");
     Ok(())
 }

@@ -10,7 +10,7 @@ use integration::{Cluster, program_or_skip};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 
 const SLOW: Duration = Duration::from_secs(60);
 pub(crate) const PORTS: &str = "--http-port=18080 --https-port=18443";
@@ -57,10 +57,10 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
          --route www.localhost,redirect=web.localhost \
          none busybox httpd -f -p 127.0.0.1:{port} -h {dir}/www"
     );
-    has(ctl(cluster, &create)?.err, "the ingress is off");
-    has(ctl(cluster, "route ls")?.ok()?, "the ingress is disabled");
-    has(ctl(cluster, "ingress ca")?.refused(1)?, "no local CA");
-    has(
+    assert_has(ctl(cluster, &create)?.err, "the ingress is off");
+    assert_has(ctl(cluster, "route ls")?.ok()?, "the ingress is disabled");
+    assert_has(ctl(cluster, "ingress ca")?.refused(1)?, "no local CA");
+    assert_has(
         ctl(cluster, &format!("ingress enable {PORTS}"))?.ok()?,
         "of 2 nodes",
     );
@@ -102,7 +102,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
         "https://web.localhost:18443/apple",
         "404",
     )?;
-    has(ctl(cluster, "service inspect web")?.ok()?, "start-first");
+    assert_has(ctl(cluster, "service inspect web")?.ok()?, "start-first");
     a_certificate_comes_from_a_secret(cluster, port)?;
     conflicts_are_refused(cluster)?;
     let pid = sh(cluster, "cat $(find . -path '*n1*/proxy/*.pid')")?;
@@ -136,7 +136,7 @@ fn a_certificate_comes_from_a_secret(cluster: &Cluster, port: u16) -> Result<()>
             &format!("service update -d --route-add {host}:{port},certificate=own web"),
         )
     };
-    has(
+    assert_has(
         add("example.org")?.refused(1)?,
         "certificate for example.org",
     );
@@ -147,8 +147,8 @@ fn a_certificate_comes_from_a_secret(cluster: &Cluster, port: u16) -> Result<()>
         "https://any.example.com:18443/page",
         "hello\n200",
     )?;
-    has(ctl(cluster, "route ls")?.ok()?, "secret own, until");
-    has(ctl(cluster, "secret rm own")?.refused(1)?, "web");
+    assert_has(ctl(cluster, "route ls")?.ok()?, "secret own, until");
+    assert_has(ctl(cluster, "secret rm own")?.refused(1)?, "web");
     ctl(cluster, "service update -d --route-rm *.example.com web")?.ok()?;
     ctl(cluster, "secret rm own")?.ok().map(drop)
 }
@@ -160,26 +160,26 @@ fn conflicts_are_refused(cluster: &Cluster) -> Result<()> {
             &format!("service create -d --name other {flag} none true"),
         )
     };
-    has(
+    assert_has(
         create("--route WEB.localhost/app/:80")?.refused(1)?,
         "belongs to service \"web\"",
     );
-    has(
+    assert_has(
         create("--publish 18443:80")?.refused(1)?,
         "belongs to the ingress",
     );
-    has(
+    assert_has(
         create("--route web.localhost/app:80,weight=1")?.refused(1)?,
         "give both routes a weight",
     );
     ctl(cluster, "network create -d overlay --internal back")?.ok()?;
-    has(
+    assert_has(
         create("--route other.localhost:80 --network back")?.refused(1)?,
         "a network that is not internal",
     );
     let enable = |flag| ctl(cluster, &format!("ingress enable {flag}"))?.refused(1);
-    has(enable("--trusted-proxy 10.0.0.0/40")?, "not an address");
-    has(enable("--http-port 18443")?, "two different ports");
+    assert_has(enable("--trusted-proxy 10.0.0.0/40")?, "not an address");
+    assert_has(enable("--http-port 18443")?, "two different ports");
     Ok(())
 }
 

@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Docker, Role, wait_for};
 
-use super::{advice, as_worker, join_again};
-use crate::commands::{ctl, has};
+use super::{advice, join_again, worker_join_args};
+use crate::commands::{assert_has, ctl};
 use crate::managers::write;
 use crate::support::SOON;
 
@@ -24,8 +24,8 @@ fn state_dir(cluster: &Cluster, node: usize) -> String {
 #[test]
 fn hints_for_a_leaving_manager_work() -> Result<()> {
     let cluster = &mut sim_cluster(2, 0)?;
-    has(ctl(cluster, "cluster status")?.ok()?, "can lose no manager");
-    has(
+    assert_has(ctl(cluster, "cluster status")?.ok()?, "can lose no manager");
+    assert_has(
         ctl(cluster, "node ls --format={{.Agent}}")?.ok()?,
         "swarmd ",
     );
@@ -33,24 +33,24 @@ fn hints_for_a_leaving_manager_work() -> Result<()> {
     let stderr = cluster
         .ctl(1, &["leave", "--force", &dirs[0]])?
         .refused(1)?;
-    has(stderr, "is not the state directory");
+    assert_has(stderr, "is not the state directory");
     let stderr = cluster.ctl(1, &["leave", &dirs[1]])?.refused(1)?;
     let demote = advice("demote it first with `swarmctl node demote {}`");
-    demote.heard(&stderr)?.run(cluster, 0)?;
+    demote.printed_in(&stderr)?.run(cluster, 0)?;
     // The command waits for the change of the role.
     let left = cluster.ctl(1, &["leave", &dirs[1]])?.ok()?;
     let page = advice("when `swarmd status` says worker").run(cluster, 0)?;
-    has(page, "manager");
+    assert_has(page, "manager");
     assert!(cluster.ended(1, SOON)?.success());
     let list = advice("if `swarmctl node ls` still lists");
-    has(list.heard(&left)?.run(cluster, 0)?, "n2");
+    assert_has(list.printed_in(&left)?.run(cluster, 0)?, "n2");
 
     let stderr = cluster.wait("the other one to be alone", SOON, |cluster| {
         let stderr = cluster.ctl(0, &["leave", &dirs[0]])?.refused(1)?;
         Ok(stderr.contains("only manager").then_some(stderr))
     })?;
-    let end = advice("`swarmctl leave --force` ends the cluster").heard(&stderr)?;
-    has(end.with(&[&dirs[0]]).run(cluster, 0)?, "log was deleted");
+    let end = advice("`swarmctl leave --force` ends the cluster").printed_in(&stderr)?;
+    assert_has(end.with(&[&dirs[0]]).run(cluster, 0)?, "log was deleted");
     Ok(())
 }
 
@@ -59,42 +59,42 @@ fn hints_for_init_join_and_leave_work() -> Result<()> {
     let cluster = &mut Cluster::loopback("sim")?;
     let (manager, worker) = (cluster.add(&[]), cluster.add(&[]));
     let usage_error = |cluster: &Cluster, line| ctl(cluster, line)?.refused(2);
-    let init = advice("swarmd init").heard(&usage_error(cluster, "swarm init")?)?;
+    let init = advice("swarmd init").printed_in(&usage_error(cluster, "swarm init")?)?;
     init.run(cluster, manager)?;
     // No heartbeat times out during this test, so a leaving node must notify the manager.
     ctl(cluster, "cluster update --dispatcher-heartbeat=1m")?.ok()?;
-    let ([token, seed], dir) = (as_worker(cluster)?, state_dir(cluster, worker));
-    let join = advice("swarmd join").heard(&usage_error(cluster, "swarm join")?)?;
+    let ([token, seed], dir) = (worker_join_args(cluster)?, state_dir(cluster, worker));
+    let join = advice("swarmd join").printed_in(&usage_error(cluster, "swarm join")?)?;
     join.with(&[&token, &seed]).run(cluster, worker)?;
-    has(cluster.ctl(worker, &["node", "ls"])?.refused(1)?, &seed);
+    assert_has(cluster.ctl(worker, &["node", "ls"])?.refused(1)?, &seed);
 
-    let leave = advice("swarmctl leave").heard(&usage_error(cluster, "swarm leave")?)?;
+    let leave = advice("swarmctl leave").printed_in(&usage_error(cluster, "swarm leave")?)?;
     let left = leave.with(&[&dir]).run(cluster, worker)?;
     cluster.ended(worker, SOON)?;
     cluster.wait("it to be down", SOON, |cluster| {
         Ok((cluster.row(0, worker)?.status == "Down").then_some(()))
     })?;
-    let remove = advice("this node, remove it with `swarmctl node rm`").heard(&left)?;
+    let remove = advice("this node, remove it with `swarmctl node rm`").printed_in(&left)?;
     remove.with(&["n2"]).run(cluster, manager)?;
 
     let stderr = cluster.swarmd(worker, &["run"])?.refused(1)?;
-    let join = advice(" or `swarmd join`").heard(&stderr)?;
+    let join = advice(" or `swarmd join`").printed_in(&stderr)?;
     join.with(&[&token, &seed]).run(cluster, worker)?;
     let mut remote = Command::new(Binaries::built()?.swarmctl());
     let stderr = remote.args(["--host=ssh://n2", "leave"]).output()?.stderr;
-    let leave = advice("run `swarmctl leave` there").heard(&String::from_utf8(stderr)?)?;
+    let leave = advice("run `swarmctl leave` there").printed_in(&String::from_utf8(stderr)?)?;
     leave.with(&[&dir]).run(cluster, worker)?;
 
     let stopped = cluster.swarmd(manager, &["stop"])?.ok()?;
     cluster.ended(manager, SOON)?;
     let start = advice("and `swarmd run` starts it again");
-    start.heard(&stopped)?.run(cluster, manager)?;
+    start.printed_in(&stopped)?.run(cluster, manager)?;
     cluster.stop(manager)?;
     let left = cluster.swarmd(manager, &["leave", "--force"])?.ok()?;
     ensure!(!left.contains("node ls"), "nobody is left to ask: {left}");
     let stderr = cluster.swarmd(manager, &["run"])?.refused(1)?;
     let init = advice("no cluster; use `swarmd init`");
-    init.heard(&stderr)?.run(cluster, manager).map(drop)
+    init.printed_in(&stderr)?.run(cluster, manager).map(drop)
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
     ] {
         let output = cluster.swarmd(node, &["join", "--token", token, &seed])?;
         let printed = print
-            .heard(&output.refused(1)?)?
+            .printed_in(&output.refused(1)?)?
             .with(args)
             .run(cluster, 0)?;
         assert_eq!(printed.trim(), cluster.token(0, Role::Worker)?);
@@ -151,14 +151,14 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
             "leave" => cluster.ctl(node, &[line, &dir])?,
             _ => cluster.swarmd(node, &[line])?,
         };
-        let left = leave.heard(&output.refused(1)?)?.run(cluster, node)?;
-        has(left, "left cluster");
+        let left = leave.printed_in(&output.refused(1)?)?.run(cluster, node)?;
+        assert_has(left, "left cluster");
     }
 
     // These hints follow a certificate expiry beyond the grace period, and an incomplete removal.
     join_again(cluster, node)?;
     cluster.stop(node)?;
-    let [token, seed] = as_worker(cluster)?;
+    let [token, seed] = worker_join_args(cluster)?;
     let again = advice("to start over, `swarmd leave` and `swarmd join` again");
     again.with(&[&token, &seed]).run(cluster, node)?;
     let pid = cluster.pid(node)?.to_string();
@@ -176,19 +176,19 @@ fn hints_for_an_unavailable_node_work() -> Result<()> {
     let cluster = &mut sim_cluster(1, 1)?;
     let help = ctl(cluster, "node drain --help")?.ok()?;
     ctl(cluster, "node drain n2")?.ok()?;
-    let back = advice("`swarmctl node update --availability active NODE`").heard(&help)?;
+    let back = advice("`swarmctl node update --availability active NODE`").printed_in(&help)?;
     back.with(&["n2"]).run(cluster, 0)?;
     assert_eq!(cluster.row(0, 1)?.availability, "Active");
 
     cluster.ctl(1, &["leave", &state_dir(cluster, 1)])?.ok()?;
     let stderr = ctl(cluster, "node rotate-certificate --timeout=1s n2")?.refused(3)?;
     let hint = advice("(`swarmctl node ls` shows whether it is)");
-    has(hint.heard(&stderr)?.run(cluster, 0)?, "n2");
+    assert_has(hint.printed_in(&stderr)?.run(cluster, 0)?, "n2");
     let stderr = ctl(cluster, "node promote --timeout=1s n2")?.refused(3)?;
     let hint = advice("(`swarmctl node inspect {name}` shows it)");
-    has(hint.heard(&stderr)?.run(cluster, 0)?, "manager");
+    assert_has(hint.printed_in(&stderr)?.run(cluster, 0)?, "manager");
     let hint = advice("see with `swarmctl node ls` which nodes are not ready");
-    has(hint.run(cluster, 0)?, "n2");
+    assert_has(hint.run(cluster, 0)?, "n2");
 
     let rotate = advice("replace it with `swarmctl ca --rotate`");
     rotate.with(&["--detach"]).run(cluster, 0)?;
@@ -196,7 +196,7 @@ fn hints_for_an_unavailable_node_work() -> Result<()> {
         let stderr = ctl(cluster, "ca --rotate --timeout=1s")?.refused(3)?;
         Ok(stderr.contains("is down").then_some(stderr))
     })?;
-    let remove = advice("start it, or remove it with `swarmctl node rm`").heard(&stderr)?;
+    let remove = advice("start it, or remove it with `swarmctl node rm`").printed_in(&stderr)?;
     remove.with(&["n2"]).run(cluster, 0).map(drop)
 }
 
@@ -210,17 +210,17 @@ fn hints_for_quorum_loss_work() -> Result<()> {
     })?;
     assert_eq!(output.matches("--force-new-cluster").count(), 1, "{output}");
     let hint = advice("(`swarmctl cluster status` shows the managers)");
-    has(hint.heard(&output)?.run(cluster, 0)?, "n2");
+    assert_has(hint.printed_in(&output)?.run(cluster, 0)?, "n2");
     let hint = advice("(`swarmctl cluster status` shows the managers;");
-    has(hint.run(cluster, 0)?, "n2");
+    assert_has(hint.run(cluster, 0)?, "n2");
     cluster.stop(0)?;
     let force = advice("start a survivor with `swarmd run --force-new-cluster`");
-    force.heard(&output)?.run(cluster, 0)?;
+    force.printed_in(&output)?.run(cluster, 0)?;
     write(cluster, 0, "alone")?;
 
     // The other manager's hint is to demote it first, which works while it is offline.
     let output = cluster.swarmd(1, &["leave"])?.refused(1)?;
-    let demote = advice("demote it first with `swarmctl node demote`").heard(&output)?;
+    let demote = advice("demote it first with `swarmctl node demote`").printed_in(&output)?;
     demote.with(&["--detach", "n2"]).run(cluster, 0)?;
     let demote = advice("start it, or `swarmctl node demote` it");
     demote.with(&["--detach", "n2"]).run(cluster, 0)?;
@@ -232,7 +232,7 @@ fn hints_for_quorum_loss_work() -> Result<()> {
     let output = recover.args(["recover", &state_dir(cluster, 0)]).output()?;
     let force = advice("There, `swarmd run --force-new-cluster`");
     force
-        .heard(&String::from_utf8(output.stdout)?)?
+        .printed_in(&String::from_utf8(output.stdout)?)?
         .run(cluster, 0)?;
     write(cluster, 0, "again")
 }
@@ -248,8 +248,8 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     let create = "service create -d --no-resolve-image --name=web a";
     ctl(cluster, create)?.ok()?;
     let list = advice("  docker -H unix://{} service ls");
-    let list = list.heard(&format!("  docker -H {host} service ls"))?;
-    has(list.run(cluster, 0)?, "web");
+    let list = list.printed_in(&format!("  docker -H {host} service ls"))?;
+    assert_has(list.run(cluster, 0)?, "web");
     // Docker's command is refused if the leader writes the service while it runs.
     wait_for("the forced update", SOON, || {
         let force = advice("use `docker service update --force`");
@@ -263,24 +263,24 @@ fn dockers_commands_work_where_they_are_proposed() -> Result<()> {
     })?;
     advice("see `docker network ls --filter driver=swarmd`").run(cluster, 0)?;
     let token = advice("the token that `swarmctl join-token worker` prints");
-    has(token.run(cluster, 0)?, "SWMTKN");
+    assert_has(token.run(cluster, 0)?, "SWMTKN");
 
     let stderr = docker.sh("docker swarm leave --force")?.refused(1)?;
     cluster.stop(0)?;
     let force = advice(" or `swarmd run --force-new-cluster`");
-    force.heard(&stderr)?.run(cluster, 0)?;
+    force.printed_in(&stderr)?.run(cluster, 0)?;
     cluster.stop(0)?;
-    let leave = advice("stop it and use `swarmd leave`").heard(&stderr)?;
+    let leave = advice("stop it and use `swarmd leave`").printed_in(&stderr)?;
     leave.with(&["--force"]).run(cluster, 0)?;
     cluster.start(0, &["init"])?;
     cluster.ready(0)?;
     cluster.stop(0)?;
     advice("start it with `swarmd run --standby`")
-        .heard(&stderr)?
+        .printed_in(&stderr)?
         .run(cluster, 0)?;
 
     let stderr = docker.sh("docker swarm init")?.refused(1)?;
-    let leave = advice("Leave it first with `docker swarm leave`").heard(&stderr)?;
+    let leave = advice("Leave it first with `docker swarm leave`").printed_in(&stderr)?;
     leave.with(&["--force"]).run(cluster, 0)?;
     advice("It is in no cluster; use `docker swarm init`").run(cluster, 0)?;
     docker.ok("docker swarm leave --force")?;

@@ -7,7 +7,7 @@ use integration::{Cluster, program_or_skip};
 
 use super::advice;
 use super::ingress::{expect, sh};
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 
 const SLOW: Duration = Duration::from_secs(120);
 
@@ -27,12 +27,12 @@ fn a_canary_waits_through_a_restart_to_be_promoted_or_rolled_back() -> Result<()
     cluster.form(1, 0)?;
     let create = "service create -q --name web --replicas 2 --update-monitor 100ms none sleep 600";
     ctl(&cluster, create)?.ok()?;
-    has(
+    assert_has(
         ctl(&cluster, "service promote web")?.refused(1)?,
         "no canary",
     );
     let update = ctl(&cluster, "service update --canary 1 --env-add V=2 web")?;
-    has(
+    assert_has(
         update.err.clone() + &update.ok()?,
         "the canary runs on 1 of 2 tasks",
     );
@@ -43,16 +43,16 @@ fn a_canary_waits_through_a_restart_to_be_promoted_or_rolled_back() -> Result<()
     advice("`swarmctl service promote {name}` continues")
         .with(&["web"])
         .run(&mut cluster, 0)?;
-    has(ctl(&cluster, inspect)?.ok()?, "update completed");
+    assert_has(ctl(&cluster, inspect)?.ok()?, "update completed");
     ctl(&cluster, "service update -q --env-add V=3 web")?.ok()?;
     advice("continues, `swarmctl service rollback {name}` goes back")
         .with(&["web"])
         .run(&mut cluster, 0)?;
-    has(ctl(&cluster, inspect)?.ok()?, "rollback completed");
+    assert_has(ctl(&cluster, inspect)?.ok()?, "rollback completed");
     ctl(&cluster, "service update -d --autoscale max=3,cpu=1 web")?.ok()?;
     let refused = ctl(&cluster, "service scale web=3")?.refused(1)?;
     advice("run `swarmctl service update --autoscale none {name}` ")
-        .heard(&refused)?
+        .printed_in(&refused)?
         .run(&mut cluster, 0)?;
     ctl(&cluster, "service scale -d web=3")?.ok()?;
     check_invalid_specs_are_rejected(&cluster)
@@ -109,7 +109,7 @@ fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
         (&format!("{exclusive} --canary 1"), "is exclusive"),
     ] {
         let create = format!("service create -d --name other {flags} none true");
-        has(ctl(cluster, &create)?.refused(1)?, cause);
+        assert_has(ctl(cluster, &create)?.refused(1)?, cause);
     }
     Ok(())
 }
@@ -136,7 +136,7 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
     std::fs::write(cluster.dir().join("page"), "hello")?;
     let enable = "ingress enable --http-port=18080 --https-port=18443 --access-log \
                   --constraint node.hostname==n1";
-    has(ctl(&cluster, enable)?.ok()?, "of 1 node");
+    assert_has(ctl(&cluster, enable)?.ok()?, "of 1 node");
     std::fs::write(
         cluster.dir().join("ca.pem"),
         ctl(&cluster, "ingress ca")?.ok()?,
@@ -152,13 +152,13 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
     );
     for _ in 0..2 {
         wait_output(&cluster, 0, "service autoscale", "asleep")?;
-        has(ctl(&cluster, &deploy)?.ok()?, "unchanged service shop_web");
+        assert_has(ctl(&cluster, &deploy)?.ok()?, "unchanged service shop_web");
         let leader = cluster.leader(0)?;
         cluster.stop(leader)?;
         cluster.resume(leader)?;
         let answer = sh(&cluster, &once)?;
         println!("{answer}");
-        has(answer, "hello ");
+        assert_has(answer, "hello ");
         wait_output(
             &cluster,
             0,
@@ -169,6 +169,6 @@ fn a_service_sleeps_and_its_first_request_is_answered_also_by_a_new_leader() -> 
     wait_output(&cluster, 0, "route ls --format {{.Errors}}", "0")?;
     let log = sh(&cluster, "cat $(find . -name access.log)")?;
     println!("{log}");
-    has(log, r#""service":"shop_web""#);
+    assert_has(log, r#""service":"shop_web""#);
     Ok(())
 }

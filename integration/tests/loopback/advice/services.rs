@@ -7,7 +7,7 @@ use integration::Cluster;
 use nix::sys::signal::Signal;
 
 use super::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::support::{SOON, mark, processes};
 
 const CREATE: &str = "service create -d --update-monitor=100ms --no-resolve-image";
@@ -47,7 +47,7 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
     for (n, (flags, part, args)) in cases.into_iter().enumerate() {
         let output = create_pending(cluster, &format!("s{n}"), flags, part)?;
         let update = advice("`swarmctl service update {flags} {service}`");
-        update.heard(&output)?.with(args).run(cluster, 0)?;
+        update.printed_in(&output)?.with(args).run(cluster, 0)?;
         cluster.wait_running(0, &format!("s{n}"), 1 + n / 5, SOON)?;
     }
 
@@ -59,12 +59,12 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
     )?;
     let after = create_pending(cluster, "web", "--depends-on=db", "--depends-on-rm")?;
     let hint = advice("waits for (`swarmctl service ps {other}`)");
-    has(hint.heard(&after)?.run(cluster, 0)?, "db.1");
+    assert_has(hint.printed_in(&after)?.run(cluster, 0)?, "db.1");
     let without = advice("`swarmctl service update --depends-on-rm {other} {args}`");
-    without.heard(&after)?.run(cluster, 0)?;
+    without.printed_in(&after)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON)?;
     let label = advice("`swarmctl node update --label-add {label} {host}` makes");
-    label.heard(&output)?.run(cluster, 0)?;
+    label.printed_in(&output)?.run(cluster, 0)?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
     ctl(cluster, &format!("{CREATE} --name=low --reserve-cpu=7 a"))?.ok()?;
@@ -76,9 +76,12 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
         "--preemption",
     )?;
     let join = advice("another machine (`swarmctl join-token worker`");
-    has(join.heard(&output)?.run(cluster, 0)?, "swarmd join --token");
+    assert_has(
+        join.printed_in(&output)?.run(cluster, 0)?,
+        "swarmd join --token",
+    );
     let displace = advice("`swarmctl cluster update --preemption on`");
-    displace.heard(&output)?.run(cluster, 0)?;
+    displace.printed_in(&output)?.run(cluster, 0)?;
     cluster.wait_running(0, "high", 1, SOON).map(drop)
 }
 
@@ -89,18 +92,18 @@ fn hints_of_failed_service_commands_work() -> Result<()> {
     let stderr = ctl(cluster, create)?.refused(3)?;
     wait_explained(cluster, "idle", "--constraint-rm")?;
     let hint = advice("; the operation continues in the background (`swarmctl service ps {}`");
-    has(hint.heard(&stderr)?.run(cluster, 0)?, "idle.1");
+    assert_has(hint.printed_in(&stderr)?.run(cluster, 0)?, "idle.1");
     let stderr = ctl(cluster, "exec idle true")?.refused(1)?;
     let hint = advice("(`swarmctl service ps {name}` shows why)");
-    has(hint.heard(&stderr)?.run(cluster, 0)?, "idle.1");
+    assert_has(hint.printed_in(&stderr)?.run(cluster, 0)?, "idle.1");
     let stderr = ctl(
         cluster,
         "service update --check-version=1 --replicas=2 idle",
     )?
     .refused(1)?;
-    let plan = advice("look at `swarmctl service plan` again").heard(&stderr)?;
+    let plan = advice("look at `swarmctl service plan` again").printed_in(&stderr)?;
     let plan = plan.with(&["--replicas=2", "idle"]).run(cluster, 0)?;
-    has(plan, "--check-version");
+    assert_has(plan, "--check-version");
 
     // A replacement task could try to run the program while the test is writing it.
     let once = "--restart-condition=none";
@@ -112,7 +115,7 @@ fn hints_of_failed_service_commands_work() -> Result<()> {
     std::fs::write(&late, "#!/bin/sh\nexec sleep 900\n")?;
     std::fs::set_permissions(&late, PermissionsExt::from_mode(0o755))?;
     let again = advice("`swarmctl service update {name}` resumes it");
-    again.heard(&stderr)?.run(cluster, 0)?;
+    again.printed_in(&stderr)?.run(cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
 
@@ -142,7 +145,7 @@ fn a_task_failure_reason_survives_a_leader_restart() -> Result<()> {
     cluster.resume(0)?;
     let force = advice("`swarmctl service update --force {service}` replaces");
     force
-        .heard(&wait_explained(&cluster, &task, "--force")?)?
+        .printed_in(&wait_explained(&cluster, &task, "--force")?)?
         .run(&mut cluster, 0)?;
     cluster.wait_running(0, "web", 1, SOON).map(drop)
 }
@@ -200,8 +203,11 @@ fn suggested_equivalents_of_docker_commands_work() -> Result<()> {
     ] {
         let stderr = ctl(cluster, docker_command)?.refused(2)?;
         let args: Vec<_> = args.split_whitespace().collect();
-        has(
-            suggestion.heard(&stderr)?.with(&args).run(cluster, 0)?,
+        assert_has(
+            suggestion
+                .printed_in(&stderr)?
+                .with(&args)
+                .run(cluster, 0)?,
             shows,
         );
     }
@@ -275,7 +281,7 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
         (advice("  swarmctl service logs {}"), "web", ""),
     ] {
         let args: Vec<_> = args.split_whitespace().collect();
-        has(written.with(&args).run(cluster, 0)?, shows);
+        assert_has(written.with(&args).run(cluster, 0)?, shows);
     }
     let scale = advice("  swarmctl service scale {}=20").with(&["web=20"]);
     scale.run(cluster, 0)?;

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use integration::Cluster;
 
 use super::advice;
-use crate::commands::{ctl, has};
+use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
 
 const CREATE: &str = "service create -d --no-resolve-image";
@@ -44,7 +44,7 @@ fn wait_output(cluster: &Cluster, line: &str, part: &str) -> Result<String> {
 fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -> Result<()> {
     let cluster = &mut with_database()?;
     let drained = ctl(cluster, "node drain n2")?;
-    has(&drained.err, "task db.1 will stop and wait for node n2");
+    assert_has(&drained.err, "task db.1 will stop and wait for node n2");
     drained.ok()?;
     let reason = "volume \"data\" is on node n2, whose availability is drain";
     wait_output(
@@ -55,7 +55,7 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
     wait_output(cluster, "cluster status", reason)?;
     let output = wait_output(cluster, "task explain db", reason)?;
     advice("copy the data to another node and run `swarmctl volume pin {volume} NODE`")
-        .heard(&output)?
+        .printed_in(&output)?
         .with(&["n1"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")?;
@@ -69,17 +69,17 @@ fn a_task_that_waits_for_its_volume_says_so_everywhere_and_each_remedy_works() -
         wait_output(cluster, line, reason)?;
     }
     wait_output(cluster, "service ls", "0/1")?;
-    has(
+    assert_has(
         &ctl(cluster, "node rm n2")?.refused(1)?,
         "pinned volumes: data\nhint: ",
     );
-    has(
+    assert_has(
         &ctl(cluster, "volume rm data")?.refused(1)?,
         "n2, which is unavailable",
     );
     let output = wait_output(cluster, "cluster status", reason)?;
     advice("start empty, run `swarmctl volume rm --force {volume}`")
-        .heard(&output)?
+        .printed_in(&output)?
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")
 }
@@ -90,7 +90,7 @@ fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Re
     let elsewhere = "service update -d --constraint-add=node.hostname==n1 db";
     let stderr = ctl(cluster, elsewhere)?.refused(1)?;
     advice("satisfies them and run `swarmctl volume pin {volume} NODE`;")
-        .heard(&stderr)?
+        .printed_in(&stderr)?
         .with(&["n1"])
         .run(cluster, 0)?;
     ctl(cluster, elsewhere)?.ok()?;
@@ -100,7 +100,7 @@ fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Re
     let both = format!("{CREATE} --name=both --mount=src=data,dst=/d --mount=src=logs,dst=/l a");
     let stderr = ctl(cluster, &both)?.refused(1)?;
     advice("`swarmctl volume pin {volume} NODE`")
-        .heard(&stderr)?
+        .printed_in(&stderr)?
         .with(&["n1"])
         .run(cluster, 0)?;
     ctl(cluster, &both)?.ok()?;
@@ -120,7 +120,7 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     let cluster = &mut with_database()?;
     ctl(cluster, "cluster update --volumes=warn")?.ok()?;
     let drained = ctl(cluster, "node drain n2")?.err;
-    has(
+    assert_has(
         &drained,
         "task db.1 will leave node n2 without the data of volume",
     );
@@ -128,7 +128,7 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     ctl(cluster, "node update --availability=active n2")?.ok()?;
     let output = wait_output(cluster, "cluster status", "its earlier data is on node n2")?;
     advice("run `swarmctl volume pin {volume} NODE` with the node whose")
-        .heard(&output[output.find("its earlier data").unwrap_or(0)..])?
+        .printed_in(&output[output.find("its earlier data").unwrap_or(0)..])?
         .with(&["n2"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n2")?;
@@ -141,17 +141,17 @@ fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<(
     wait_on(cluster, "twin", "n1")?;
     let output = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;
     advice("select the copy to use with `swarmctl volume pin {volume} NODE`;")
-        .heard(&output)?
+        .printed_in(&output)?
         .with(&["n1"])
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n1")?;
     advice("until you run `swarmctl cluster update --volumes pin`")
-        .heard(&warned)?
+        .printed_in(&warned)?
         .run(cluster, 0)?;
     wait_output(cluster, "volume ls", "pinned")?;
     ctl(cluster, "cluster update --volumes=warn")?.ok()?;
     advice("turn pinning on with `swarmctl cluster update --volumes pin`")
-        .heard(&drained)?
+        .printed_in(&drained)?
         .run(cluster, 0)?;
     wait_output(cluster, "volume ls", "pinned").map(drop)
 }

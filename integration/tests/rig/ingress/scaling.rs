@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use integration::Cluster;
 
 use super::{SERVER, SLOW, ctl, disturb, file, served, under_load};
-use crate::support::{IMAGE, cluster, prepared};
+use crate::support::{IMAGE, cluster, empty_cluster};
 
 /// Answers with the status in `STATUS`, and with the name of its container.
 const VERSIONED: &str = "mkdir -p /www/cgi-bin; echo 0 >/www/zero; cd /www/cgi-bin; \
@@ -67,7 +67,7 @@ fn wait_output(
 #[test]
 #[ignore = "soak: hosts with engines"]
 fn a_canary_that_fails_requests_is_rolled_back_and_a_good_one_is_promoted() -> Result<()> {
-    let Some(mut cluster) = prepared(2)? else {
+    let Some(mut cluster) = empty_cluster(2)? else {
         return Ok(());
     };
     cluster.form_with(1, 1, &["--metrics-addr", "127.0.0.1:9323"])?;

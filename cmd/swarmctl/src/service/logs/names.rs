@@ -8,7 +8,7 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::escape;
 use crate::resolve::Named;
-use crate::show::rows::{Served, short};
+use crate::show::rows::{ListedService, short};
 
 /// The maximum padding, which limits the effect of one very long host name.
 const WIDTH_MAX: usize = 200;
@@ -27,7 +27,7 @@ pub(super) struct Prefix {
 /// A cache of names. Objects that cannot be found are shown by ID.
 pub(super) struct Names {
     client: Client,
-    services: BTreeMap<String, Option<Served>>,
+    services: BTreeMap<String, Option<ListedService>>,
     nodes: BTreeMap<String, String>,
     slots: BTreeMap<String, u64>,
     width: usize,
@@ -94,7 +94,7 @@ impl Names {
         slot
     }
 
-    async fn service(&mut self, id: &str) -> Option<Served> {
+    async fn service(&mut self, id: &str) -> Option<ListedService> {
         if let Some(service) = self.services.get(id) {
             return service.clone();
         }
@@ -108,7 +108,7 @@ impl Names {
         )
         .await;
         let service = cacheable(answer)?.and_then(|a| a.service);
-        let service = service.as_ref().map(|s| Served::of(s, &[]));
+        let service = service.as_ref().map(|s| ListedService::of(s, &[]));
         self.services.insert(id.to_owned(), service.clone());
         service
     }
@@ -135,7 +135,7 @@ impl Names {
 fn cacheable<T>(answer: Result<T>) -> Option<Option<T>> {
     match answer {
         Ok(found) => Some(Some(found)),
-        Err(error) if error.is_passing() => None,
+        Err(error) if error.is_transient() => None,
         Err(_) => Some(None),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use docker_json::time::{duration, moment, span};
+pub use docker_json::time::{duration, to_duration, to_timestamp};
 use types::Timestamp;
 
 /// Formats how long ago a time was. Returns an empty string if it is not set.

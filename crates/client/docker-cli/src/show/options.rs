@@ -1,6 +1,6 @@
 //! Reads the options of a service from its API message, for display.
 
-use calendar::{Calendar, LeftOut};
+use calendar::{Calendar, SkippedRuns};
 use types::Timestamp;
 use types::meta::Labels;
 use types::options::ServiceOptions;
@@ -28,14 +28,15 @@ pub fn next_run(service: &Service, now: Timestamp) -> Option<Timestamp> {
     let (options, _) = read(service.spec.as_ref()?);
     let calendar = Calendar::of(options.schedule.as_ref()?).ok()?;
     let job = service.job_status.as_ref();
-    let last = human::moment(job.and_then(|j| j.last_execution.as_ref()));
+    let last = human::to_timestamp(job.and_then(|j| j.last_execution.as_ref()));
     calendar.next_after(now.max(last))
 }
 
 /// Returns the scheduled runs that were skipped since the current run began.
-pub fn left_out(service: &Service, tasks: &[Task]) -> Option<LeftOut> {
+pub fn left_out(service: &Service, tasks: &[Task]) -> Option<SkippedRuns> {
     let (options, _) = read(service.spec.as_ref()?);
-    let created = |meta: Option<&Meta>| human::moment(meta.and_then(|m| m.created_at.as_ref()));
+    let created =
+        |meta: Option<&Meta>| human::to_timestamp(meta.and_then(|m| m.created_at.as_ref()));
     let job = service.job_status.as_ref()?;
     let begun = match run(service)? {
         0 => created(service.meta.as_ref()),
@@ -44,8 +45,8 @@ pub fn left_out(service: &Service, tasks: &[Task]) -> Option<LeftOut> {
             of_run.map(|t| created(t.meta.as_ref())).min()?
         }
     };
-    let dealt_with = human::moment(job.last_execution.as_ref());
-    LeftOut::of(options.schedule.as_ref()?, begun, dealt_with)
+    let dealt_with = human::to_timestamp(job.last_execution.as_ref());
+    SkippedRuns::of(options.schedule.as_ref()?, begun, dealt_with)
 }
 
 /// Returns the number of a job's current run.

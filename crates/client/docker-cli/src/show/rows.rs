@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use calendar::LeftOut;
+use calendar::SkippedRuns;
 use types::Timestamp;
 use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;
@@ -37,10 +37,9 @@ const COLUMNS: [(&str, &str); 8] = [
 const HISTORY_PREFIX: &str = " \\_ ";
 
 /// The context for formatting task rows.
-// RENAME: TaskFormatter
-pub struct View {
+pub struct TaskFormatter {
     /// Services by id.
-    pub services: BTreeMap<String, Served>,
+    pub services: BTreeMap<String, ListedService>,
     /// Host names of nodes by id.
     pub nodes: BTreeMap<String, String>,
     /// Ids and texts are not shortened.
@@ -51,17 +50,16 @@ pub struct View {
 
 /// The details of a service that its task rows need.
 #[derive(Debug, Clone, Default)]
-// RENAME: ListedService
-pub struct Served {
+pub struct ListedService {
     /// Its name.
     pub name: String,
     /// Its tasks have nodes instead of slots.
     pub by_node: bool,
     /// The job's current run, and the scheduled runs that were skipped since it began.
-    pub left_out: Option<(u64, LeftOut)>,
+    pub left_out: Option<(u64, SkippedRuns)>,
 }
 
-impl Served {
+impl ListedService {
     /// Summarizes a service. `tasks` may include tasks of other services.
     pub fn of(service: &Service, tasks: &[Task]) -> Self {
         let left_out = options::left_out(service, tasks);
@@ -89,8 +87,7 @@ fn id_prefix(id: &str) -> &str {
 
 /// The fields of a task that a list shows.
 #[derive(Debug)]
-// RENAME: ListedTask
-pub struct Listed {
+pub struct ListedTask {
     /// Id.
     pub id: String,
     /// Id of its service; empty if it has none.
@@ -109,11 +106,10 @@ pub struct Listed {
     ports: String,
 }
 
-impl Listed {
+impl ListedTask {
     /// Returns whether two tasks must be printed in the same batch. A slot's tasks are sorted
     /// together, and a job's skipped runs are computed from the first task of its run.
-    // RENAME: is_in_batch_with
-    pub fn goes_with(&self, other: &Self) -> bool {
+    pub fn is_in_batch_with(&self, other: &Self) -> bool {
         self.service_id == other.service_id && (self.slot == other.slot || self.run.is_some())
     }
 
@@ -125,7 +121,7 @@ impl Listed {
     }
 }
 
-impl From<Task> for Listed {
+impl From<Task> for ListedTask {
     fn from(task: Task) -> Self {
         let desired = task.desired_state();
         let status = task.status.unwrap_or_default();
@@ -137,14 +133,14 @@ impl From<Task> for Listed {
             own_name: task.annotations.unwrap_or_default().name,
             slot: task.slot,
             run: task.job_iteration.map(|run| run.index),
-            created: human::moment(task.meta.and_then(|m| m.created_at).as_ref()),
+            created: human::to_timestamp(task.meta.and_then(|m| m.created_at).as_ref()),
             image: match task.spec.and_then(|spec| spec.runtime) {
                 Some(Runtime::Container(container)) => container.image,
                 _ => String::new(),
             },
             desired,
             state: status.state(),
-            since: human::moment(status.timestamp.as_ref()),
+            since: human::to_timestamp(status.timestamp.as_ref()),
             ports: ports.map(port::shown).collect::<Vec<_>>().join(","),
             err: status.err,
         }
@@ -165,12 +161,12 @@ pub fn printer(args: &ListArgs) -> Result<Printer, FormatError> {
     listing.printer(args)
 }
 
-impl View {
+impl TaskFormatter {
     /// Prints tasks by service and slot. A slot's newest task comes first, followed by its history.
     ///
     /// # Errors
     /// If the template fails for a task.
-    pub fn show(&self, tasks: &[Listed], printer: &mut Printer) -> Result<(), FormatError> {
+    pub fn show(&self, tasks: &[ListedTask], printer: &mut Printer) -> Result<(), FormatError> {
         let mut sorted: Vec<_> = tasks
             .iter()
             .map(|task| (self.sort_key(task), task))
@@ -184,14 +180,14 @@ impl View {
         })
     }
 
-    fn service<'a>(&'a self, task: &'a Listed) -> &'a str {
+    fn service<'a>(&'a self, task: &'a ListedTask) -> &'a str {
         let id = &task.service_id;
         let known = self.services.get(id);
         known.map_or_else(|| id_prefix(id), |service| &service.name)
     }
 
     /// Returns the sort key, which is equal for tasks of the same name.
-    fn sort_key<'a>(&'a self, task: &'a Listed) -> (&'a str, u64, &'a str) {
+    fn sort_key<'a>(&'a self, task: &'a ListedTask) -> (&'a str, u64, &'a str) {
         let rest = match task.service_id.as_str() {
             "" => &task.own_name,
             _ if self.by_node(task) => &task.node_id,
@@ -201,13 +197,13 @@ impl View {
     }
 
     /// Slot 0 is ambiguous without the service, because both jobs and global services use it.
-    fn by_node(&self, task: &Listed) -> bool {
+    fn by_node(&self, task: &ListedTask) -> bool {
         let known = self.services.get(&task.service_id);
         known.map_or(task.slot == 0, |service| service.by_node)
     }
 
     /// Returns `service.slot`, or `service.node` for a global service.
-    pub fn name(&self, task: &Listed) -> String {
+    pub fn name(&self, task: &ListedTask) -> String {
         match task.service_id.as_str() {
             "" => task.own_name.clone(),
             _ if self.by_node(task) => format!("{}.{}", self.service(task), task.node_id),
@@ -215,7 +211,7 @@ impl View {
         }
     }
 
-    fn id<'a>(&self, task: &'a Listed) -> &'a str {
+    fn id<'a>(&self, task: &'a ListedTask) -> &'a str {
         match self.no_trunc {
             true => &task.id,
             false => id_prefix(&task.id),
@@ -223,7 +219,7 @@ impl View {
     }
 
     /// Returns one cell for each of the [`COLUMNS`].
-    fn cells<'a>(&'a self, task: &'a Listed, indent: &str) -> [Cow<'a, str>; COLUMNS.len()] {
+    fn cells<'a>(&'a self, task: &'a ListedTask, indent: &str) -> [Cow<'a, str>; COLUMNS.len()] {
         let node = self.nodes.get(&task.node_id).map(String::as_str);
         let mut name = self.name(task);
         name.insert_str(0, indent);
@@ -239,7 +235,7 @@ impl View {
         ]
     }
 
-    fn row(&self, task: &Listed, is_past: bool) -> Row {
+    fn row(&self, task: &ListedTask, is_past: bool) -> Row {
         let cells = COLUMNS.iter().zip(self.cells(task, ""));
         let fields = cells.map(|((field, _), cell)| ((*field).to_owned(), cell.into()));
         fields
@@ -247,14 +243,14 @@ impl View {
             .collect()
     }
 
-    fn current(&self, task: &Listed) -> String {
+    fn current(&self, task: &ListedTask) -> String {
         match human::ago(task.since, self.now) {
             since if since.is_empty() => state(task.state),
             since => state(task.state) + " " + &since.to_ascii_lowercase(),
         }
     }
 
-    fn image<'a>(&self, task: &'a Listed) -> &'a str {
+    fn image<'a>(&self, task: &'a ListedTask) -> &'a str {
         match task.image.split_once('@') {
             Some((name, _digest)) if !self.no_trunc => name,
             _ => &task.image,
@@ -263,7 +259,7 @@ impl View {
 
     /// Returns the task's error or pending reason. For a job that overruns its schedule, returns
     /// the runs that were skipped.
-    fn error(&self, task: &Listed) -> String {
+    fn error(&self, task: &ListedTask) -> String {
         let text = match task.err.as_str() {
             "" => self.left_out(task),
             err => err.to_owned(),
@@ -275,7 +271,7 @@ impl View {
         }
     }
 
-    fn left_out(&self, task: &Listed) -> String {
+    fn left_out(&self, task: &ListedTask) -> String {
         let service = self.services.get(&task.service_id);
         let left_out = service.and_then(|s| s.left_out.as_ref());
         match left_out {
@@ -325,12 +321,12 @@ mod tests {
         }
     }
 
-    fn served(id: &str, name: &str, by_node: bool) -> (String, Served) {
+    fn served(id: &str, name: &str, by_node: bool) -> (String, ListedService) {
         let name = name.to_owned();
-        let served = Served {
+        let served = ListedService {
             name,
             by_node,
-            ..Served::default()
+            ..ListedService::default()
         };
         (id.to_owned(), served)
     }
@@ -338,7 +334,7 @@ mod tests {
     #[test]
     fn a_job_has_a_slot_0_and_a_global_service_has_nodes() {
         for (by_node, name) in [(false, "job.0"), (true, "job.n1")] {
-            let view = View {
+            let view = TaskFormatter {
                 services: [served("s1", "job", by_node)].into(),
                 nodes: BTreeMap::new(),
                 no_trunc: false,
@@ -383,8 +379,8 @@ mod tests {
             of_run("past", 1, TaskState::Running),
             of_run("ended", 2, TaskState::Complete),
         ];
-        let view = View {
-            services: [("s1".to_owned(), Served::of(&service, &tasks))].into(),
+        let view = TaskFormatter {
+            services: [("s1".to_owned(), ListedService::of(&service, &tasks))].into(),
             nodes: BTreeMap::new(),
             no_trunc: true,
             now: Timestamp::from_secs(300),
@@ -396,7 +392,7 @@ mod tests {
 
     #[test]
     fn slot_history_follows_its_newest_task() {
-        let view = View {
+        let view = TaskFormatter {
             services: [served("s1", "web", false)].into(),
             nodes: [("n1".to_owned(), "host-a".to_owned())].into(),
             no_trunc: false,
@@ -409,7 +405,7 @@ mod tests {
         ];
         let render = |args: &ListArgs| {
             let mut printer = printer(args)?;
-            view.show(&tasks.clone().map(Listed::from), &mut printer)?;
+            view.show(&tasks.clone().map(ListedTask::from), &mut printer)?;
             printer.finish()
         };
         let names = ListArgs {

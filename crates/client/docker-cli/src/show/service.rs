@@ -1,6 +1,6 @@
 //! A service with its options and the runs of its schedule.
 
-use calendar::LeftOut;
+use calendar::SkippedRuns;
 use docker_json::show::service as docker;
 use serde_json::{Value, json};
 use wire::api::{Service, ServiceSpec, Task};
@@ -24,7 +24,7 @@ pub fn service(service: &Service, tasks: &[Task]) -> Value {
         .done()
 }
 
-fn left_out(left_out: LeftOut) -> Value {
+fn left_out(left_out: SkippedRuns) -> Value {
     json!({
         "Runs": left_out.count,
         "LastDue": left_out.newest.to_string(),

@@ -32,8 +32,7 @@ pub fn apply(spec: &mut ServiceSpec, edits: &Edits, ids: &Ids) -> Result<()> {
 ///
 /// # Errors
 /// If a value cannot be read, naming its flag.
-// RENAME: referenced_names
-pub fn wanted(edits: &Edits, list: List) -> Result<Vec<String>> {
+pub fn referenced_names(edits: &Edits, list: List) -> Result<Vec<String>> {
     let refuse = |text: &str, why: String| SpecError::flag(&edits.flag(list), text, why);
     let name = |text: &String| match list {
         List::Network => reference::network(text).map(|n| n.target),

@@ -32,15 +32,14 @@ pub fn print(found: Vec<Result<Value>>, args: &InspectArgs) -> Result<()> {
     if !objects.is_empty() || missing.is_empty() {
         super::print_rendered(&render(&objects, args)?)?;
     }
-    all_of(missing)
+    combine_errors(missing)
 }
 
 /// Combines several errors into one.
 ///
 /// # Errors
 /// Fails unless `errors` is empty.
-// RENAME: combine_errors
-pub fn all_of(mut errors: Vec<CliError>) -> Result<()> {
+pub fn combine_errors(mut errors: Vec<CliError>) -> Result<()> {
     match errors.len() {
         0 => Ok(()),
         1 => Err(errors.remove(0)),
@@ -132,7 +131,7 @@ mod tests {
     #[test]
     fn combined_error_is_a_timeout_only_if_all_are() {
         let late = || CliError::NotConverged("late".into());
-        let all = |errors| all_of(errors).unwrap_err().exit_code();
+        let all = |errors| combine_errors(errors).unwrap_err().exit_code();
         assert_eq!(all(vec![late(), late()]), late().exit_code());
         assert_eq!(all(vec![late(), CliError::Failed("lost".into())]), 1);
     }

@@ -12,7 +12,7 @@ use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
 use super::WaitArgs;
 use super::watch::OUTAGE_TIMEOUT;
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::list;
 use crate::out::{self, human};
@@ -161,7 +161,7 @@ async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Re
                 continue;
             }
             // Requests fail briefly during a leader change.
-            Err(error) if error.is_passing() && contact.elapsed() < OUTAGE_TIMEOUT => {
+            Err(error) if error.is_transient() && contact.elapsed() < OUTAGE_TIMEOUT => {
                 show(error.to_string());
             }
             Err(error) => return Err(error),
@@ -188,7 +188,7 @@ async fn follow(
         Err(error) if error.is_unimplemented() => return Ok(None),
         updates => updates?,
     };
-    let stream_error = |status| CliError::call(ATTEMPT, &lost(status));
+    let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(progress) = updates.message().await.map_err(stream_error)? {
         *contact = Instant::now();
         if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {

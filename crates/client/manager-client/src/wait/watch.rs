@@ -13,7 +13,7 @@ use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use super::convergence::{Convergence, Verdict, crash_loop};
 use super::{Target, WaitArgs, view};
-use crate::client::{Client, call, lost};
+use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out;
 
@@ -129,7 +129,7 @@ async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<Progr
             Ok(()) => CliError::Failed("the manager ended the watch".into()),
             Err(error) => error,
         };
-        let is_transient = error.is_passing() || matches!(error, CliError::Failed(_));
+        let is_transient = error.is_transient() || matches!(error, CliError::Failed(_));
         if updates.is_closed() {
             return;
         }
@@ -172,7 +172,7 @@ async fn read_once(
                 }
             }
             Ok(None) => return Ok(()),
-            Err(status) => return Err(CliError::call(ATTEMPT, &lost(status))),
+            Err(status) => return Err(CliError::call(ATTEMPT, &map_transport_error(status))),
         }
     }
 }

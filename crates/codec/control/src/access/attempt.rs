@@ -9,11 +9,9 @@ use store::{Draft, State};
 use super::{Principal, Result, authorize, forbid, masked};
 
 /// The result of an edit, and whether its principal may see it.
-// RENAME: EditOutcome
-pub enum Outcome<R, F> {
+pub enum EditOutcome<R, F> {
     /// The principal may see this result.
-    // RENAME: Visible
-    Told(Result<R>),
+    Visible(Result<R>),
     /// The draft must be dropped, and the principal gets the answer of the replay.
     Withheld(Box<Replay<F>>),
 }
@@ -27,17 +25,17 @@ pub struct Replay<F> {
 }
 
 /// Runs an edit and authorizes it in the same draft, so that nothing can change in between.
-pub fn attempt<R, F>(draft: &mut Draft, principal: Principal, edit: F) -> Outcome<R, F>
+pub fn attempt<R, F>(draft: &mut Draft, principal: Principal, edit: F) -> EditOutcome<R, F>
 where
     F: FnOnce(&mut Draft) -> Result<R> + Clone,
 {
     let before = draft.state().clone();
     if !principal.is_confined() {
-        return Outcome::Told(run_authorized(draft, &before, &principal, edit));
+        return Outcome::Visible(run_authorized(draft, &before, &principal, edit));
     }
     match run_authorized(draft, &before, &principal, edit.clone()) {
-        Ok(answer) if !draft.changes().is_empty() => Outcome::Told(Ok(answer)),
-        other => Outcome::Withheld(Box::new(Replay {
+        Ok(answer) if !draft.changes().is_empty() => Outcome::Visible(Ok(answer)),
+        other => EditOutcome::Withheld(Box::new(Replay {
             before,
             principal,
             edit,

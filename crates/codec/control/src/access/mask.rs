@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{Change, Commit, Diff, Image, ImageItem, Object, State, TaskTable};
+use store::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuilder, TaskTable};
 use types::access::Stack;
 use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 
@@ -127,20 +127,20 @@ impl<'a> Mask<'a> {
             .any(|stack| files::belongs_to(self.state, stack, file))
     }
 
-    fn image_without_tasks(&mut self, state: &State) -> Image {
-        let mut image = Image::new();
-        for item in state.image_without_tasks() {
+    fn image_without_tasks(&mut self, state: &State) -> StateBuilder {
+        let mut image = StateBuilder::new();
+        for item in state.snapshot_items_without_tasks() {
             let item = match item {
-                ImageItem::Revision {
+                SnapshotItem::Revision {
                     service,
                     version,
                     spec,
-                } => Some(ImageItem::Revision {
+                } => Some(SnapshotItem::Revision {
                     service,
                     version,
                     spec: self.spec(Some(service), &spec),
                 }),
-                ImageItem::Object(object) => self.object(object).map(ImageItem::Object),
+                SnapshotItem::Object(object) => self.object(object).map(SnapshotItem::Object),
             };
             // A state holds no object twice.
             let _added = item.map(|item| image.add(item));

@@ -11,7 +11,7 @@ use store::{Action, Change, Diff, Draft, Record, State};
 use types::access::{Owned, Stack};
 use types::claim::INVENTORY_NAMES_MAX;
 use types::image::{self, ImageKind};
-use types::operation::Work;
+use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::files::{self, File};
@@ -339,10 +339,13 @@ impl Authorizer<'_> {
         let volume = &operation.volume;
         // Other work may involve more volumes than the one that it names.
         let work = &operation.work;
-        if !matches!(work, Work::List | Work::Backup { .. } | Work::Restore(_)) {
+        if !matches!(
+            work,
+            OperationKind::List | OperationKind::Backup { .. } | OperationKind::Restore(_)
+        ) {
             return forbid(format!("only an admin may start a {}", work.name()));
         }
-        if let Work::Restore(restore) = &operation.work {
+        if let OperationKind::Restore(restore) = &operation.work {
             self.principal.require_volume(before, &restore.source)?;
             let stack = owner(before, |owned| owned.volumes.contains(&restore.source));
             if let Some(stack) =

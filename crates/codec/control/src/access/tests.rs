@@ -164,13 +164,13 @@ impl World {
             false => self.state.clone(),
         };
         let old = visible.services().by_name(name).next().unwrap();
-        let mut update = service::Update::to(old, ServiceSpec::clone(&old.spec));
+        let mut update = service::ServiceUpdate::to(old, ServiceSpec::clone(&old.spec));
         edit(&mut update.spec);
         self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
     }
 
     fn roll_back(&mut self, who: &Principal, name: &str) -> Result<Arc<Service>> {
-        let update = service::Update::back(&self.service(name));
+        let update = service::ServiceUpdate::roll_back(&self.service(name));
         self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
     }
 
@@ -309,7 +309,7 @@ fn settings_that_reach_a_node_or_another_stack_are_admin_only() {
         edit(&mut spec);
         forbidden(world.create(&deployer("shop"), spec.clone()), words);
         let db = world.service("shop_db");
-        let update = service::Update::to(
+        let update = service::ServiceUpdate::to(
             &db,
             ServiceSpec {
                 annotations: db.spec.annotations.clone(),
@@ -369,7 +369,7 @@ fn neither_a_name_nor_a_label_gives_ownership() {
         .annotations
         .labels
         .insert(types::naming::STACK_LABEL.into(), "shop".into());
-    let update = service::Update::to(&old, theirs.clone());
+    let update = service::ServiceUpdate::to(&old, theirs.clone());
     world
         .edit(&Principal::Unrestricted, |d, _| {
             service::update(d, update, Timestamp::ZERO)
@@ -399,7 +399,7 @@ fn a_deployer_cannot_exec_in_or_roll_back_a_privileged_service() {
     let db = world.service("shop_db");
     let mut stronger = ServiceSpec::clone(&db.spec);
     label(&mut stronger, "swarmd.run.privileged", "true");
-    let update = service::Update::to(&db, stronger);
+    let update = service::ServiceUpdate::to(&db, stronger);
     let db = world
         .edit(&Principal::Unrestricted, |d, _| {
             service::update(d, update, Timestamp::ZERO)
@@ -427,7 +427,7 @@ fn a_deployer_cannot_exec_in_or_roll_back_a_privileged_service() {
         deployer("blog").may_run(&world.state, &first),
         "does not belong",
     );
-    let back = service::Update::back(&db);
+    let back = service::ServiceUpdate::roll_back(&db);
     forbidden(
         world.edit(&shop, |d, _| service::update(d, back, Timestamp::ZERO)),
         "for admins",
@@ -475,9 +475,9 @@ fn nobody_replaces_or_runs_the_image_of_another_stack() {
 
 #[test]
 fn operations_stay_with_the_volumes_of_the_stack() {
-    use types::operation::{Phase, Restore, Work};
+    use types::operation::{OperationKind, Phase, Restore};
     let restore = |source: &str| {
-        Work::Restore(Restore {
+        OperationKind::Restore(Restore {
             source: source.into(),
             source_slot: 1,
             snapshot: String::new(),
@@ -485,11 +485,11 @@ fn operations_stay_with_the_volumes_of_the_stack() {
         })
     };
     for (name, work, is_allowed) in [
-        ("shop_data", Work::List, true),
+        ("shop_data", OperationKind::List, true),
         ("shop_data", restore("shop_data"), true),
         ("shop_copy", restore("shop_data"), true),
-        ("", Work::List, false),
-        ("blog_data", Work::List, false),
+        ("", OperationKind::List, false),
+        ("blog_data", OperationKind::List, false),
         ("shop_copy", restore("blog_data"), false),
         ("blog_data", restore("shop_data"), false),
         ("blog_new", restore("shop_data"), false),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pki::expired_renewal::{self, Proof};
-use pki::rotation::{Signer, signs_alike};
+use pki::rotation::{Signer, has_same_signer};
 use pki::{JoinTokens, NodeChain, RootBundle};
 use store::{Draft, State};
 use types::level::PREVIOUS_KEYS;
@@ -43,8 +43,7 @@ pub fn next_role(state: &State, id: NodeId) -> Result<NodeRole> {
 }
 
 /// Authenticates a node by its expired certificate. Returns its ID and its current role.
-// RENAME: authenticate_expired
-pub fn returning(
+pub fn authenticate_expired(
     state: &State,
     cluster: &Cluster,
     chain: &str,
@@ -66,7 +65,7 @@ pub fn returning(
     let grace = expired_renewal::grace(&cluster.spec.annotations.labels).unwrap_or_default();
     match proof.admits(node, grace, now) {
         Ok(()) => Ok((id, role)),
-        Err(why @ expired_renewal::Refused::Undecided) => {
+        Err(why @ expired_renewal::ExpiredRenewalError::Undecided) => {
             Err(ControlError::Unavailable(why.to_string()))
         }
         Err(why) => Err(refused(why)),
@@ -77,7 +76,7 @@ pub fn returning(
 pub fn check_signer(state: &State, signed_in: &Cluster) -> Result<()> {
     let then = &signed_in.root_ca;
     match state.cluster().map(|cluster| &cluster.root_ca) {
-        Some(now) if signs_alike(then, now) => Ok(()),
+        Some(now) if has_same_signer(then, now) => Ok(()),
         _ => Err(ControlError::Unavailable(
             "the cluster's root changed while the certificate was signed; try again".into(),
         )),
@@ -140,8 +139,7 @@ pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<
 
 /// Rejects a stock Docker Engine that joins as a manager. Its managers use a different protocol, so
 /// it would become a raft member that never responds.
-// RENAME: check_role_supported
-pub fn check_suits(role: NodeRole, is_own: bool) -> Result<()> {
+pub fn check_role_supported(role: NodeRole, is_own: bool) -> Result<()> {
     if is_own || role == NodeRole::Worker {
         return Ok(());
     }
@@ -192,8 +190,7 @@ pub fn renew(
 
 /// Adds a joining node. A repeated request returns the node of the first attempt, so a lost
 /// response leaves no unused record.
-// RENAME: register_node
-pub fn enter(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
+pub fn register_node(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
     node.data_path.must_encrypt = crate::network::data_path::must_encrypt(draft.state());
     let is_same = |known: &&Arc<Node>| {
         known.description.is_none()
@@ -235,14 +232,13 @@ pub fn outlives(node: &Node, life: Duration) -> bool {
 
 /// The nodes that a leader still has to check after the certificate lifetime was shortened.
 #[derive(Debug, Default)]
-// RENAME: LifetimeSweep
-pub struct Shortening {
+pub struct LifetimeSweep {
     /// The setting when it was last read.
     known: Option<Duration>,
     queue: VecDeque<NodeId>,
 }
 
-impl Shortening {
+impl LifetimeSweep {
     /// The next node to look at, and whether to [`shorten`] its certificate. The node stays the
     /// next one until [`Self::advance`] is called.
     pub fn peek(&mut self, state: &State) -> Option<(NodeId, bool)> {

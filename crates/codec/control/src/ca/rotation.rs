@@ -19,8 +19,7 @@ type Result<T> = std::result::Result<T, ControlError>;
 
 /// The change of the root CA that new settings request.
 #[derive(Debug)]
-// RENAME: RootChange
-pub enum Wish {
+pub enum RootChange {
     /// These roots, which need no new signature.
     Roots(RootCa),
     /// A rotation to a root that the cluster generates.
@@ -34,8 +33,7 @@ fn refused(why: impl ToString) -> ControlError {
 }
 
 /// Returns whether new settings affect the root CA or external CAs.
-// RENAME: affects_root
-pub fn is_concerned(old: &CaConfig, new: &CaConfig) -> bool {
+pub fn affects_root(old: &CaConfig, new: &CaConfig) -> bool {
     old.force_rotate != new.force_rotate
         || old.external_cas != new.external_cas
         || !new.signing_ca_cert.is_empty()
@@ -50,8 +48,12 @@ pub fn authorities<'a>(config: &'a CaConfig, root: &[u8]) -> Vec<&'a ExternalCa>
 
 /// Interprets new CA settings. It removes the signing certificate and key from them, since those
 /// are not stored, and fills in the root of each external CA.
-// RENAME: requested_change
-pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp) -> Result<Wish> {
+pub fn requested_change(
+    state: &State,
+    cluster: &Cluster,
+    new: &mut CaConfig,
+    now: Timestamp,
+) -> Result<RootChange> {
     if state.feature_level() < ROOT_ROTATION {
         return Err(ControlError::Precondition(format!(
             "a new root and external authorities need feature level {ROOT_ROTATION}, and the \
@@ -76,8 +78,8 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
             (false, _) => Err(refused(
                 "the key of a new root was given without its certificate",
             )),
-            (true, false) => Ok(Wish::Fresh),
-            (true, true) => Ok(Wish::Roots(roots.clone())),
+            (true, false) => Ok(RootChange::Fresh),
+            (true, true) => Ok(RootChange::Roots(roots.clone())),
         };
     }
     let given = external::normalized(&given).map_err(refused)?;
@@ -86,17 +88,17 @@ pub fn wish(state: &State, cluster: &Cluster, new: &mut CaConfig, now: Timestamp
         let signer = Signer {
             certificate,
             key,
-            bridges,
+            intermediates: bridges,
         };
         signer.load().map_err(refused)?;
     }
     let is_external = !authorities(new, &given).is_empty();
     if let Some(roots) = with_known_root(roots, &given, &key, is_external) {
-        return Ok(Wish::Roots(roots));
+        return Ok(RootChange::Roots(roots));
     }
     external::check_root(&given, now).map_err(refused)?;
     check_unused(state, roots, &given)?;
-    Ok(Wish::Successor(given, key))
+    Ok(RootChange::Successor(given, key))
 }
 
 /// Handles a root that the cluster already has. Giving the trusted root reverts a rotation. Either
@@ -157,8 +159,7 @@ pub fn install(draft: &mut Draft, cluster: &Cluster, roots: RootCa) -> Result<Ar
 }
 
 /// Asks nodes to renew their certificates.
-// RENAME: request_renewal
-pub fn ask(draft: &mut Draft, nodes: &[NodeId]) -> Result<()> {
+pub fn request_renewal(draft: &mut Draft, nodes: &[NodeId]) -> Result<()> {
     for id in nodes {
         if let Some(node) = draft.state().nodes().get(*id) {
             let mut node = Node::clone(node);
@@ -174,7 +175,13 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
     let Some(old) = draft.state().cluster().cloned() else {
         return Ok(None);
     };
-    let is_reached = |goal: &Goal<'_>| draft.state().nodes().iter().all(|n| goal.lack(n).is_none());
+    let is_reached = |goal: &Goal<'_>| {
+        draft
+            .state()
+            .nodes()
+            .iter()
+            .all(|n| goal.blocker(n).is_none())
+    };
     let Some(Goal { phase, .. }) = Goal::of(&old.root_ca).filter(is_reached) else {
         return Ok(None);
     };

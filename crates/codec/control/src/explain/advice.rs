@@ -1,6 +1,6 @@
 //! Hints for a task that is pending or has failed, each with the command to run.
 
-use allocator::Missing;
+use allocator::UnmetReason;
 use run_options::{GPU_KIND, RunOptions};
 use scheduler::Filter;
 use scheduler::explain::{Exhausted, Explanation, Nearest};
@@ -15,7 +15,7 @@ const JOIN: &str = "join another machine (`swarmctl join-token worker` shows how
 /// Returns hints for a task, based on the scheduler's explanation.
 pub(crate) fn hints(view: &State, task: &Task, explanation: &Explanation) -> Vec<String> {
     if task.status.state == TaskState::New
-        && let Some(unmet) = allocator::unmet(view, &task.service_spec)
+        && let Some(unmet) = allocator::unmet_dependency(view, &task.service_spec)
     {
         return dependency_hint(task, &unmet).into_iter().collect();
     }
@@ -31,7 +31,7 @@ pub(crate) fn hints(view: &State, task: &Task, explanation: &Explanation) -> Vec
     let short = explanation.exhausted.iter().map(shortage);
     let nearest = explanation.nearest.as_ref();
     // A task that waits for preempted tasks to stop needs no workaround.
-    let nearest = nearest.filter(|_| explanation.coming.is_empty());
+    let nearest = nearest.filter(|_| explanation.preemptions.is_empty());
     let rule = match nearest {
         Some(nearest) => filter_hint(task, explanation, nearest),
         None if explanation.evaluated == 0 => Some(format!("the cluster has no nodes: {JOIN}")),
@@ -94,12 +94,12 @@ fn unavailable_node_hint(view: &State, task: &Task) -> Option<String> {
     })
 }
 
-fn dependency_hint(task: &Task, unmet: &allocator::Unmet) -> Option<String> {
+fn dependency_hint(task: &Task, unmet: &allocator::UnmetDependency) -> Option<String> {
     let (own, other) = (&task.service_annotations().name, &unmet.service);
     let first = match unmet.missing {
-        Missing::Service => format!("create service {other}"),
+        UnmetReason::Service => format!("create service {other}"),
         // The reason says what to write instead.
-        Missing::OtherMode => return None,
+        UnmetReason::OtherMode => return None,
         _ => format!("look at what service {other} waits for (`swarmctl service ps {other}`)"),
     };
     Some(format!(
@@ -121,7 +121,7 @@ fn shortage(short: &Exhausted) -> String {
 }
 
 fn coming(explanation: &Explanation) -> impl Iterator<Item = String> {
-    explanation.coming.iter().map(|room| {
+    explanation.preemptions.iter().map(|room| {
         let tasks = match room.ending.len() {
             1 => "a task".to_owned(),
             n => format!("{n} tasks"),

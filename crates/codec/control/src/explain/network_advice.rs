@@ -26,7 +26,7 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
         .iter()
         .filter(|node| node.status.state != NodeState::Down && matters(node));
     let problems = nodes.filter_map(|node| {
-        let trouble = network_status::trouble(node)?;
+        let trouble = network_status::problem(node)?;
         Some(format!("node {}: {trouble}", node.hostname()))
     });
     let is_inside = is_attached && task.networks.iter().all(|a| a.network.spec.internal);
@@ -39,7 +39,7 @@ pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
 }
 
 fn carries_networks(node: &Node) -> bool {
-    let own = PluginDescription::of_networks();
+    let own = PluginDescription::overlay_networks();
     node.description
         .iter()
         .any(|d| d.engine.plugins.contains(&own))

@@ -6,7 +6,7 @@ use types::level::NEWEST;
 use types::{ClusterId, ClusterSpec, Runtime, Task, TaskId, Timestamp};
 
 use super::*;
-use crate::service::{self, Update};
+use crate::service::{self, ServiceUpdate};
 
 struct Store(Draft, SeededEntropy);
 
@@ -58,7 +58,7 @@ impl Store {
         let known = self.0.state().services().iter().next().cloned();
         let now = Timestamp::ZERO;
         let done = match known {
-            Some(old) => service::update(&mut self.0, Update::to(&old, spec(image)), now),
+            Some(old) => service::update(&mut self.0, ServiceUpdate::to(&old, spec(image)), now),
             None => service::create(&mut self.0, spec(image), now, &mut self.1),
         };
         done.map(drop)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use routes::certificate::is_private;
 use store::{Action, Draft, Key, State};
-use types::ingress::{Attempts, HostCertificate, Ingress, Issued};
+use types::ingress::{Attempts, HostCertificate, Ingress, IssuedCertificate};
 use types::{Annotations, CertificateId, Entropy, Meta, SecretBytes, Timestamp};
 
 use super::table::is_entry;
@@ -79,7 +79,7 @@ pub fn row<'a>(state: &'a State, host: &str) -> Option<&'a HostCertificate> {
 }
 
 /// When a certificate is to be replaced: after two thirds of its life, or when the CA has changed.
-fn renewal(issued: &Issued, directory: &str) -> Timestamp {
+fn renewal(issued: &IssuedCertificate, directory: &str) -> Timestamp {
     match issued.directory == directory {
         true => issued.at.plus(issued.not_after.since(issued.at) / 3 * 2),
         false => Timestamp::ZERO,
@@ -158,7 +158,7 @@ pub fn placed(row: &mut HostCertificate, url: String, key: SecretBytes) {
 }
 
 /// Stores a new certificate, which ends the attempts.
-pub fn obtained(row: &mut HostCertificate, issued: Issued) {
+pub fn obtained(row: &mut HostCertificate, issued: IssuedCertificate) {
     (row.issued, row.attempts) = (Some(issued), Attempts::default());
 }
 

@@ -122,7 +122,8 @@ pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
 fn revoke_logins(draft: &mut Draft) -> Result<()> {
     for old in draft.state().clone().users().iter() {
         let mut user = User::clone(old);
-        user.credentials.retain(|known| !known.kind.is_of_console());
+        user.credentials
+            .retain(|known| !known.kind.is_for_console());
         if user != **old {
             crud::run(draft, Action::Update(user.into()))?;
         }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use autoscale::Outcomes;
+use autoscale::ResponseCounts;
 use store::State;
-use types::ingress::{Issued, PLUGIN_KIND, Settings};
+use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
 use types::{Node, NodeState, ServiceId, Timestamp};
 use wire::swarm::v1 as pb;
 
@@ -28,10 +28,10 @@ fn node_state(state: &State, node: &Node) -> &'static str {
 
 /// The settings, and the proxy of each node.
 pub fn ingress(state: &State) -> pb::IngressStatus {
-    let unset = Settings {
+    let unset = IngressSettings {
         http_port: 80,
         https_port: 443,
-        ..Settings::default()
+        ..IngressSettings::default()
     };
     let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
         state.nodes().iter().map(move |node| {
@@ -119,7 +119,11 @@ fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
 }
 
 /// What is wrong with an automatic certificate. `cause` is why the leader gets no new one.
-pub(super) fn problem(issued: Option<&Issued>, cause: Option<String>, now: Timestamp) -> String {
+pub(super) fn problem(
+    issued: Option<&IssuedCertificate>,
+    cause: Option<String>,
+    now: Timestamp,
+) -> String {
     let Some(issued) = issued else {
         let none_yet = || "no certificate yet".to_owned();
         return cause.map_or_else(none_yet, |cause| format!("no certificate: {cause}"));
@@ -142,7 +146,7 @@ pub(super) fn problem(issued: Option<&Issued>, cause: Option<String>, now: Times
 pub fn routes(
     state: &State,
     now: Timestamp,
-    traffic: impl Fn(ServiceId, &str) -> Outcomes,
+    traffic: impl Fn(ServiceId, &str) -> ResponseCounts,
 ) -> Vec<pb::RouteStatus> {
     let hosts = hosts(state);
     let served = |host: &str| match hosts.get(host).copied().flatten() {
@@ -171,7 +175,7 @@ pub fn routes(
         }
     };
     let all = all_routes(state).map(|(service, route)| {
-        let Outcomes { responses, errors } = traffic(service.id, &route.address());
+        let ResponseCounts { responses, errors } = traffic(service.id, &route.address());
         pb::RouteStatus {
             route: route.address(),
             service: service.spec.annotations.name.clone(),

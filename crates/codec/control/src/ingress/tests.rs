@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use types::Timestamp;
-use types::ingress::{Attempts, Issued};
+use types::ingress::{Attempts, IssuedCertificate};
 
 use super::certificates::failed;
 use super::network;
@@ -49,7 +49,7 @@ fn a_trusted_proxy_is_an_address_or_a_network() {
 #[test]
 fn a_renewal_that_is_overdue_is_reported_although_no_attempt_has_failed() {
     let day = |days: u64| Timestamp::from_secs(days * 86_400);
-    let issued = Issued {
+    let issued = IssuedCertificate {
         pem: <_>::default(),
         directory: String::new(),
         at: day(0),

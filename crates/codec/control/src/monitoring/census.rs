@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use store::State;
 use types::{NodeId, Service, ServiceId, Task};
 
-use crate::service::Counts;
+use crate::service::TaskCounts;
 
 /// The tasks of one service.
 pub(crate) struct ServiceTasks<'a> {
     pub(crate) service: &'a Service,
-    pub(crate) counts: Counts,
+    pub(crate) counts: TaskCounts,
     /// The failed tasks that are still on record.
     pub(crate) failed: Vec<&'a Task>,
 }
@@ -58,7 +58,7 @@ impl<'a> ServiceTasks<'a> {
     pub(crate) fn new(service: &'a Service) -> Self {
         Self {
             service,
-            counts: Counts::without_tasks(service),
+            counts: TaskCounts::without_tasks(service),
             failed: Vec::new(),
         }
     }

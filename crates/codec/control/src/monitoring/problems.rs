@@ -9,7 +9,7 @@ use wire::swarm::v1::{self as pb, Problem};
 
 use super::census::{Census, ServiceTasks};
 use crate::Member;
-use crate::service::Counts;
+use crate::service::TaskCounts;
 
 /// A service is in a crash loop if this many of its tasks have failed within [`CRASH_WINDOW`].
 const CRASHES_MIN: usize = 3;
@@ -118,7 +118,7 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         if node.status.state == NodeState::Down {
             let hint = unreachable_node_hint(&name, node.role == NodeRole::Manager);
             add("node-down", format!("node {name} is down\nhint: {hint}"));
-        } else if let Some(trouble) = types::network_status::trouble(node) {
+        } else if let Some(trouble) = types::network_status::problem(node) {
             add(
                 "node-network",
                 format!("node {name} has a network problem: {trouble}\nhint: {DOCTOR}"),
@@ -140,7 +140,7 @@ fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
         let text = format!("service {name} {what}\nhint: {hint}");
         all.push(problem(kind, critical, ("service", name), &text));
     };
-    let Counts {
+    let TaskCounts {
         desired, running, ..
     } = tasks.counts;
     if !service.spec.mode.is_job() && running < desired {

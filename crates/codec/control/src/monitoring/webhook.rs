@@ -74,13 +74,12 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
 /// Tracks when each unreported change to the problems began, for one webhook. A new leader starts
 /// with none, which only delays a notification.
 #[derive(Debug, Default)]
-// RENAME: PendingNotifications
-pub struct Pending(BTreeMap<Difference, Timestamp>);
+pub struct PendingNotifications(BTreeMap<Difference, Timestamp>);
 
 /// The key of a problem, and whether it has begun or ended.
 type Difference = (String, bool);
 
-impl Pending {
+impl PendingNotifications {
     /// The keys to report now, if a problem has lasted, or has been gone, for the webhook's delay.
     pub fn due(
         &mut self,
@@ -119,7 +118,7 @@ mod tests {
             reported: BTreeSet::new(),
         };
         let keys = |text: &str| text.chars().map(String::from).collect::<BTreeSet<_>>();
-        let mut pending = Pending::default();
+        let mut pending = PendingNotifications::default();
         for (secs, current, due, is_delivered) in [
             (0, "ab", None, false),
             (20, "a", None, false),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store::{Action, Draft, Key, Record, State};
 use types::level::ATTACHMENTS;
 use types::naming::task_name;
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 use types::{Attachment, Entropy, Network, NodeId, ServiceSpec, Task, TaskId, TaskState};
 
 use crate::ControlError;
@@ -121,7 +121,7 @@ pub fn attach(
 
 /// Returns whether an attachment has, or will get, an address that satisfies the request.
 fn has_suitable_address(task: &Task, had: &Attachment, wanted: &Attachment) -> bool {
-    let held = address(task).map_or(had.address, plain_address);
+    let held = address(task).map_or(had.address, ipv4_without_prefix);
     !task.status.state.is_terminal() && (wanted.address.is_none() || wanted.address == held)
 }
 

@@ -59,7 +59,7 @@ impl Checker {
 
     /// Starts from the objects that a client has listed, for managers that cannot run the check.
     /// Objects that this version cannot read are skipped.
-    pub fn with_listed(listed: Listed, now: Timestamp) -> Self {
+    pub fn with_listed(listed: ListedObjects, now: Timestamp) -> Self {
         let mut checker = Self::new(&State::default(), now);
         checker.load(listed.nodes, State::nodes);
         checker.load(listed.networks, State::networks);
@@ -81,8 +81,7 @@ impl Checker {
     ///
     /// # Errors
     /// If the series is too long, or the change is of no known kind.
-    // RENAME: check
-    pub fn take(&mut self, proposed: pb::ProposedChange) -> Result<()> {
+    pub fn check(&mut self, proposed: pb::ProposedChange) -> Result<()> {
         self.changes += 1;
         self.bytes += proposed.encoded_len();
         if self.changes > CHANGES_MAX || self.bytes > BYTES_MAX {
@@ -150,7 +149,7 @@ impl Checker {
         let (spec, now) = (service::spec(Some(spec))?, state.time());
         let stored = match named(state.services(), &spec.annotations.name) {
             Some((id, version)) => {
-                let update = service::Update {
+                let update = service::ServiceUpdate {
                     id,
                     version,
                     spec,
@@ -169,8 +168,7 @@ impl Checker {
 
 /// The objects that a client has listed.
 #[derive(Debug, Default)]
-// RENAME: ListedObjects
-pub struct Listed {
+pub struct ListedObjects {
     /// All nodes.
     pub nodes: Vec<api::Node>,
     /// All networks.

@@ -23,8 +23,7 @@ const DISPLACED_MAX: usize = 50;
 
 /// The change that a dry run previews.
 #[derive(Debug)]
-// RENAME: PlannedChange
-pub enum Change {
+pub enum PlannedChange {
     /// Creates a service.
     Create(ServiceSpec),
     /// Updates the service with this ID.
@@ -33,7 +32,7 @@ pub enum Change {
     Rollback(String),
 }
 
-impl Change {
+impl PlannedChange {
     /// Reads a request.
     ///
     /// # Errors
@@ -61,7 +60,7 @@ impl Change {
 /// If the change itself would be refused.
 pub fn of(
     state: &State,
-    change: Change,
+    change: PlannedChange,
     now: Timestamp,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
     let Drafted {
@@ -100,12 +99,16 @@ struct Drafted<'a> {
 
 /// Drafts a change. A spec that the nodes can never run is not an error here, because the preview
 /// lists those reasons with its other results.
-fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, ControlError> {
+fn draft(
+    state: &State,
+    change: PlannedChange,
+    now: Timestamp,
+) -> Result<Drafted<'_>, ControlError> {
     let mut draft = Draft::new(state, now);
     let (old, spec, rollback) = match change {
-        Change::Create(spec) => (None, spec, false),
-        Change::Update(id, spec) => (Some(crud::find(state.services(), &id)?), spec, false),
-        Change::Rollback(id) => {
+        PlannedChange::Create(spec) => (None, spec, false),
+        PlannedChange::Update(id, spec) => (Some(crud::find(state.services(), &id)?), spec, false),
+        PlannedChange::Rollback(id) => {
             let old = crud::find(state.services(), &id)?;
             (Some(old), ServiceSpec::clone(&old.spec), true)
         }
@@ -120,8 +123,8 @@ fn draft(state: &State, change: Change, now: Timestamp) -> Result<Drafted<'_>, C
         ),
         Some(old) => {
             let update = match rollback {
-                true => service::Update::back(old),
-                false => service::Update::to(old, spec.clone()),
+                true => service::ServiceUpdate::roll_back(old),
+                false => service::ServiceUpdate::to(old, spec.clone()),
             };
             service::apply_update(&mut draft, update, now)
         }
@@ -153,7 +156,7 @@ fn only_impossible(
 ) -> Option<Vec<String>> {
     let is_valid =
         validate::service(spec).is_ok() && validate::service_refs(state, id, spec).is_ok();
-    let problems = validate::impossible(state, id, spec);
+    let problems = validate::unsatisfiable_policies(state, id, spec);
     let texts = problems.iter().map(ToString::to_string);
     (is_valid && !problems.is_empty()).then(|| texts.collect())
 }
@@ -277,7 +280,7 @@ mod tests {
     }
 
     fn plan(state: &State, spec: ServiceSpec) -> Result<pb::PlanServiceResponse, ControlError> {
-        of(state, Change::Create(spec), Timestamp::from_secs(2))
+        of(state, PlannedChange::Create(spec), Timestamp::from_secs(2))
     }
 
     #[test]
@@ -328,7 +331,7 @@ mod tests {
         let same = service::create(&mut draft, spec, now, &mut entropy);
         let same = same.unwrap_err().to_string();
         assert_eq!(refusal, same);
-        let gone = Change::Update("0123456789abcdefghijklmno".into(), web(1));
+        let gone = PlannedChange::Update("0123456789abcdefghijklmno".into(), web(1));
         assert!(of(&cluster(1), gone, Timestamp::from_secs(2)).is_err());
     }
 }

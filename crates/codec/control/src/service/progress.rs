@@ -5,7 +5,7 @@ mod tally;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orchestrator::Judge;
+use orchestrator::TaskInspector;
 use store::{Change, State};
 use types::node::{Availability, Membership};
 use types::service::{UpdateState, UpdateStatus};
@@ -61,21 +61,18 @@ impl Progress {
     }
 
     /// Whether the service or its tasks have changed since the last message.
-    // RENAME: has_changes
-    pub fn has_news(&self) -> bool {
+    pub fn has_changes(&self) -> bool {
         self.has_changes
     }
 
     /// Returns whether the next message recounts every task of the service.
-    // RENAME: needs_recount
-    pub fn counts_anew(&self) -> bool {
+    pub fn needs_recount(&self) -> bool {
         self.counted.is_none()
     }
 
     /// Releases the older state if no slot has changed. All changes up to `state` must have been
     /// observed.
-    // RENAME: release_old_state
-    pub fn keep_up(&mut self, state: &Arc<State>) {
+    pub fn release_old_state(&mut self, state: &Arc<State>) {
         if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
             *counted = state.clone();
         }
@@ -321,11 +318,11 @@ impl<'a> Summary<'a> {
         let first = self.tally.live.iter().take(limit);
         let first = first.filter_map(|(_, _, id)| self.state.tasks().get(*id));
         let first: Vec<_> = first.collect();
-        let judge = Judge::new(self.state, self.service, &first);
+        let judge = TaskInspector::new(self.state, self.service, &first);
         first.iter().map(|task| self.row(&judge, task)).collect()
     }
 
-    fn row(&self, judge: &Judge<'_>, task: &Task) -> pb::TaskProgress {
+    fn row(&self, judge: &TaskInspector<'_>, task: &Task) -> pb::TaskProgress {
         let node = task.node_id.and_then(|id| self.state.nodes().get(id));
         let slot = Slot {
             state: self.state,
@@ -531,9 +528,9 @@ mod tests {
                 let (_, commit, next) = draft.finish();
                 state = Arc::new(next);
                 commit.changes.iter().for_each(|c| progress.observe(c));
-                progress.keep_up(&state);
+                progress.release_old_state(&state);
                 if entropy.below(2) == 0 {
-                    followed += u32::from(!progress.counts_anew());
+                    followed += u32::from(!progress.needs_recount());
                     let mut fresh = Progress::new(service.id);
                     assert_eq!(progress.message(&state, 3), fresh.message(&state, 3));
                     assert_eq!(progress.counted, fresh.counted);

@@ -1,6 +1,6 @@
 //! Plans, starts and stops rebalancing. A stage of the pipeline moves the tasks.
 
-use scheduler::rebalance::{self as planner, Move, Outlook, Scope, Skip};
+use scheduler::rebalance::{self as planner, Move, RebalancePlan, Scope, SkipReason};
 use store::{Draft, State};
 use types::options::Rebalancing;
 use types::{Cluster, Service, ServiceId, TaskState, Timestamp};
@@ -22,13 +22,12 @@ const SETTLING_MAX: usize = 10;
 
 /// The validated options of a request.
 #[derive(Debug, Clone, Copy)]
-// RENAME: RebalanceOptions
-pub struct Asked {
+pub struct RebalanceOptions {
     service: Option<ServiceId>,
     moves_max: u32,
 }
 
-impl Asked {
+impl RebalanceOptions {
     /// Reads a request.
     ///
     /// # Errors
@@ -47,13 +46,13 @@ impl Asked {
 }
 
 /// Plans the moves for the current state.
-pub fn plan(state: &State, options: Asked, now: Timestamp) -> pb::RebalanceResponse {
+pub fn plan(state: &State, options: RebalanceOptions, now: Timestamp) -> pb::RebalanceResponse {
     let scope = Scope {
         services: options.service.map(|id| [id].into()),
         overall: true,
         moves_max: usize::try_from(options.moves_max).unwrap_or(usize::MAX),
     };
-    let Outlook {
+    let RebalancePlan {
         moves,
         skipped,
         more,
@@ -79,10 +78,9 @@ pub fn plan(state: &State, options: Asked, now: Timestamp) -> pb::RebalanceRespo
 ///
 /// # Errors
 /// If rebalancing is already in progress.
-// RENAME: start
-pub fn ask(
+pub fn start(
     draft: &mut Draft,
-    options: Asked,
+    options: RebalanceOptions,
     moves: u32,
     now: Timestamp,
 ) -> Result<(), ControlError> {
@@ -143,13 +141,13 @@ fn task_move(state: &State, found: &Move, now: Timestamp) -> pb::TaskMove {
     }
 }
 
-fn skipped_service(state: &State, id: ServiceId, why: Skip) -> Option<pb::SkippedService> {
+fn skipped_service(state: &State, id: ServiceId, why: SkipReason) -> Option<pb::SkippedService> {
     let reason = match why {
-        Skip::Mode => return None,
-        Skip::Strategy(strategy) => format!("its strategy is {strategy}"),
-        Skip::Update => "an update is under way or paused".to_owned(),
-        Skip::Volumes => "its tasks stay with their volumes".to_owned(),
-        Skip::Affinity => "its tasks are bound to others by affinities".to_owned(),
+        SkipReason::Mode => return None,
+        SkipReason::Strategy(strategy) => format!("its strategy is {strategy}"),
+        SkipReason::Update => "an update is under way or paused".to_owned(),
+        SkipReason::Volumes => "its tasks stay with their volumes".to_owned(),
+        SkipReason::Affinity => "its tasks are bound to others by affinities".to_owned(),
     };
     Some(pb::SkippedService {
         service_id: id.to_string(),

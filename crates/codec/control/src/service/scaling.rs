@@ -1,6 +1,6 @@
 //! Canary updates and autoscaling: validation, promotion and status.
 
-use autoscale::{Controller, Decision, Outcomes, Report, RouteTraffic};
+use autoscale::{Controller, Decision, NodeTraffic, ResponseCounts, RouteTraffic};
 use store::{Draft, State};
 use types::autoscale::Autoscale;
 use types::{Service, ServiceMode, ServiceSpec};
@@ -85,8 +85,8 @@ pub fn promote_version(draft: &mut Draft, id: &str, version: Option<u64>) -> Res
 }
 
 /// Converts a node's traffic report, skipping rows with invalid IDs.
-pub fn report(report: pb::TrafficReport) -> Report {
-    let outcomes = |responses, errors| Outcomes { responses, errors };
+pub fn report(report: pb::TrafficReport) -> NodeTraffic {
+    let outcomes = |responses, errors| ResponseCounts { responses, errors };
     let routes = report.routes.into_iter().filter_map(|row| {
         Some(RouteTraffic {
             service: row.service_id.parse().ok()?,
@@ -102,7 +102,7 @@ pub fn report(report: pb::TrafficReport) -> Report {
             outcomes(row.responses, row.errors),
         ))
     });
-    Report {
+    NodeTraffic {
         routes: routes.collect(),
         tasks: tasks.collect(),
     }
@@ -122,7 +122,7 @@ pub fn list(state: &State, controller: &Controller) -> Vec<pb::AutoscalerStatus>
         Some(pb::AutoscalerStatus {
             service_id: service.id.to_string(),
             service: service.spec.annotations.name.clone(),
-            replicas: crate::service::Counts::of(state, service).desired,
+            replicas: crate::service::TaskCounts::of(state, service).desired,
             policy: policy.to_string(),
             status: status.unwrap_or_default().to_owned(),
             decisions: decisions.into_iter().flatten().map(decision).collect(),

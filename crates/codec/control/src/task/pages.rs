@@ -50,7 +50,7 @@ impl Pages {
         let filter = TaskFilter::new(request.filters.unwrap_or_default());
         let found = filter.select(state).into_iter();
         let found = found.filter(|task| Some(task.id) > after);
-        let found = found.map(|task| crate::task::shown(state, task).into_owned());
+        let found = found.map(|task| crate::task::for_clients(state, task).into_owned());
         Ok(Self {
             tasks: sorted(state, found, order).into_iter(),
             order,

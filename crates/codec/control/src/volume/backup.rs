@@ -6,12 +6,14 @@ mod target;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backups::{MoveRequest, Refusal, Request, RestoreRequest, Settings, Wanted};
+use backups::{
+    BackupSettings, MoveRequest, OperationRequest, Refusal, RequestKind, RestoreRequest,
+};
 use store::{Draft, Kind, State, Step};
 use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
 use types::claim::{PIN_LABEL, is_volume_name};
 use types::level::BACKUPS;
-use types::operation::{Outcome, Work};
+use types::operation::{OperationKind, OperationOutcome};
 use types::{ContainerSpec, Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::start_operation_request::Kind as RequestKind;
@@ -45,9 +47,9 @@ fn invalid<T>(text: String) -> Result<T> {
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
     for mount in volumes::named_volumes(spec) {
         let volume = &mount.source;
-        let settings = Settings::of(&spec.annotations.name, mount);
+        let settings = BackupSettings::of(&spec.annotations.name, mount);
         let settings = settings.or_else(|why| invalid(format!("volume {volume:?}: {why}")))?;
-        let Some(Settings { target, .. }) = settings else {
+        let Some(BackupSettings { target, .. }) = settings else {
             continue;
         };
         crud::require_level(state, BACKUPS, "a backup")?;
@@ -79,11 +81,11 @@ pub fn start(
     }
     let state = draft.state();
     crud::require_level(state, BACKUPS, "a backup")?;
-    let request = Request {
+    let request = OperationRequest {
         volume: volume_name(&request.volume)?.unwrap_or_default(),
         slot: Some(request.slot).filter(|slot| *slot > 0 && !request.volume.is_empty()),
         target: Some(request.target.clone()).filter(|name| !name.is_empty()),
-        wanted: wanted(request)?,
+        kind: wanted(request)?,
     };
     let id = OperationId::random(entropy);
     let actions = backups::start(state, id, request).map_err(refused)?;
@@ -118,7 +120,7 @@ fn volume_name(name: &str) -> Result<Option<String>> {
     }
 }
 
-fn wanted(request: &pb::StartOperationRequest) -> Result<Wanted> {
+fn wanted(request: &pb::StartOperationRequest) -> Result<RequestKind> {
     let node = |id: &str| {
         let parsed = (!id.is_empty()).then(|| crud::parse_id::<types::Node>(id));
         parsed.transpose()
@@ -132,13 +134,13 @@ fn wanted(request: &pb::StartOperationRequest) -> Result<Wanted> {
         return invalid(format!("a pause can last {}s at most", PAUSE_MAX.as_secs()));
     }
     Ok(match (request.kind(), request.volume.is_empty()) {
-        (RequestKind::Check, true) => Wanted::Check,
-        (RequestKind::List, _) => Wanted::List,
-        (RequestKind::Backup, _) if request.live => Wanted::Backup(Some(Method::Live)),
+        (RequestKind::Check, true) => RequestKind::Check,
+        (RequestKind::List, _) => RequestKind::List,
+        (RequestKind::Backup, _) if request.live => RequestKind::Backup(Some(Method::Live)),
         (RequestKind::Backup, _) => {
-            Wanted::Backup((!pause.is_zero()).then_some(Method::Snapshot(pause)))
+            RequestKind::Backup((!pause.is_zero()).then_some(Method::Snapshot(pause)))
         }
-        (RequestKind::Restore, false) => Wanted::Restore(RestoreRequest {
+        (RequestKind::Restore, false) => RequestKind::Restore(RestoreRequest {
             snapshot: snapshot.to_ascii_lowercase(),
             new_name: volume_name(&request.new_name)?,
             node: node(&request.node_id)?,
@@ -181,8 +183,7 @@ pub fn report(
 
 /// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
 /// its source.
-// RENAME: authorize_transfer
-pub fn party(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
+pub fn authorize_transfer(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
     let operation = crud::find(state.operations(), id)?;
     match operation.as_move() {
         Some(moved) if operation.is_active() && operation.involves(node) => {
@@ -194,7 +195,7 @@ pub fn party(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool
     }
 }
 
-fn bounded(mut outcome: Outcome) -> Outcome {
+fn bounded(mut outcome: OperationOutcome) -> OperationOutcome {
     let cut = |text: &mut String, most: usize| *text = text.chars().take(most).collect();
     cut(&mut outcome.message, TEXT_MAX);
     cut(&mut outcome.previous, TEXT_MAX);
@@ -237,13 +238,14 @@ pub fn operations(state: &State, id: &str) -> Result<Vec<pb::OperationStatus>> {
         return Ok(vec![status(state, crud::find(state.operations(), id)?)]);
     }
     let all = state.operations().iter();
-    let shown = all.filter(|operation| !matches!(operation.work, Work::Check | Work::List));
+    let shown = all
+        .filter(|operation| !matches!(operation.work, OperationKind::Check | OperationKind::List));
     Ok(shown.map(|operation| status(state, operation)).collect())
 }
 
 /// Returns the backup health of everything that has a schedule or was backed up.
 pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
-    let row = |health: backups::Health| {
+    let row = |health: backups::BackupStatus| {
         let problem = health.problem.map(|p| (p.kind.to_owned(), p.message));
         let (problem, message) = problem.unwrap_or_default();
         pb::BackupHealth {
@@ -309,7 +311,7 @@ fn order(state: &State, operation: &Operation, node: NodeId) -> Option<pb::Opera
     }
     let target = state.target(&operation.target)?;
     let (volume, slot) = match &operation.work {
-        Work::Restore(restore) => (&restore.source, restore.source_slot),
+        OperationKind::Restore(restore) => (&restore.source, restore.source_slot),
         _ => (&operation.volume, operation.slot),
     };
     let origin = match state.claim(volume, slot) {

@@ -8,7 +8,7 @@ use types::container::Mount;
 use types::service::UpdateOrder;
 use types::settings::{self, Carrier};
 use types::{Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
-use volumes::{Conflict, Use};
+use volumes::{VolumeConflict, VolumeUse};
 
 use super::{Result, problems, refuse};
 use crate::error::ControlError;
@@ -49,7 +49,7 @@ fn check_labels(mount: &Mount) -> Result<()> {
     }
 }
 
-fn check_exclusive(spec: &ServiceSpec, one: &Use<'_>) -> Result<()> {
+fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
     let cause = |what: &str| format!("volume {:?} is exclusive, but {what}", one.mount.source);
     if starts_first(spec) {
         return refuse(
@@ -85,7 +85,7 @@ fn check_exclusive(spec: &ServiceSpec, one: &Use<'_>) -> Result<()> {
 fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
     let at_most = volumes::uses_under(state, task, ServiceMode::Replicated { replicas });
-    let is_at_risk = |one: &&Use<'_>| one.slot.is_some() && !one.waits && !one.mount.readonly;
+    let is_at_risk = |one: &&VolumeUse<'_>| one.slot.is_some() && !one.waits && !one.mount.readonly;
     match at_most.iter().find(is_at_risk) {
         Some(one) => refuse(
             &format!(
@@ -103,15 +103,15 @@ fn check_autoscale(state: &State, task: &Task) -> Result<()> {
 fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<(String, String)> {
     // The task is judged under the new spec, which the stored service does not have yet.
     let task = first_task(id, spec);
-    let claimed = |one: Use<'_>| one.claim(state).filter(|_| one.waits).cloned();
+    let claimed = |one: VolumeUse<'_>| one.claim(state).filter(|_| one.waits).cloned();
     let claims: Vec<_> = uses(state, &task).into_iter().filter_map(claimed).collect();
     let first = claims.first().filter(|_| state.pins_volumes())?;
-    let required = |claim: &Arc<types::Claim>| volumes::Required {
+    let required = |claim: &Arc<types::Claim>| volumes::RequiredNodes {
         volume: claim.volume.clone(),
         nodes: [claim.node].into(),
     };
     if let Some(other) = claims.iter().find(|claim| claim.node != first.node) {
-        let split = Conflict::Split(required(first), required(other));
+        let split = VolumeConflict::Split(required(first), required(other));
         return Some((split.describe(state), problems::on_conflict(&split)));
     }
     let node = state.nodes().get(first.node)?;
@@ -135,7 +135,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
         return Vec::new();
     }
     let task = first_task(id, spec);
-    let warning = |one: Use<'_>| {
+    let warning = |one: VolumeUse<'_>| {
         let (name, is_written) = (&one.mount.source, !one.mount.readonly);
         let is_explicit = one.mount.volume_flag(PIN_LABEL) == Some(true);
         Some(match one.slot? {
@@ -192,7 +192,7 @@ fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
     }
 }
 
-fn uses<'a>(state: &State, task: &'a Task) -> Vec<Use<'a>> {
+fn uses<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     volumes::uses_under(state, task, task.service_spec.mode)
 }
 

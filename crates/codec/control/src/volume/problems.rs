@@ -2,7 +2,7 @@
 
 use store::State;
 use types::{Availability, Claim, NodeId, Task, TaskState};
-use volumes::{Conflict, Required};
+use volumes::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
 use super::list::{User, Users, short_name};
@@ -63,7 +63,7 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<(String, String)> {
     }
 }
 
-fn on_required(state: &State, Required { volume, nodes }: &Required) -> String {
+fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -> String {
     let elsewhere =
         format!("copy the data to another node and run `swarmctl volume pin {volume} NODE`");
     let node = nodes.first().and_then(|id| state.nodes().get(*id));
@@ -92,14 +92,16 @@ fn on_required(state: &State, Required { volume, nodes }: &Required) -> String {
     }
 }
 
-pub(super) fn on_conflict(conflict: &Conflict) -> String {
+pub(super) fn on_conflict(conflict: &VolumeConflict) -> String {
     let volume = conflict.volume();
     let pin = format!("`swarmctl volume pin {volume} NODE`");
     match conflict {
-        Conflict::Split(..) => format!("copy the data of both volumes to one node and run {pin}"),
-        Conflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
-        Conflict::Held(_) => "wait for the restore or the move to end".to_owned(),
-        Conflict::NotFound(_) => format!(
+        VolumeConflict::Split(..) => {
+            format!("copy the data of both volumes to one node and run {pin}")
+        }
+        VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
+        VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
+        VolumeConflict::NotFound(_) => format!(
             "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"
         ),
     }

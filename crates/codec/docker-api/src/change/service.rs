@@ -19,7 +19,7 @@ pub(super) fn create(input: &Input<'_>) -> Result<api::CreateServiceRequest> {
     default_order(&mut spec, input.body);
     keep_empty_resources(&mut spec, input.body);
     let image = container(&mut spec).map_or("", |container| &container.image);
-    let generated = names::made_up(image, input.now);
+    let generated = names::generate_name(image, input.now);
     default_name(&mut spec, generated);
     set_credentials(&mut spec, input.registry_auth);
     Ok(api::CreateServiceRequest { spec: Some(spec) })
@@ -51,7 +51,7 @@ pub fn warnings(state: &State, service: api::Service) -> Vec<String> {
         return Vec::new();
     };
     let mut problems = validate::service_warnings(&spec);
-    problems.extend(validate::doubtful(state, Some(id), &spec));
+    problems.extend(validate::capacity_warnings(state, Some(id), &spec));
     let before = state.services().get(id);
     let dropped = before.and_then(|before| dropped_options(&before.spec, &spec));
     let problems = problems.iter().map(ToString::to_string);

@@ -5,7 +5,7 @@ use overlay::engine_network_name;
 use serde_json::{Value, json};
 use store::{Record, State};
 use types::naming::{container_labels, task_name};
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 use types::{Labels, Node, NodeId, NodeState, Task, TaskState, Timestamp, standalone};
 
 use super::{id, node};
@@ -63,7 +63,10 @@ fn quoted(word: &str) -> String {
 
 fn networks(task: &Task) -> Value {
     let endpoints = task.networks.iter().map(|attached| {
-        let address = attached.addresses.first().and_then(|a| plain_address(a));
+        let address = attached
+            .addresses
+            .first()
+            .and_then(|a| ipv4_without_prefix(a));
         let shown = json!({
             "NetworkID": attached.network.id.to_string(),
             "IPAddress": address.map(|a| a.to_string()).unwrap_or_default(),

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use wire::api;
 
 use crate::object;
-use crate::time::{moment, span};
+use crate::time::{to_duration, to_timestamp};
 
 /// An object under construction; fields keep their order.
 #[derive(Default)]
@@ -86,13 +86,13 @@ pub fn annotations(annotations: Option<&api::Annotations>) -> Fields {
 
 /// Formats a timestamp in RFC 3339.
 pub fn time(value: Option<&prost_types::Timestamp>) -> Option<String> {
-    let moment = moment(value);
+    let moment = to_timestamp(value);
     moment.is_set().then(|| moment.to_string())
 }
 
 /// A duration in nanoseconds.
 pub fn nanos(value: Option<&prost_types::Duration>) -> Option<Value> {
-    let nanos = value.map(|d| u64::try_from(span(d).as_nanos()).unwrap_or(u64::MAX));
+    let nanos = value.map(|d| u64::try_from(to_duration(d).as_nanos()).unwrap_or(u64::MAX));
     nanos.map(Value::from)
 }
 

@@ -9,8 +9,8 @@ use seal::KEY_BYTES;
 use super::*;
 use crate::{DiskBudget, EngineLog, EngineLogConfig, LogBatch, LogStore, SnapshotStore};
 
-fn protection(key: Option<&Key>, version: u64) -> Protection {
-    Protection {
+fn protection(key: Option<&Key>, version: u64) -> KeyProtection {
+    KeyProtection {
         unlock_key: key.cloned(),
         version,
     }
@@ -19,16 +19,16 @@ fn protection(key: Option<&Key>, version: u64) -> Protection {
 #[test]
 fn a_locked_file_opens_only_with_its_key_and_holds_no_data_key_in_clear() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
-    let vault = Vault::open(dir.path()).unwrap();
+    let vault = KeyStore::open(dir.path()).unwrap();
     vault.adopt(&protection(None, 1)).unwrap();
-    assert!(!Vault::open(dir.path()).unwrap().is_locked());
+    assert!(!KeyStore::open(dir.path()).unwrap().is_locked());
     vault.adopt(&protection(Some(&key), 2)).unwrap();
     let file = fs::read(dir.path().join(KEYS_FILE)).unwrap();
     let keys = vault.keys().all();
     let is_in_clear = |key: &Key| file.windows(KEY_BYTES).any(|part| part == key.expose());
     assert!(keys.len() == 2 && !keys.iter().any(is_in_clear));
 
-    let again = Vault::open(dir.path()).unwrap();
+    let again = KeyStore::open(dir.path()).unwrap();
     assert_eq!(again.unlock(&Key::generate()), Err(WrongKey));
     assert!(again.is_locked() && again.adopt(&protection(None, 3)).is_err());
     again.unlock(&key).unwrap();
@@ -42,7 +42,7 @@ fn only_a_leader_applies_an_older_unlock_key() {
         Key::generate(),
         Key::generate(),
     );
-    let vault = Vault::open(dir.path()).unwrap();
+    let vault = KeyStore::open(dir.path()).unwrap();
     vault.adopt(&protection(Some(&new), 30)).unwrap();
     for passing in [
         (None, 10),
@@ -52,34 +52,34 @@ fn only_a_leader_applies_an_older_unlock_key() {
     ] {
         assert!(
             !vault
-                .follow(&protection(passing.0, passing.1), false)
+                .reconcile(&protection(passing.0, passing.1), false)
                 .unwrap()
         );
     }
-    assert!(vault.follow(&protection(Some(&new), 25), true).unwrap());
-    assert!(vault.follow(&protection(None, 26), false).unwrap());
-    assert!(vault.follow(&protection(Some(&old), 20), true).unwrap());
+    assert!(vault.reconcile(&protection(Some(&new), 25), true).unwrap());
+    assert!(vault.reconcile(&protection(None, 26), false).unwrap());
+    assert!(vault.reconcile(&protection(Some(&old), 20), true).unwrap());
     assert_eq!(vault.unlock_key(), Some(old));
     vault.remove().unwrap();
-    assert!(!vault.follow(&protection(Some(&new), 50), true).unwrap());
+    assert!(!vault.reconcile(&protection(Some(&new), 50), true).unwrap());
 }
 
 #[test]
 fn a_log_replay_does_not_reenable_autolock() {
     let (dir, key) = (tempfile::tempdir().unwrap(), Key::generate());
-    let vault = Vault::open(dir.path()).unwrap();
+    let vault = KeyStore::open(dir.path()).unwrap();
     vault.adopt(&protection(None, 10)).unwrap();
-    vault.follow(&protection(None, 30), false).unwrap();
-    let restarted = Vault::open(dir.path()).unwrap();
+    vault.reconcile(&protection(None, 30), false).unwrap();
+    let restarted = KeyStore::open(dir.path()).unwrap();
     let passing = protection(Some(&key), 20);
-    restarted.follow(&passing, false).unwrap();
-    assert!(!Vault::open(dir.path()).unwrap().is_locked());
+    restarted.reconcile(&passing, false).unwrap();
+    assert!(!KeyStore::open(dir.path()).unwrap().is_locked());
 }
 
 #[test]
 fn a_superseded_resealing_retires_no_key() {
     let dir = tempfile::tempdir().unwrap();
-    let vault = Vault::open(dir.path()).unwrap();
+    let vault = KeyStore::open(dir.path()).unwrap();
     let rotate = || vault.adopt(&protection(Some(&Key::generate()), 1)).unwrap();
     rotate();
     assert_eq!(vault.resealing(), None, "there was no data");
@@ -113,7 +113,7 @@ struct Disk {
 impl Disk {
     /// Simulates one process: opens the disk, verifies its data and performs `steps`.
     fn run(&mut self, steps: &[Step]) -> Result<(), Box<dyn std::error::Error>> {
-        let vault = Vault::open(self.dir.path())?;
+        let vault = KeyStore::open(self.dir.path())?;
         self.unlock_key
             .iter()
             .try_for_each(|key| vault.unlock(key))?;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use overlay::{EncryptionNews, EncryptionSettings, Peer};
+use overlay::{EncryptionSettings, EncryptionUpdate, Peer};
 use types::data_path::{
     DataPath, DataPathReport, Links, PublicKey, TrafficEncryption, Tunnel, TunnelReport,
 };
@@ -175,8 +175,8 @@ impl TryFrom<encryption_changed::Peer> for (NodeId, Option<Peer>) {
     }
 }
 
-impl From<&EncryptionNews> for v1::EncryptionChanged {
-    fn from(news: &EncryptionNews) -> Self {
+impl From<&EncryptionUpdate> for v1::EncryptionChanged {
+    fn from(news: &EncryptionUpdate) -> Self {
         let peer = |(node, peer): &(NodeId, Option<Peer>)| encryption_changed::Peer {
             node_id: node.to_string(),
             public_key: key_bytes(peer.map(|peer| peer.key)),
@@ -194,7 +194,7 @@ impl From<&EncryptionNews> for v1::EncryptionChanged {
     }
 }
 
-impl TryFrom<v1::EncryptionChanged> for EncryptionNews {
+impl TryFrom<v1::EncryptionChanged> for EncryptionUpdate {
     type Error = ConvertError;
 
     fn try_from(news: v1::EncryptionChanged) -> Result<Self> {

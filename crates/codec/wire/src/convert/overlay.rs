@@ -3,7 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use overlay::{Backend, Entry, Gate, MeshNews, News, Reservation, ReservedNames};
+use overlay::{
+    Backend, DirectoryEntry, MeshNode, MeshUpdate, NetworkUpdate, Reservation, ReservedNames,
+};
 use types::port_scope;
 use types::service::{Endpoint, LOCALHOST_PORT, PortConfig};
 use types::{Attachment, Network, NodeId, TaskId};
@@ -35,11 +37,11 @@ fn host(ipv4: &str, ipv6: &str) -> Result<Option<IpAddr>> {
     text.map(|text| addr("host", text)).transpose()
 }
 
-impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
+impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, DirectoryEntry) {
     type Error = ConvertError;
 
     fn try_from(entry: v1::NetworkEntry) -> Result<Self> {
-        let known = Entry {
+        let known = DirectoryEntry {
             node: id("node_id", &entry.node_id)?,
             host: host(&entry.host, &entry.ipv6_host)?,
             task: id("task_id", &entry.task_id)?,
@@ -59,7 +61,7 @@ impl TryFrom<v1::NetworkEntry> for (Ipv4Addr, Entry) {
     }
 }
 
-fn entry((addr, entry): &(Ipv4Addr, Entry)) -> v1::NetworkEntry {
+fn entry((addr, entry): &(Ipv4Addr, DirectoryEntry)) -> v1::NetworkEntry {
     v1::NetworkEntry {
         addr: addr.to_string(),
         node_id: entry.node.to_string(),
@@ -112,7 +114,7 @@ impl From<Attachment> for v1::AttachContainerRequest {
     }
 }
 
-impl TryFrom<mesh_changed::Gate> for (NodeId, Option<Gate>) {
+impl TryFrom<mesh_changed::Gate> for (NodeId, Option<MeshNode>) {
     type Error = ConvertError;
 
     fn try_from(gate: mesh_changed::Gate) -> Result<Self> {
@@ -124,7 +126,7 @@ impl TryFrom<mesh_changed::Gate> for (NodeId, Option<Gate>) {
             .ipv6_addresses
             .iter()
             .map(|a| addr("ipv6_addresses", a));
-        let known = Gate {
+        let known = MeshNode {
             address: addr("addr", &gate.addr)?,
             host: host(&gate.host, &gate.ipv6_host)?,
             ipv6_addresses: ipv6.collect::<Result<_>>()?,
@@ -167,7 +169,7 @@ impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
     }
 }
 
-fn gate((node, gate): &(NodeId, Option<Gate>)) -> mesh_changed::Gate {
+fn gate((node, gate): &(NodeId, Option<MeshNode>)) -> mesh_changed::Gate {
     let gate = gate.as_ref();
     let host = gate.and_then(|gate| gate.host);
     let ipv6 = gate.iter().flat_map(|gate| &gate.ipv6_addresses);
@@ -233,31 +235,31 @@ fn reservation((service, names): &Reservation) -> names_reserved::Service {
 ///
 /// # Errors
 /// If a field cannot be read.
-pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
+pub fn network_news(message: v1::NetworkNews) -> Result<Option<NetworkUpdate>> {
     Ok(Some(match message.news {
         None => return Ok(None),
-        Some(Payload::Encryption(news)) => News::Encryption(news.try_into()?),
-        Some(Payload::Left(network)) => News::Left(id("left", &network)?),
+        Some(Payload::Encryption(news)) => NetworkUpdate::Encryption(news.try_into()?),
+        Some(Payload::Left(network)) => NetworkUpdate::Left(id("left", &network)?),
         Some(Payload::Joined(joined)) => {
             let network: Network = required("joined.network", joined.network)?;
             let port = joined.vxlan_port;
             let range = |_| ConvertError::new("joined.vxlan_port", Problem::Range(port.into()));
-            News::Joined {
+            NetworkUpdate::Joined {
                 network: Arc::new(network),
                 vxlan_port: port.try_into().map_err(range)?,
             }
         }
-        Some(Payload::Reserved(reserved)) => News::Reserved {
+        Some(Payload::Reserved(reserved)) => NetworkUpdate::Reserved {
             network: id("reserved.network_id", &reserved.network_id)?,
             services: list("reserved.services", reserved.services)?,
         },
-        Some(Payload::Mesh(mesh)) => News::Mesh(MeshNews {
+        Some(Payload::Mesh(mesh)) => NetworkUpdate::Mesh(MeshUpdate {
             nodes: list("mesh.gates", mesh.gates)?,
             backends: list("mesh.backends", mesh.backends)?,
         }),
         Some(Payload::Changed(changed)) => {
             let gone = changed.gone.iter().map(|gone| addr("changed.gone", gone));
-            News::Changed {
+            NetworkUpdate::Changed {
                 network: id("changed.network_id", &changed.network_id)?,
                 entries: list("changed.entries", changed.entries)?,
                 gone: gone.collect::<Result<_>>()?,
@@ -266,17 +268,17 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<News>> {
     }))
 }
 
-impl From<&News> for v1::NetworkNews {
-    fn from(news: &News) -> Self {
+impl From<&NetworkUpdate> for v1::NetworkNews {
+    fn from(news: &NetworkUpdate) -> Self {
         let news = match news {
-            News::Joined {
+            NetworkUpdate::Joined {
                 network,
                 vxlan_port,
             } => Payload::Joined(v1::NetworkJoined {
                 network: Some((&**network).into()),
                 vxlan_port: (*vxlan_port).into(),
             }),
-            News::Changed {
+            NetworkUpdate::Changed {
                 network,
                 entries,
                 gone,
@@ -285,16 +287,16 @@ impl From<&News> for v1::NetworkNews {
                 entries: entries.iter().map(entry).collect(),
                 gone: gone.iter().map(ToString::to_string).collect(),
             }),
-            News::Reserved { network, services } => Payload::Reserved(v1::NamesReserved {
+            NetworkUpdate::Reserved { network, services } => Payload::Reserved(v1::NamesReserved {
                 network_id: network.to_string(),
                 services: services.iter().map(reservation).collect(),
             }),
-            News::Mesh(mesh) => Payload::Mesh(v1::MeshChanged {
+            NetworkUpdate::Mesh(mesh) => Payload::Mesh(v1::MeshChanged {
                 gates: mesh.nodes.iter().map(gate).collect(),
                 backends: mesh.backends.iter().map(backend).collect(),
             }),
-            News::Encryption(news) => Payload::Encryption(news.into()),
-            News::Left(network) => Payload::Left(network.to_string()),
+            NetworkUpdate::Encryption(news) => Payload::Encryption(news.into()),
+            NetworkUpdate::Left(network) => Payload::Left(network.to_string()),
         };
         Self {
             news: Some(news),
@@ -339,7 +341,7 @@ mod tests {
 
     #[test]
     fn an_ipv6_host_is_kept_from_agents_that_would_refuse_it() {
-        let known = Gate {
+        let known = MeshNode {
             address: Ipv4Addr::LOCALHOST,
             host: "fd00::2".parse().ok(),
             ipv6_addresses: Vec::new(),
@@ -358,7 +360,7 @@ mod tests {
             ipam: None,
             pending_delete: false,
         };
-        let known = Entry {
+        let known = DirectoryEntry {
             node: NodeId::from_u128(1).unwrap(),
             host: "192.0.2.1".parse().ok(),
             task: TaskId::from_u128(2).unwrap(),
@@ -374,14 +376,14 @@ mod tests {
             answers_probes: true,
             endpoint: "e1".to_owned(),
         };
-        let bare = Entry {
+        let bare = DirectoryEntry {
             host: None,
             virtual_ip: None,
             serves: false,
             ..known.clone()
         };
         let at = |n| Ipv4Addr::new(10, 0, 0, n);
-        let gate = Gate {
+        let gate = MeshNode {
             address: at(1),
             host: "fd00::2".parse().ok(),
             ipv6_addresses: vec!["fd00::3".parse().unwrap()],
@@ -395,17 +397,17 @@ mod tests {
             matching: <_>::default(),
         };
         for news in [
-            News::Left(network.id),
-            News::Mesh(MeshNews {
+            NetworkUpdate::Left(network.id),
+            NetworkUpdate::Mesh(MeshUpdate {
                 nodes: vec![(known.node, Some(gate)), (known.node, None)],
                 backends: vec![(known.task, Some(backend)), (known.task, None)],
             }),
-            News::Changed {
+            NetworkUpdate::Changed {
                 network: network.id,
                 entries: vec![(at(3), known), (at(4), bare)],
                 gone: vec![at(5)],
             },
-            News::Joined {
+            NetworkUpdate::Joined {
                 network: Arc::new(network),
                 vxlan_port: 4789,
             },

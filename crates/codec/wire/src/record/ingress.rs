@@ -1,7 +1,9 @@
 //! The records of the ingress, its proxies and its certificates.
 
 use prost::bytes::Bytes;
-use types::ingress::{Attempts, Console, HostCertificate, Ingress, Issued, Proxy, Settings};
+use types::ingress::{
+    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
+};
 use types::{Annotations, CertificateId, IngressId, NodeId, SecretBytes, Timestamp};
 
 use crate::record::field::{RecordError, Result, id, id_bytes, meta, read_meta};
@@ -11,8 +13,8 @@ fn bytes(secret: &SecretBytes) -> Bytes {
     Bytes::copy_from_slice(secret.expose())
 }
 
-impl From<&Settings> for v1::IngressSettings {
-    fn from(settings: &Settings) -> Self {
+impl From<&IngressSettings> for v1::IngressSettings {
+    fn from(settings: &IngressSettings) -> Self {
         Self {
             http_port: settings.http_port.into(),
             https_port: settings.https_port.into(),
@@ -28,7 +30,7 @@ impl From<&Settings> for v1::IngressSettings {
 }
 
 /// An out-of-range port becomes 0, which validation rejects.
-impl From<v1::IngressSettings> for Settings {
+impl From<v1::IngressSettings> for IngressSettings {
     fn from(settings: v1::IngressSettings) -> Self {
         Self {
             http_port: settings.http_port.try_into().unwrap_or(0),
@@ -134,7 +136,7 @@ pub(crate) fn read_certificate(record: v1::HostCertificateRecord) -> Result<Host
         id: id("id", &record.id, CertificateId::from_bytes)?,
         meta: read_meta(record.meta)?,
         annotations: Annotations::named(record.host),
-        issued: record.issued.map(|issued| Issued {
+        issued: record.issued.map(|issued| IssuedCertificate {
             pem: SecretBytes::new(&issued.pem[..]),
             directory: issued.directory,
             at: Timestamp(issued.issued_at_ns),

@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use types::ingress::{Attempts, Console, HostCertificate, Ingress, Issued, Proxy, Settings};
+use types::ingress::{
+    Attempts, Console, HostCertificate, Ingress, IngressSettings, IssuedCertificate, Proxy,
+};
 use types::{Annotations, CertificateId, IngressId, NodeId};
 
 use super::Gen;
@@ -14,7 +16,7 @@ impl Gen {
             id: IngressId::random(self.entropy()),
             meta: self.meta(),
             is_enabled: self.flip(),
-            settings: Settings {
+            settings: IngressSettings {
                 http_port: self.number() as u16,
                 https_port: self.number() as u16,
                 constraints: self.list(Self::text),
@@ -53,7 +55,7 @@ impl Gen {
             id: CertificateId::random(self.entropy()),
             meta: self.meta(),
             annotations: Annotations::named(self.text()),
-            issued: self.maybe(|g| Issued {
+            issued: self.maybe(|g| IssuedCertificate {
                 pem: g.secret_bytes(),
                 directory: g.text(),
                 at: g.timestamp(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Move, Outcome, Phase, Restore, Work};
+use types::operation::{Move, OperationKind, OperationOutcome, Phase, Restore};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
 use super::Gen;
@@ -48,7 +48,7 @@ impl Gen {
             target: self.text(),
             work: self.work(),
             phase: self.pick(&[Assigned, Running, Stopping, Swapping, Done, Failed]),
-            outcome: Outcome {
+            outcome: OperationOutcome {
                 message: self.text(),
                 snapshots: self.list(snapshot),
                 previous: self.text(),
@@ -64,24 +64,30 @@ impl Gen {
         text.parse().unwrap_or_default()
     }
 
-    fn work(&mut self) -> Work {
+    fn work(&mut self) -> OperationKind {
         let (service, line) = (self.text(), self.text());
         let snapshot = Method::Snapshot(Duration::from_millis(self.number()));
-        let backup = Work::Backup {
+        let backup = OperationKind::Backup {
             method: self.pick(&[snapshot, Method::Live, Method::Command { service, line }]),
             retention: self.maybe(Self::retention),
         };
-        let restore = Work::Restore(Restore {
+        let restore = OperationKind::Restore(Restore {
             source: self.text(),
             source_slot: self.number(),
             snapshot: self.text(),
             abandoned: self.maybe(|g| NodeId::random(g.entropy())),
         });
         let claims = self.list(|g| (g.text(), g.number()));
-        let moved = Work::Move(Move {
+        let moved = OperationKind::Move(Move {
             from: NodeId::random(self.entropy()),
             claims: claims.into_iter().collect(),
         });
-        self.pick(&[Work::Check, Work::List, backup, restore, moved])
+        self.pick(&[
+            OperationKind::Check,
+            OperationKind::List,
+            backup,
+            restore,
+            moved,
+        ])
     }
 }

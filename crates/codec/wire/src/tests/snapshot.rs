@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use store::{Image, ImageItem, Object, State};
+use store::{Object, SnapshotItem, State, StateBuilder};
 use types::{Annotations, Service, ServiceId, ServiceSpec, Task, TaskId};
 
 use crate::snapshot::{FRAME_BYTES, Reader, SnapshotError, Writer};
@@ -18,9 +18,9 @@ pub(super) fn state(seed: u64, tasks: usize) -> State {
 }
 
 fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
-    let mut builder = Image::new();
+    let mut builder = StateBuilder::new();
     let mut add = |item| builder.add(item).unwrap();
-    add(ImageItem::Revision {
+    add(SnapshotItem::Revision {
         service: service.id,
         version: service.spec_version,
         spec: Arc::clone(&service.spec),
@@ -33,7 +33,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
     };
     for _ in 0..tasks {
         let id = TaskId::random(g.entropy());
-        add(ImageItem::Object(
+        add(SnapshotItem::Object(
             Task {
                 id,
                 ..shared.clone()
@@ -67,7 +67,7 @@ fn of_service(g: &mut Gen, service: Service, tasks: usize) -> State {
     ];
     others
         .into_iter()
-        .for_each(|object| add(ImageItem::Object(object)));
+        .for_each(|object| add(SnapshotItem::Object(object)));
     builder.finish(g.number())
 }
 
@@ -75,10 +75,10 @@ type Revisions = Vec<(ServiceId, u64, Arc<ServiceSpec>)>;
 
 fn contents(state: &State) -> (Vec<Object>, Revisions) {
     let (mut objects, mut revisions) = (Vec::new(), Vec::new());
-    for item in state.image() {
+    for item in state.snapshot_items() {
         match item {
-            ImageItem::Object(object) => objects.push(object),
-            ImageItem::Revision {
+            SnapshotItem::Object(object) => objects.push(object),
+            SnapshotItem::Revision {
                 service,
                 version,
                 spec,

@@ -323,7 +323,7 @@ proptest! {
                         .collect();
                     let quiet = records.iter().all(|t| t.status.state.is_terminal());
 let had = records.iter().map(|t| t.networks[0].addresses[0].clone());
-let had = had.min_by_key(|address| types::network::plain_address(address));
+let had = had.min_by_key(|address| types::network::ipv4_without_prefix(address));
                     let (_, address) = harness.start(slot).unwrap();
                     if let (true, Some(had)) = (quiet, had) {
                         prop_assert_eq!(had, address);

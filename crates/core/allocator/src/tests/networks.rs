@@ -12,7 +12,7 @@ use types::{
 };
 
 use super::{Harness, spec};
-use crate::{SubnetError, settle};
+use crate::{SubnetError, allocate_network};
 
 fn wanted(name: &str, subnet: &str) -> NetworkSpec {
     let config = IpamConfig {
@@ -43,7 +43,7 @@ fn on(name: &str, networks: &[&str]) -> ServiceSpec {
 impl Harness {
     fn network(&mut self, name: &str, subnet: &str) -> Result<Network, SubnetError> {
         let spec = wanted(name, subnet);
-        let network = settle(&self.state, spec, &mut self.entropy)?;
+        let network = allocate_network(&self.state, spec, &mut self.entropy)?;
         self.apply(vec![Action::Create(Object::from(network.clone()))]);
         Ok(network)
     }
@@ -208,7 +208,7 @@ fn ingress_port_creates_network_and_node_addresses() {
         }));
         Action::Create(Object::from(node))
     };
-    let able = || vec![PluginDescription::of_networks()];
+    let able = || vec![PluginDescription::overlay_networks()];
     harness.apply(vec![node(1, able()), node(2, Vec::new())]);
     harness.service("inner", vec![super::host_port(80, 0)]);
     harness.settle();
@@ -274,7 +274,7 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
     let mut harness = Harness::new();
     let mut spec = wanted("front", "10.9.0.0/24");
     spec.ipam.as_mut().unwrap().configs[0].range = "10.9.0.128/25".to_owned();
-    let network = settle(&harness.state, spec, &mut harness.entropy).unwrap();
+    let network = allocate_network(&harness.state, spec, &mut harness.entropy).unwrap();
     harness.apply(vec![Action::Create(Object::from(network.clone()))]);
     let service = harness.declare(on("web", &["front"]));
     harness.settle();
@@ -296,7 +296,7 @@ fn a_container_gets_the_address_that_it_asks_for_unless_that_is_held_or_outside(
     rivals.sort();
     let won = (TaskState::Running, vec!["10.9.0.7/24".to_owned()]);
     assert_eq!(rivals, [won, (TaskState::Rejected, Vec::new())]);
-    let free = types::network::plain_address(&harness.addresses(ids[2])[0]).unwrap();
+    let free = types::network::ipv4_without_prefix(&harness.addresses(ids[2])[0]).unwrap();
     assert!(free.octets()[3] > 128, "{free} is not from the range");
     for (id, why) in ids[3..].iter().zip([
         "in use",

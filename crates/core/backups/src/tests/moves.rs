@@ -30,7 +30,7 @@ impl World {
     }
 
     fn source_reports(&mut self, id: OperationId, phase: Phase) {
-        let (operation, progress) = (self.get(id).clone(), (phase, Outcome::default()));
+        let (operation, progress) = (self.get(id).clone(), (phase, OperationOutcome::default()));
         let actions = report(
             &self.state,
             (&operation, node(2)),
@@ -71,17 +71,20 @@ fn the_volumes_of_a_task_move_in_one_commit_that_only_the_destination_can_ask_fo
     let mut world = World::new(&[], false);
     world.add_second_volume();
     let id = world.move_to(None).unwrap();
-    assert!(world.ask(Wanted::Backup(None)).is_err(), "one at a time");
+    assert!(
+        world.ask(RequestKind::Backup(None)).is_err(),
+        "one at a time"
+    );
     world.reports(id, &[Phase::Running, Phase::Stopping, Phase::Done]);
     assert!(world.task().is_runnable(), "the source has not copied yet");
     world.advance_to(id, Phase::Swapping);
-    assert!(world.state.hold_on("wal").is_some());
+    assert!(world.state.operation_holding("wal").is_some());
     world.source_reports(id, Phase::Done);
     assert_eq!(world.home(), node(2));
     world.reports(id, &[Phase::Done]);
     let wal = world.state.claim("wal", 1).unwrap();
     assert_eq!((world.home(), wal.node), (node(3), node(3)));
-    assert!(world.state.hold_on("wal").is_none());
+    assert!(world.state.operation_holding("wal").is_none());
 }
 
 #[test]
@@ -110,7 +113,7 @@ fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
             world.reports(id, &[Phase::Done]);
             let found = (world.get(id).phase, world.home());
             assert_eq!(found, (Phase::Failed, node(2)), "{phase:?}, {number}");
-            assert!(world.state.hold_on("data").is_none());
+            assert!(world.state.operation_holding("data").is_none());
             assert!(!world.get(id).outcome.message.contains("did not respond"));
         }
     }

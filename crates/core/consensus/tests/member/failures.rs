@@ -23,7 +23,7 @@ impl Cluster {
     fn send_removal_notice(&mut self, n: u64, fork: Option<LogPosition>) -> Removal {
         self.node(n)
             .consensus
-            .handle(Input::ToldRemoved { by: id(3), fork });
+            .handle(Input::RemovalNotice { by: id(3), fork });
         self.status(n).removal
     }
 }

@@ -213,7 +213,7 @@ impl Cluster {
                 let node = self.nodes.get_mut(&message.to.get()).expect("it exists");
                 node.consensus.handle(Input::Step(message));
                 let effects = node.consensus.ready().into_iter();
-                notified.extend(effects.flat_map(|e| e.tell_removed));
+                notified.extend(effects.flat_map(|e| e.notify_removed));
             }
         }
         notified
@@ -608,7 +608,7 @@ fn a_leader_is_removed_after_it_gave_leadership_away_and_learns_of_it() {
     let notified = cluster.removal_notices(1, 3 * ELECTION_TICKS);
     assert!(notified.contains(&id(1)));
     let removed = cluster.nodes.get_mut(&1).unwrap();
-    removed.consensus.handle(Input::ToldRemoved {
+    removed.consensus.handle(Input::RemovalNotice {
         by: id(2),
         fork: None,
     });
@@ -625,7 +625,7 @@ fn a_learner_that_was_removed_while_it_was_cut_off_learns_of_it() {
     let timeout = usize::try_from(LEADERLESS_TICKS + REMOVAL_PROBE_TICKS).unwrap();
     assert!(cluster.removal_notices(3, timeout).contains(&id(3)));
     let removed = cluster.nodes.get_mut(&3).unwrap();
-    removed.consensus.handle(Input::ToldRemoved {
+    removed.consensus.handle(Input::RemovalNotice {
         by: id(2),
         fork: None,
     });
@@ -987,7 +987,7 @@ proptest! {
             let persist = Persist { number, snapshot: None, entries, hard_state };
             write(&mut separate, persist.clone());
             match &mut joined {
-                Some(joined) => joined.absorb(persist),
+                Some(joined) => joined.merge(persist),
                 None => joined = Some(persist),
             }
         }

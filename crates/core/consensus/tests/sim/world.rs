@@ -403,7 +403,7 @@ impl World {
             self.rejected(id, request, &reason);
         }
         assert_eq!(effects.refused, [], "{id} refused what another member sent");
-        for to in effects.tell_removed {
+        for to in effects.notify_removed {
             self.post(id, to, Content::YouWereRemoved);
         }
         if effects.want_snapshot {
@@ -439,7 +439,7 @@ impl World {
         process
             .waiting
             .drain(..)
-            .for_each(|later| persist.absorb(later));
+            .for_each(|later| persist.merge(later));
         process.writing = Some(persist);
         if joined {
             self.mark("writes joined");
@@ -761,7 +761,7 @@ impl World {
         match content {
             Content::YouWereRemoved => self.input(
                 to,
-                Input::ToldRemoved {
+                Input::RemovalNotice {
                     by: from,
                     fork: None,
                 },

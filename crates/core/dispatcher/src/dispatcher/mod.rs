@@ -103,8 +103,7 @@ impl Dispatcher {
 
     /// Extends the deadlines of workers, because the cluster was restored or forced `ago` before
     /// this leader took over. The deadlines of managers do not change.
-    // RENAME: extend_after_recovery
-    pub fn follow_recovery(&mut self, ago: Duration, view: &State) {
+    pub fn extend_after_recovery(&mut self, ago: Duration, view: &State) {
         let left = limits::RECOVERY_GRACE.saturating_sub(ago);
         self.recovery_deadline = self.began_at.plus(left);
         for (&node, entry) in &self.nodes {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::State;
-use types::node::{EXECUTOR_TROUBLE_LABEL, NodeDescription};
+use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
 use types::{Entropy, NodeId, NodeRole, Timestamp};
 
 use super::{Context, Dispatcher, grace, heartbeat_period};
@@ -189,7 +189,7 @@ impl Dispatcher {
         let session = self.session(node, session)?;
         session.heartbeats += 1;
         let described = session.description.as_deref();
-        let is_own = described.is_some_and(NodeDescription::is_of_own_agent);
+        let is_own = described.is_some_and(NodeDescription::runs_swarmd);
         let period = jittered(heartbeat_period(cx.view), entropy);
         let awaited = match is_own {
             true => grace(period),
@@ -359,7 +359,7 @@ impl Dispatcher {
 /// Returns the executor problem that a node reports, truncated for storage.
 fn executor_problem(open: &OpenSession) -> Option<String> {
     let labels = &open.description.as_ref()?.engine.labels;
-    let mut text = labels.get(EXECUTOR_TROUBLE_LABEL)?.clone();
+    let mut text = labels.get(EXECUTOR_PROBLEM_LABEL)?.clone();
     text.truncate(text.floor_char_boundary(PROBLEM_BYTES_MAX));
     Some(text)
 }

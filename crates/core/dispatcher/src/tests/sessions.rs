@@ -68,7 +68,7 @@ fn a_second_machine_is_a_duplicate_only_once_the_first_is_heard_again() {
 fn after_a_recovery_a_worker_is_awaited_for_what_is_left_of_two_minutes() {
     for (ago, awaited) in [(0, 120), (50, 70), (119, 15), (9_000, 15)] {
         let mut rig = Rig::new(1, NodeState::Ready);
-        rig.dispatcher.follow_recovery(secs(ago), &rig.state);
+        rig.dispatcher.extend_after_recovery(secs(ago), &rig.state);
         rig.pass(secs(awaited - 1));
         assert_eq!(rig.node(node_id(0)).status.state, NodeState::Unknown);
         rig.pass(secs(2));

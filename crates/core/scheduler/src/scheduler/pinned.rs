@@ -7,7 +7,7 @@ use std::sync::Arc;
 use store::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
-use volumes::{Binding, Required};
+use volumes::{Binding, RequiredNodes};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
@@ -117,7 +117,7 @@ impl Scheduler {
     fn spread_over(
         &self,
         pending: &PendingTask,
-        required: &Required,
+        required: &RequiredNodes,
         turns: &mut Turns,
         cycle: &Cycle,
     ) -> Option<NodeId> {

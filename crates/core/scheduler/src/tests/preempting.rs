@@ -94,13 +94,13 @@ fn explanation_accounts_for_nominations() {
     assert_eq!(world.node_of(small), None, "one CPU is free but promised");
     let of = |world: &World, id| explain::task(&world.state, id, world.now).unwrap();
     let seen = of(&world, small);
-    assert_eq!((seen.suitable, seen.coming.len()), (0, 0));
+    assert_eq!((seen.suitable, seen.preemptions.len()), (0, 0));
     assert_eq!(seen.reason(), world.err(small));
-    let coming = of(&world, urgent).coming;
+    let coming = of(&world, urgent).preemptions;
     assert_eq!((coming.len(), &coming[0].ending[..]), (1, &[low][..]));
     assert_eq!(coming[0].hostname, "host-1");
     world.report(low, TaskState::Shutdown);
-    assert!(of(&world, urgent).coming.is_empty());
+    assert!(of(&world, urgent).preemptions.is_empty());
     world.settle();
     assert_eq!(world.node_of(urgent), Some(1));
 }

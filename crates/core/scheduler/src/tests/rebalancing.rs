@@ -10,7 +10,9 @@ use types::task::PlacementPreference;
 use types::{Availability, Service, ServiceMode, ServiceSpec, TaskId, TaskState};
 
 use crate::Failures;
-use crate::rebalance::{Cause, Move, Outlook, Scope, Skip, plan, plan_knowing};
+use crate::rebalance::{
+    Move, MoveCause, RebalancePlan, Scope, SkipReason, plan, plan_with_failures,
+};
 use crate::tests::fixtures::*;
 
 const ALL: Scope = Scope {
@@ -19,7 +21,7 @@ const ALL: Scope = Scope {
     moves_max: usize::MAX,
 };
 
-fn plan_all(world: &World) -> Outlook {
+fn plan_all(world: &World) -> RebalancePlan {
     plan(&world.state, &ALL, world.now)
 }
 
@@ -79,7 +81,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
     let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 3);
     assert!(moves.iter().all(|m| m.to == node_id(3)));
-    let first = Cause::Service {
+    let first = MoveCause::Service {
         from: 5,
         to: 0,
         all: 9,
@@ -93,7 +95,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(plan_all(&world), Outlook::default());
+    assert_eq!(plan_all(&world), RebalancePlan::default());
 }
 
 #[test]
@@ -111,11 +113,11 @@ fn nothing_moves_to_where_the_scheduler_remembers_failures_though_their_records_
     let there = |id: &TaskId| world.task(*id).node_id == Some(node_id(2));
     assert_eq!(failed.iter().filter(|id| there(id)).count(), 5);
     let remembered = Failures::new(&world.state, world.now);
-    assert_eq!(plan_all(&world), Outlook::default());
+    assert_eq!(plan_all(&world), RebalancePlan::default());
     world.act(failed.into_iter().map(|id| Action::Remove(Key::Task(id))));
     assert_eq!(
-        plan_knowing(&world.state, &ALL, &remembered),
-        Outlook::default()
+        plan_with_failures(&world.state, &ALL, &remembered),
+        RebalancePlan::default()
     );
     let forgetful = plan_all(&world).moves;
     assert_eq!(forgetful[0].to, node_id(2));
@@ -129,7 +131,7 @@ fn balanced_service_has_no_moves() {
     let mut world = World::with([node(1), node(2), node(3)]);
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 8);
-    assert_eq!(plan_all(&world), Outlook::default());
+    assert_eq!(plan_all(&world), RebalancePlan::default());
 }
 
 #[test]
@@ -144,10 +146,13 @@ fn balances_total_tasks_only_on_request() {
         overall: false,
         ..ALL
     };
-    assert_eq!(plan(&world.state, &own, world.now), Outlook::default());
+    assert_eq!(
+        plan(&world.state, &own, world.now),
+        RebalancePlan::default()
+    );
     let moves = plan_all(&world).moves;
     assert_eq!(moves.len(), 2);
-    assert_eq!(moves[0].cause, Cause::Nodes { from: 4, to: 0 });
+    assert_eq!(moves[0].cause, MoveCause::Nodes { from: 4, to: 0 });
     assert_ne!(moves[0].service, moves[1].service);
 }
 
@@ -224,10 +229,10 @@ fn ignores_paused_and_drained_nodes() {
         run(&mut world, 1, 4);
         world.create(node(2));
         world.edit_node(2, |n| n.spec.availability = availability);
-        assert_eq!(plan_all(&world), Outlook::default());
+        assert_eq!(plan_all(&world), RebalancePlan::default());
         world.edit_node(2, |n| n.spec.availability = Availability::Active);
         world.edit_node(1, |n| n.spec.availability = availability);
-        assert_eq!(plan_all(&world), Outlook::default());
+        assert_eq!(plan_all(&world), RebalancePlan::default());
     }
 }
 
@@ -249,7 +254,7 @@ fn balances_preferences_before_nodes() {
         2,
         "two in each zone, though one node then has two"
     );
-    let cause = Cause::Branch {
+    let cause = MoveCause::Branch {
         from: ("a".into(), 4),
         to: ("b".into(), 0),
     };
@@ -257,7 +262,7 @@ fn balances_preferences_before_nodes() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(plan_all(&world), Outlook::default());
+    assert_eq!(plan_all(&world), RebalancePlan::default());
 }
 
 #[test]
@@ -281,9 +286,9 @@ fn services_that_are_not_spread_or_in_an_update_are_left_as_they_are() {
     let found = plan_all(&world);
     assert_eq!(found.moves, []);
     let skipped = [
-        (service_id(1), Skip::Strategy(Strategy::Binpack)),
-        (service_id(2), Skip::Update),
-        (service_id(3), Skip::Mode),
+        (service_id(1), SkipReason::Strategy(Strategy::Binpack)),
+        (service_id(2), SkipReason::Update),
+        (service_id(3), SkipReason::Mode),
     ];
     assert_eq!(found.skipped, skipped);
 }
@@ -303,7 +308,7 @@ fn services_bound_by_affinities_are_left_as_they_are() {
     }
     world.create(node(2));
     let found = plan_all(&world);
-    let bound = [1, 2].map(|n| (service_id(n), Skip::Affinity));
+    let bound = [1, 2].map(|n| (service_id(n), SkipReason::Affinity));
     assert_eq!(found.skipped, bound, "a wish for an image binds nobody");
     assert!(found.moves.iter().all(|m| m.service == service_id(3)));
 }
@@ -317,7 +322,7 @@ fn moves_to_node_that_satisfies_more_soft_expressions() {
     run(&mut world, 1, 2);
     world.create(labelled(2, "disk", "ssd"));
     let moves = plan_all(&world).moves;
-    let cause = Cause::SoftExpressions { from: 1, to: 0 };
+    let cause = MoveCause::SoftExpressions { from: 1, to: 0 };
     assert_eq!(
         moves.iter().map(|m| &m.cause).collect::<Vec<_>>(),
         [&cause, &cause]
@@ -325,7 +330,7 @@ fn moves_to_node_that_satisfies_more_soft_expressions() {
     for found in &moves {
         carry_out(&mut world, found);
     }
-    assert_eq!(plan_all(&world), Outlook::default());
+    assert_eq!(plan_all(&world), RebalancePlan::default());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use types::{Entropy, Task, TaskState, TaskStatus};
 
 use super::Fixture;
-use crate::{Action, Image, Key, State, TaskTable};
+use crate::{Action, Key, State, StateBuilder, TaskTable};
 
 /// Applies a random action; refused ones are part of the test.
 fn random_step(f: &mut Fixture, services: &mut Vec<types::ServiceId>, random: u64) {
@@ -88,8 +88,8 @@ proptest! {
             random_step(&mut f, &mut services, d);
             check(&f.state);
         }
-        let mut builder = Image::new();
-        for item in f.state.image() {
+        let mut builder = StateBuilder::new();
+        for item in f.state.snapshot_items() {
             builder.add(item).unwrap();
         }
         let back = builder.finish(f.state.version());

@@ -24,8 +24,7 @@ impl State {
     }
 
     /// Returns the operation that blocks tasks from using a volume, if any.
-    // RENAME: operation_holding
-    pub fn hold_on(&self, volume: &str) -> Option<&Arc<Operation>> {
+    pub fn operation_holding(&self, volume: &str) -> Option<&Arc<Operation>> {
         let mut all = self.operations.iter();
         all.find(|operation| operation.holds_volume() && operation.concerns(volume))
     }

@@ -22,17 +22,16 @@ pub struct Operation {
     /// Name of the backup target; empty for a move.
     pub target: String,
     /// The kind of operation and its parameters.
-    pub work: Work,
+    pub work: OperationKind,
     /// The progress.
     pub phase: Phase,
     /// The result.
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
 }
 
 /// The kinds of operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: OperationKind
-pub enum Work {
+pub enum OperationKind {
     /// Opens the cluster's repository, or creates it.
     Check,
     /// Lists the snapshots of a repository.
@@ -100,8 +99,7 @@ pub enum Phase {
 
 /// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-// RENAME: OperationOutcome
-pub struct Outcome {
+pub struct OperationOutcome {
     /// The cause of a failure, or a warning after a success.
     pub message: String,
     /// The snapshots that were listed, or the one that was taken or restored.
@@ -130,7 +128,7 @@ impl Operation {
     /// What it moves, if it is a move.
     pub fn as_move(&self) -> Option<&Move> {
         match &self.work {
-            Work::Move(moved) => Some(moved),
+            OperationKind::Move(moved) => Some(moved),
             _ => None,
         }
     }
@@ -147,7 +145,7 @@ impl Operation {
     }
 }
 
-impl Work {
+impl OperationKind {
     /// The kind, as users see it.
     pub fn name(&self) -> &'static str {
         match self {

@@ -229,7 +229,7 @@ fn host_port(spec: &mut ServiceSpec) {
 }
 
 fn impossible_paths(view: &State, spec: &ServiceSpec) -> Vec<String> {
-    let found = impossible(view, None, spec);
+    let found = unsatisfiable_policies(view, None, spec);
     found.into_iter().map(|p| p.path).collect()
 }
 
@@ -244,7 +244,7 @@ fn start_first_is_refused_where_every_node_has_the_fixed_port_already() {
             "{replicas}"
         );
     }
-    let text = impossible(&view, None, &start_first(3, host_port))[0].to_string();
+    let text = unsatisfiable_policies(&view, None, &start_first(3, host_port))[0].to_string();
     assert_eq!(
         text,
         "update.order: start-first needs room for one task beside the 3 replicas, and the 3 nodes \
@@ -283,7 +283,7 @@ fn nodes_that_do_not_fit_do_not_count_and_nodes_that_are_down_do() {
         "there may be one yet"
     );
     assert_eq!(
-        doubtful(&labelled(0), None, &spec)[0].path,
+        capacity_warnings(&labelled(0), None, &spec)[0].path,
         "task.placement"
     );
     let drained = cluster(&[1, 1, 1], |at, node| {
@@ -322,21 +322,21 @@ fn port_of_another_service_excludes_its_node() {
     };
     view.apply(&tx).unwrap();
     let web = start_first(2, host_port);
-    let found = impossible(&view, None, &web);
+    let found = unsatisfiable_policies(&view, None, &web);
     assert!(
         found[0].text.contains("belongs to service squid"),
         "{}",
         found[0]
     );
     assert!(
-        impossible(&view, Some(other), &web).is_empty(),
+        unsatisfiable_policies(&view, Some(other), &web).is_empty(),
         "its own do not count"
     );
     let udp = start_first(2, |s| {
         host_port(s);
         s.endpoint.as_mut().unwrap().ports[0].protocol = Protocol::Udp;
     });
-    assert!(impossible(&view, None, &udp).is_empty());
+    assert!(unsatisfiable_policies(&view, None, &udp).is_empty());
 }
 
 #[test]
@@ -363,14 +363,14 @@ fn resources_and_max_replicas_limit_capacity() {
     );
     let mut gpu = start_first(1, |_| {});
     gpu.task.resources = resources(0, 0, vec![discrete("gpu", 1)]).task.resources;
-    let text = impossible(&view, None, &gpu)[0].to_string();
+    let text = unsatisfiable_policies(&view, None, &gpu)[0].to_string();
     assert!(
         text.contains("take 0 at most (each task reserves gpu)"),
         "{text}"
     );
     let mut global = start_first(0, reserve(2));
     global.mode = ServiceMode::Global;
-    let text = impossible(&view, None, &global)[0].to_string();
+    let text = unsatisfiable_policies(&view, None, &global)[0].to_string();
     assert!(
         text.contains("node m1 has none (each task reserves memory)"),
         "{text}"
@@ -382,16 +382,16 @@ fn warns_if_replicas_exceed_capacity() {
     let view = cluster(&[1, 1, 1], |_, _| {});
     let mut spec = good();
     spec.mode = ServiceMode::Replicated { replicas: 7 };
-    assert!(doubtful(&view, None, &spec).is_empty());
+    assert!(capacity_warnings(&view, None, &spec).is_empty());
     spec.task.placement.get_or_insert_default().max_replicas = 2;
-    let text = doubtful(&view, None, &spec)[0].to_string();
+    let text = capacity_warnings(&view, None, &spec)[0].to_string();
     assert_eq!(
         text,
         "mode: 7 tasks are asked for and the 3 nodes that fit take 6 at most (at most 2 tasks \
          per node are allowed): the others wait"
     );
     spec.mode = ServiceMode::Replicated { replicas: 6 };
-    assert!(doubtful(&view, None, &spec).is_empty());
+    assert!(capacity_warnings(&view, None, &spec).is_empty());
 }
 
 #[test]
@@ -400,12 +400,16 @@ fn a_progress_deadline_that_the_stop_of_the_old_task_can_use_up_is_warned_about(
     let mut spec = good();
     for (secs, warned) in [(0, false), (10, true), (11, false)] {
         spec.options.progress_deadline = Some(Duration::from_secs(secs));
-        assert_eq!(!doubtful(&view, None, &spec).is_empty(), warned, "{secs}");
+        assert_eq!(
+            !capacity_warnings(&view, None, &spec).is_empty(),
+            warned,
+            "{secs}"
+        );
     }
     spec.options.progress_deadline = Some(Duration::from_secs(5));
     spec.update = start_first(1, |_| {}).update;
     assert!(
-        doubtful(&view, None, &spec).is_empty(),
+        capacity_warnings(&view, None, &spec).is_empty(),
         "the new one starts first"
     );
 }

@@ -40,7 +40,7 @@ pub(super) async fn any(
             Some((Ok(channel), peer)) => return Ok((peer, channel)),
             Some((Err(source), Peer { addr, .. })) => {
                 failed(&addr);
-                if error.other_root().is_none() {
+                if error.root_ca_mismatch().is_none() {
                     error = SessionError::Connect { addr, source };
                 }
             }
@@ -109,9 +109,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn prefers_a_root_ca_mismatch_to_a_timeout() {
         let (reached, _) = round(&["refuses", "foreign", "off"]).await;
-        assert_eq!(reached.unwrap_err().other_root(), Some("foreign"));
+        assert_eq!(reached.unwrap_err().root_ca_mismatch(), Some("foreign"));
         let (reached, _) = round(&["off", "refuses"]).await;
-        assert_eq!(reached.unwrap_err().other_root(), None);
+        assert_eq!(reached.unwrap_err().root_ca_mismatch(), None);
         assert!(matches!(round(&[]).await.0, Err(SessionError::NoManager)));
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use types::ContainerSpec;
 use types::container::PullOptions;
-use types::operation::{Move, Outcome, Phase};
+use types::operation::{Move, OperationOutcome, Phase};
 use wire::swarm::v1::transfer_frame::Step;
 
 use super::link::{Connector, Link};
@@ -25,7 +25,11 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volumes, and returns once they are durable under their own names.
-pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Result<Outcome> {
+pub(crate) async fn run(
+    job: &Job,
+    journal: &mut Journal,
+    moved: &Move,
+) -> Result<OperationOutcome> {
     // After a power cut, files that the source considers copied may be damaged.
     if job.operation.phase != Phase::Assigned {
         return Err("swarmd was restarted during the move".to_owned());
@@ -44,9 +48,9 @@ pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Resul
     for index in 0..spares.len() {
         previous.extend(exchange(job, journal, index).await?);
     }
-    Ok(Outcome {
+    Ok(OperationOutcome {
         previous: previous.join(", "),
-        ..Outcome::default()
+        ..OperationOutcome::default()
     })
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use types::operation::{Move, Outcome, Phase};
+use types::operation::{Move, OperationOutcome, Phase};
 use wire::swarm::v1::TransferFrame;
 use wire::swarm::v1::transfer_frame::Step;
 
@@ -74,11 +74,11 @@ pub(crate) async fn run(job: &Job, journal: &mut Journal, moved: &Move) -> Resul
 }
 
 impl Progress {
-    fn outcome(&self) -> Outcome {
-        Outcome {
+    fn outcome(&self) -> OperationOutcome {
+        OperationOutcome {
             copied_bytes: self.sent.load(Ordering::Relaxed),
             total_bytes: self.total.load(Ordering::Relaxed),
-            ..Outcome::default()
+            ..OperationOutcome::default()
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use overlay::{Attached, Upstream};
+use overlay::{NodeNetworks, Upstream};
 use simple_dns::rdata::{A, AAAA, OPT, PTR, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use types::NetworkId;
@@ -31,7 +31,7 @@ pub(crate) enum Verdict {
 /// without external access are never forwarded, because they could leak data.
 pub(crate) fn verdict(
     query: &[u8],
-    attached: &Attached,
+    attached: &NodeNetworks,
     (network, client): (NetworkId, Ipv4Addr),
     is_datagram: bool,
     search: &Search<'_>,
@@ -48,7 +48,7 @@ pub(crate) fn verdict(
 /// Builds the response, or returns `None` for a name outside the cluster.
 fn answer(
     query: &[u8],
-    attached: &Attached,
+    attached: &NodeNetworks,
     (network, client): (NetworkId, Ipv4Addr),
     is_datagram: bool,
     search: &Search<'_>,
@@ -165,7 +165,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Instant;
 
-    use overlay::{Entry, News};
+    use overlay::{DirectoryEntry, NetworkUpdate};
     use simple_dns::Question;
     use types::{Annotations, Meta, Network, NetworkSpec, NodeId, TaskId};
 
@@ -174,7 +174,7 @@ mod tests {
     /// The verdict on a query that follows no other.
     fn verdict(
         query: &[u8],
-        attached: &Attached,
+        attached: &NodeNetworks,
         client: (NetworkId, Ipv4Addr),
         is_datagram: bool,
     ) -> Verdict {
@@ -197,8 +197,8 @@ mod tests {
     }
 
     /// A network with `count` tasks of `web` and, at 10.0.0.200, one that has name servers.
-    fn attached(count: u8) -> Attached {
-        let entry = |n: u8, service: &str| Entry {
+    fn attached(count: u8) -> NodeNetworks {
+        let entry = |n: u8, service: &str| DirectoryEntry {
             node: NodeId::from_u128(1).unwrap(),
             host: Some(ip(1).into()),
             task: TaskId::from_u128(n.into()).unwrap(),
@@ -226,17 +226,17 @@ mod tests {
             pending_delete: false,
         });
         let web = (1..=count).map(|n| (ip(n + 1), entry(n, "web")));
-        let mut attached = Attached::new(NodeId::from_u128(1).unwrap());
-        let changed = News::Changed {
+        let mut attached = NodeNetworks::new(NodeId::from_u128(1).unwrap());
+        let changed = NetworkUpdate::Changed {
             network: network.id,
             entries: web.chain([(ip(200), entry(200, "own"))]).collect(),
             gone: Vec::new(),
         };
-        attached.learn(News::Joined {
+        attached.apply(NetworkUpdate::Joined {
             network,
             vxlan_port: 4789,
         });
-        attached.learn(changed);
+        attached.apply(changed);
         attached
     }
 
@@ -286,9 +286,9 @@ mod tests {
     #[test]
     fn search_domain_does_not_resolve_service_without_healthy_tasks() {
         let mut attached = attached(1);
-        let mut web = Entry::clone(&attached.networks[&network()].entries()[&ip(2)]);
+        let mut web = DirectoryEntry::clone(&attached.networks[&network()].entries()[&ip(2)]);
         web.serves = false;
-        attached.learn(News::Changed {
+        attached.apply(NetworkUpdate::Changed {
             network: network(),
             entries: [(ip(2), web)].into_iter().collect(),
             gone: Vec::new(),

@@ -12,7 +12,7 @@ use super::tunnel::far_end;
 use crate::conntrack::Flow;
 use crate::family::Family;
 use crate::host::is_local_resolver;
-use crate::process::Stage;
+use crate::process::ProcessStage;
 use crate::reserved::{MARK, MARK_MASK};
 
 /// A published port.
@@ -22,7 +22,7 @@ pub(crate) type Port = (Protocol, u32);
 pub(crate) type Target = (Ipv4Addr, u32);
 
 /// The tasks that run here, with their addresses.
-pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, Stage)>;
+pub(crate) type Local = BTreeMap<TaskId, (Ipv4Addr, ProcessStage)>;
 
 /// The forwarding table of one node and address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,10 +170,10 @@ fn address_for(mesh: &Mesh, node: NodeId, other: NodeId) -> Option<Ipv4Addr> {
 }
 
 /// Ranks fallback targets. A task with a lower rank is more likely to respond.
-fn rank(stage: Stage) -> u8 {
+fn rank(stage: ProcessStage) -> u8 {
     match stage {
-        Stage::Listening => 0,
-        Stage::Starting => 1,
-        Stage::Stopping => 2,
+        ProcessStage::Listening => 0,
+        ProcessStage::Starting => 1,
+        ProcessStage::Stopping => 2,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use overlay::{Attached, Backend, Gate, Mesh, MeshNews, News};
+use overlay::{Backend, Mesh, MeshNode, MeshUpdate, NetworkUpdate, NodeNetworks};
 use types::service::{Endpoint, PortConfig, Protocol};
 use types::{Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId};
 
@@ -13,7 +13,7 @@ use super::targets::{Local, PortTargets};
 use super::tunnel::{far_end, open};
 use crate::conntrack::Flow;
 use crate::family::Family;
-use crate::process::Stage;
+use crate::process::ProcessStage;
 use crate::reserved::MARK;
 
 fn node(n: u128) -> NodeId {
@@ -24,8 +24,8 @@ fn task(n: u128) -> TaskId {
     TaskId::from_u128(n).unwrap()
 }
 
-fn mesh_node(n: u8) -> Gate {
-    Gate {
+fn mesh_node(n: u8) -> MeshNode {
+    MeshNode {
         address: Ipv4Addr::new(169, 254, 64, n),
         host: Some([192, 0, 2, n].into()),
         ipv6_addresses: Vec::new(),
@@ -64,12 +64,12 @@ fn mesh() -> Mesh {
         ipam: None,
         pending_delete: false,
     });
-    let mut attached = Attached::new(node(1));
-    attached.learn(News::Joined {
+    let mut attached = NodeNetworks::new(node(1));
+    attached.apply(NetworkUpdate::Joined {
         network,
         vxlan_port: 4789,
     });
-    attached.learn(News::Mesh(MeshNews {
+    attached.apply(NetworkUpdate::Mesh(MeshUpdate {
         nodes: vec![(node(1), Some(mesh_node(1))), (node(2), Some(mesh_node(2)))],
         backends: vec![
             (task(10), backend(1, true)),
@@ -128,7 +128,9 @@ fn clients_reach_all_serving_tasks_and_peers_only_local_ones() {
         (task(20), Ipv4Addr::new(172, 17, 0, 3)),
         (task(30), Ipv4Addr::new(172, 17, 0, 4)),
     ];
-    let local = local.map(|(task, at)| (task, (at, Stage::Starting))).into();
+    let local = local
+        .map(|(task, at)| (task, (at, ProcessStage::Starting)))
+        .into();
     let port = (Protocol::Tcp, 8080);
     let here = (Ipv4Addr::new(172, 17, 0, 2), 80);
     let there = (Ipv4Addr::new(169, 254, 192, 3), 8080);
@@ -156,10 +158,10 @@ fn stale_peers_fall_back_to_listening_task() {
     let mut mesh = mesh();
     mesh.backends.get_mut(&task(20)).unwrap().serves = false;
     let at = |n| Ipv4Addr::new(172, 17, 0, n);
-    for (old, expected) in [(Stage::Listening, 3), (Stage::Stopping, 4)] {
+    for (old, expected) in [(ProcessStage::Listening, 3), (ProcessStage::Stopping, 4)] {
         let local = [
             (task(20), (at(3), old)),
-            (task(30), (at(4), Stage::Starting)),
+            (task(30), (at(4), ProcessStage::Starting)),
         ];
         let table = PortTargets::find(&mesh, node(2), &local.into(), Family::V4);
         assert_eq!(table.peers[&(Protocol::Tcp, 8080)], [(at(expected), 80)]);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use overlay::Peer;
 use types::data_path::PublicKey;
-use types::network::plain_address;
+use types::network::ipv4_without_prefix;
 
 use super::keys;
 
@@ -34,7 +34,7 @@ pub(super) fn read<'a>(lines: impl Iterator<Item = &'a str>) -> Configured {
             return None;
         };
         let entry = Entry {
-            address: plain_address(allowed).filter(|_| !allowed.contains(',')),
+            address: ipv4_without_prefix(allowed).filter(|_| !allowed.contains(',')),
             endpoint: endpoint.parse().ok(),
             has_keepalive: keepalive != "off",
         };

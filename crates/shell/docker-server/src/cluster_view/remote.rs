@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use docker_api::{ApiError, Result, containers};
-use executor::{INPUT_PIECES_MAX, PIECE_BYTES_MAX};
+use executor::{CHUNK_BYTES_MAX, INPUT_CHUNKS_MAX};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, UPGRADE, VIA};
 use http::{HeaderName, StatusCode};
@@ -46,7 +46,7 @@ pub(crate) async fn forward(
     operation: &str,
     request: Request,
 ) -> Result<Response> {
-    let exec = executor::offered(request.method().as_str(), operation);
+    let exec = executor::check_container_request(request.method().as_str(), operation);
     let mut head = head(cx, operation, &request);
     if let Some(node) = task.node_id.filter(|_| task.is_standalone()) {
         head.node_id = node.to_string();
@@ -54,7 +54,8 @@ pub(crate) async fn forward(
             let path = format!("containers/{}/{operation}", containers::id(task));
             head.operation = path.trim_end_matches('/').to_owned();
         }
-        executor::offered_by_node(&head.method, &head.operation).map_err(ApiError::unsupported)?;
+        executor::check_node_request(&head.method, &head.operation)
+            .map_err(ApiError::unsupported)?;
     } else {
         exec.as_ref().map_err(ApiError::unsupported)?;
         head.task_id = task.id.to_string();
@@ -77,7 +78,7 @@ pub(crate) async fn forward_to_node(
     };
     // The operation can only be rejected for an invalid name, so the object cannot exist.
     let unknown = |_| ApiError::not_found(&head.operation);
-    executor::offered_by_node(&head.method, &head.operation).map_err(unknown)?;
+    executor::check_node_request(&head.method, &head.operation).map_err(unknown)?;
     exchange(
         cx,
         containers::reachable(state, Some(node))?,
@@ -169,7 +170,7 @@ impl InputSender {
             let mut rest = rest.inspect_err(|_| self.broken.cancel()).ok()?;
             while !rest.is_empty() {
                 self.window.acquire().await.ok()?.forget();
-                let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
+                let piece = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
                 self.send_input(Input::Data(piece)).await?;
             }
         }
@@ -191,7 +192,7 @@ impl Call {
         let (inputs_tx, inputs) = mpsc::channel(1);
         let feed = Arc::new(InputSender {
             inputs_tx,
-            window: Semaphore::new(INPUT_PIECES_MAX),
+            window: Semaphore::new(INPUT_CHUNKS_MAX),
             broken: CancellationToken::new(),
         });
         feed.send_input(Input::Request(head)).await;
@@ -227,7 +228,7 @@ impl Call {
             match received.and_then(|received| received.output) {
                 // Excess acknowledgements must not grow the window.
                 Some(Output::Taken(_)) => {
-                    let is_owed = self.feed.window.available_permits() < INPUT_PIECES_MAX;
+                    let is_owed = self.feed.window.available_permits() < INPUT_CHUNKS_MAX;
                     self.feed.window.add_permits(is_owed.into());
                 }
                 Some(Output::Failure(why)) => return Err(self.failed(&why)),
@@ -271,12 +272,12 @@ impl Call {
     /// the client sees the end.
     async fn serve(mut self, client: OnUpgrade, on_interrupt: impl FnOnce()) {
         let Ok(client) = client.await else { return };
-        let (near, far) = tokio::io::duplex(PIECE_BYTES_MAX);
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES_MAX);
         let (reader, mut writer) = tokio::io::split(far);
         let (feed, upload) = (self.feed.clone(), self.upload.take());
         let input = async move {
             upload?.await.ok()??;
-            feed.send(ReaderStream::with_capacity(reader, PIECE_BYTES_MAX))
+            feed.send(ReaderStream::with_capacity(reader, CHUNK_BYTES_MAX))
                 .await
         };
         let output = async move {

@@ -12,7 +12,7 @@ use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptions};
 use executor::{ExecError, LABEL_TASK};
 use futures_util::StreamExt;
 use http::StatusCode;
-use overlay::{Attached, read_attached_network_name};
+use overlay::{NodeNetworks, read_attached_network_name};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -44,7 +44,7 @@ pub(crate) async fn run(networks: Arc<Networks>, engine: Engine) {
 pub(super) async fn run_with(
     networks: Arc<Networks>,
     engine: Engine,
-    state: watch::Receiver<Option<Attached>>,
+    state: watch::Receiver<Option<NodeNetworks>>,
 ) {
     let proxy = Proxy::new(&engine, &networks);
     let events = async {
@@ -109,7 +109,7 @@ async fn handle_event(proxy: &Proxy, networks: &Networks, event: EventMessage) {
     }
 }
 
-fn recorded(attached: &Attached) -> Names {
+fn recorded(attached: &NodeNetworks) -> Names {
     let all = attached
         .networks
         .values()
@@ -122,7 +122,7 @@ fn recorded(attached: &Attached) -> Names {
 async fn reconcile_on_change(
     proxy: &Proxy,
     attachments: &Attachments,
-    mut state: watch::Receiver<Option<Attached>>,
+    mut state: watch::Receiver<Option<NodeNetworks>>,
 ) {
     let (mut compared, mut again) = (None, None);
     loop {

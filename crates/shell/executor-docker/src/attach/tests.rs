@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, mpsc};
 
-use dataplane::{ATTACHMENT_OPTION, Attaching, LazyPlane, TRY_AGAIN};
+use dataplane::{ATTACHMENT_OPTION, AttachmentHandler, LazyPlane, TRY_AGAIN};
 use executor::{Attacher, BoxFuture, ExecError};
 use fake_engine::{Container, DEADLINE, FakeEngine, Model};
-use overlay::{Attached, Entry, News, attached_network_name};
+use overlay::{DirectoryEntry, NetworkUpdate, NodeNetworks, attached_network_name};
 use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -69,7 +69,7 @@ fn container(n: u8) -> Container {
 struct Managers {
     /// Endpoints with the names of their containers.
     records: Mutex<Vec<(String, String)>>,
-    state: watch::Sender<Option<Attached>>,
+    state: watch::Sender<Option<NodeNetworks>>,
     calls: mpsc::Sender<String>,
 }
 
@@ -79,7 +79,7 @@ impl Managers {
         records.retain(|(known, _)| known != endpoint);
         records.extend(name.map(|name| (endpoint.to_owned(), name.to_owned())));
         let entry = |(n, (endpoint, name)): (u8, &(String, String))| {
-            let entry = Entry {
+            let entry = DirectoryEntry {
                 node: NodeId::MIN,
                 host: None,
                 task: TaskId::MIN,
@@ -97,12 +97,12 @@ impl Managers {
             };
             (Ipv4Addr::new(10, 9, 0, n), entry)
         };
-        let mut attached = Attached::new(NodeId::MIN);
-        attached.learn(News::Joined {
+        let mut attached = NodeNetworks::new(NodeId::MIN);
+        attached.apply(NetworkUpdate::Joined {
             network: network(),
             vxlan_port: 4789,
         });
-        attached.learn(News::Changed {
+        attached.apply(NetworkUpdate::Changed {
             network: network().id,
             entries: (10..).zip(&*records).map(entry).collect(),
             gone: Vec::new(),
@@ -157,7 +157,7 @@ impl Node {
         let (sender, calls) = mpsc::channel();
         let managers = Arc::new(Managers {
             records: Mutex::default(),
-            state: watch::Sender::new(Some(Attached::new(NodeId::MIN))),
+            state: watch::Sender::new(Some(NodeNetworks::new(NodeId::MIN))),
             calls: sender,
         });
         networks.attachments.set_attacher(managers.clone());
@@ -218,7 +218,7 @@ fn a_failed_inspection_is_repeated_and_does_not_hold_up_other_containers() {
     // a reconciliation.
     for _ in 0..2 {
         node.engine.refuse("GET /containers/c1/json", 500, "busy");
-        node.engine.lose_answer("GET /containers/c1/json");
+        node.engine.lose_response("GET /containers/c1/json");
         node.engine.lose_request("GET /containers/c1/json");
     }
     node.follow();
@@ -231,7 +231,7 @@ fn a_failed_inspection_is_repeated_and_does_not_hold_up_other_containers() {
 fn a_stale_inspection_does_not_bring_a_deleted_endpoint_back() {
     let node = Node::new(Vec::new());
     node.follow();
-    let inspection = node.engine.hold_answer("GET /containers/c1/json");
+    let inspection = node.engine.hold_response("GET /containers/c1/json");
     node.engine.with(|model| {
         model.containers = vec![container(1), container(2)];
         model.publish("container", "rename", "c1", &json!({}));
@@ -288,7 +288,7 @@ fn stranded(status: &'static str) -> Container {
 #[test]
 fn retries_a_failed_restart_after_the_engine_gives_up() {
     let node = Node::new(vec![stranded("restarting")]);
-    let inspection = node.engine.hold_answer("GET /containers/c1/json");
+    let inspection = node.engine.hold_response("GET /containers/c1/json");
     node.follow();
     inspection.wait_reached();
     node.engine

@@ -98,7 +98,7 @@ impl Lifecycle {
         match result {
             Ok(()) | Err(Error::RequestTimeoutError) => Ok(()),
             Err(error) if is_conflict(&error) || is_not_found(&error) => Ok(()),
-            Err(error) => Err(self.engine.failed(context, &error)),
+            Err(error) => Err(self.engine.operation_error(context, &error)),
         }
     }
 
@@ -154,7 +154,9 @@ impl Lifecycle {
                     wait_for_change(&mut changes, OUTAGE_RECHECK_INTERVAL).await;
                 }
                 Err(error) => {
-                    return Err(self.engine.failed("cannot remove the container", &error));
+                    return Err(self
+                        .engine
+                        .operation_error("cannot remove the container", &error));
                 }
             }
         }

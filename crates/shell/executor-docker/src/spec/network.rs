@@ -89,7 +89,7 @@ pub(crate) fn endpoints(run: &TaskRun) -> Result<Vec<Endpoint>, ExecError> {
         let ipv6 = attached
             .network
             .dual_stack()
-            .zip(types::network::plain_address(address));
+            .zip(types::network::ipv4_without_prefix(address));
         let ipv6 = ipv6.and_then(|(dual, address)| dual.cidr_of(address));
         let ipv6 = ipv6.as_ref().map(|address| (IPV6_ADDRESS_OPTION, address));
         let options = options.into_iter().chain(sysctls).chain(ipv6);

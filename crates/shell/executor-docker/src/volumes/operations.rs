@@ -191,7 +191,7 @@ impl Call {
 
     async fn exchange(self, engine: &Engine) -> Result<Response<Bytes>, ExecError> {
         // A name must not be able to turn the path into that of a different object.
-        executor::offered_by_node(self.method.as_str(), &self.path)?;
+        executor::check_node_request(self.method.as_str(), &self.path)?;
         let ApiVersion(major, minor) = API_MIN.max(engine.quirks().api_min);
         let uri = format!("/v{major}.{minor}/{}?{}", self.path, self.query);
         let response = engine.address.call(self.method, &uri, &self.body).await;

@@ -76,7 +76,8 @@ async fn fill_one(
     };
     // The engine answers with the volume that exists, and leaves its labels as they are.
     let created = engine.docker().create_volume(request).await;
-    let volume = created.map_err(|error| engine.failed("cannot create the volume", &error))?;
+    let volume =
+        created.map_err(|error| engine.operation_error("cannot create the volume", &error))?;
     let is_plain = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
     if !is_plain || !volume.labels.contains_key(PARTS_LABEL) {
         return Ok(());

@@ -3,7 +3,7 @@
 use executor::{Executor, FileKind, TaskFile};
 use types::SecretBytes;
 use types::container::FileTarget;
-use types::network_status::TROUBLE_LABEL;
+use types::network_status::PROBLEM_LABEL;
 
 use crate::stub::StubEngine;
 use crate::support::TestNode;
@@ -24,7 +24,7 @@ async fn a_rootless_engine_gets_neither_networks_nor_files_of_root_and_says_why(
         names,
         ["run-options", types::standalone::KIND, &images.name]
     );
-    assert!(described.labels[TROUBLE_LABEL].contains("rootless"));
+    assert!(described.labels[PROBLEM_LABEL].contains("rootless"));
 
     if nix::unistd::geteuid().is_root() {
         let mut run = node.run(|_| {});

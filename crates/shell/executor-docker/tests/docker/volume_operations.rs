@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{Executor, VolumeStorage, VolumeUser, Volumes};
-use executor_docker::PatientDocker;
+use executor_docker::LazyDockerExecutor;
 use types::container::{Mount, MountKind};
 
 use crate::stub::{HANGS_UP, StubEngine};
@@ -17,7 +17,7 @@ fn test_volume() -> TestVolume {
 
 /// Returns an executor that wraps the Docker executor, so that both are tested.
 fn lazy(node: &TestNode) -> Box<dyn Executor> {
-    Box::new(PatientDocker::new(node.config(), Arc::default()))
+    Box::new(LazyDockerExecutor::new(node.config(), Arc::default()))
 }
 
 /// Starts a task that mounts `volume` and a writable anonymous volume.
@@ -150,7 +150,7 @@ async fn engine_failures_are_errors_and_never_empty_results() {
 #[tokio::test]
 async fn a_lazy_executor_supports_volumes_before_its_engine_starts() {
     let stopped = StubEngine::open(|_| None).config(&TestNode::new());
-    let executor = PatientDocker::new(stopped, Arc::default());
+    let executor = LazyDockerExecutor::new(stopped, Arc::default());
     for error in errors(executor.volumes().unwrap()).await {
         let expected = "cannot use the Docker Engine: waiting for Docker: ";
         assert!(error.starts_with(expected), "{error}");

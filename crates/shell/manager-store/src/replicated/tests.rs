@@ -29,17 +29,17 @@ impl Log for Arc<HeldLog> {
     }
 }
 
-fn setup() -> (Arc<HeldLog>, Arc<Ledger>) {
+fn setup() -> (Arc<HeldLog>, Arc<ReplicatedStore>) {
     let log = Arc::new(HeldLog::default());
-    let store = Ledger::new(State::default(), Box::new(log.clone()), |_| Bytes::new());
+    let store = ReplicatedStore::new(State::default(), Box::new(log.clone()), |_| Bytes::new());
     (log, store)
 }
 
-fn apply(store: &Ledger, term: u64, decode: impl FnOnce() -> Transaction) {
+fn apply(store: &ReplicatedStore, term: u64, decode: impl FnOnce() -> Transaction) {
     store.apply([(term, decode)]);
 }
 
-fn commit_one(log: &HeldLog, store: &Ledger) {
+fn commit_one(log: &HeldLog, store: &ReplicatedStore) {
     let (term, done) = lock(&log.0).pop_front().expect("something was proposed");
     apply(store, term, || {
         panic!("the leader does not decode its own entries")
@@ -47,7 +47,7 @@ fn commit_one(log: &HeldLog, store: &Ledger) {
     done.send(Ok(())).expect("the writer waits");
 }
 
-fn create(draft: &mut Draft, name: &str) -> Result<(), store::Dropped> {
+fn create(draft: &mut Draft, name: &str) -> Result<(), store::StepError> {
     let extension = Extension {
         id: ExtensionId::random(&mut SystemEntropy),
         meta: Meta::default(),
@@ -58,7 +58,7 @@ fn create(draft: &mut Draft, name: &str) -> Result<(), store::Dropped> {
 }
 
 /// Drafts without waiting for the outcome.
-fn draft(store: &Ledger, name: &str) -> Result<Proposal, WriteError<store::Dropped>> {
+fn draft(store: &ReplicatedStore, name: &str) -> Result<Proposal, WriteError<store::StepError>> {
     let drafted = store.draft(&mut Some(|draft: &mut Draft| create(draft, name)))?;
     let outcome = drafted.expect("there is room").outcome;
     let (_, proposal) = outcome.map_err(WriteError::Refused)?;
@@ -111,7 +111,7 @@ fn large_step(name: &str, bytes: usize) -> Step {
 #[tokio::test]
 async fn rejects_an_oversized_change_without_side_effects() {
     let log = Arc::new(HeldLog::default());
-    let store = Ledger::new(State::default(), Box::new(log.clone()), sized);
+    let store = ReplicatedStore::new(State::default(), Box::new(log.clone()), sized);
     store.become_leader(FIRST);
     let step = large_step("a", TRANSACTION_BYTES_MAX + 1);
     let refused = store.write(|draft| draft.add(step)).await;
@@ -124,7 +124,7 @@ async fn rejects_an_oversized_change_without_side_effects() {
 #[tokio::test]
 async fn a_large_plan_is_proposed_in_parts_and_a_step_that_never_fits_is_dropped() {
     let log = Arc::new(HeldLog::default());
-    let store = Ledger::new(State::default(), Box::new(log.clone()), sized);
+    let store = ReplicatedStore::new(State::default(), Box::new(log.clone()), sized);
     store.become_leader(FIRST);
     let third = TRANSACTION_BYTES_MAX / 3 + 1;
     let mut plan = Plan::default();
@@ -146,7 +146,7 @@ async fn a_large_plan_is_proposed_in_parts_and_a_step_that_never_fits_is_dropped
 #[tokio::test]
 async fn writers_wait_while_too_many_bytes_are_in_flight() {
     let log = Arc::new(HeldLog::default());
-    let store = Ledger::new(State::default(), Box::new(log.clone()), sized);
+    let store = ReplicatedStore::new(State::default(), Box::new(log.clone()), sized);
     store.become_leader(FIRST);
     let size = 1 << 20;
     let mut held = Vec::new();
@@ -181,10 +181,10 @@ async fn a_follower_refuses_to_write() {
 
 /// Spawns a write. `confirmed` is the result of its leadership check.
 fn writing(
-    store: &Arc<Ledger>,
+    store: &Arc<ReplicatedStore>,
     name: &'static str,
     confirmed: bool,
-) -> tokio::task::JoinHandle<Result<(), WriteError<store::Dropped>>> {
+) -> tokio::task::JoinHandle<Result<(), WriteError<store::StepError>>> {
     let store = store.clone();
     tokio::spawn(async move {
         let confirm = |_| std::future::ready(confirmed);
@@ -233,7 +233,7 @@ async fn writes_are_seen_by_writers_at_once_and_by_readers_when_committed() {
     store.become_leader(FIRST);
     let first = draft(&store, "a").unwrap();
     let again = draft(&store, "a");
-    let Err(WriteError::Refused(store::Dropped::Action(ApplyError::NameTaken { .. }))) = again
+    let Err(WriteError::Refused(store::StepError::Action(ApplyError::NameTaken { .. }))) = again
     else {
         panic!("the name is taken by a write in flight");
     };
@@ -290,7 +290,7 @@ async fn a_cursor_gets_every_commit_once_and_in_order() {
     assert_eq!(state.extensions().len(), 3);
     assert!(cursor.try_next().is_none());
     store.restore(State::default());
-    assert!(matches!(cursor.next().await, Some(FeedItem::Afresh(_))));
+    assert!(matches!(cursor.next().await, Some(FeedItem::Resync(_))));
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn reader_that_keeps_up_never_resyncs() {
         let (_, mut cursor) = store.subscribe();
         while cursor.seen() < VERSIONS {
             match cursor.try_next() {
-                Some(FeedItem::Afresh(state)) => panic!("afresh at {}", state.version()),
+                Some(FeedItem::Resync(state)) => panic!("afresh at {}", state.version()),
                 Some(FeedItem::Commits(..)) | None => {}
             }
         }
@@ -368,15 +368,16 @@ fn reader_that_keeps_up_never_resyncs() {
 }
 
 /// Returns a store whose wall clock starts at `START`, and the clock's offset in seconds.
-fn with_clock() -> (Arc<Ledger>, Arc<AtomicU64>) {
+fn with_clock() -> (Arc<ReplicatedStore>, Arc<AtomicU64>) {
     let ahead = Arc::new(AtomicU64::new(0));
-    let (clock, set) = (Steady::at(START), ahead.clone());
+    let (clock, set) = (MonotonicClock::at(START), ahead.clone());
     let wall = move || {
         let ahead = Duration::from_secs(set.load(Ordering::Relaxed));
         clock.now().plus(ahead)
     };
     let log = Box::new(Arc::new(HeldLog::default()));
-    let store = Ledger::with_clock(State::default(), log, |_| Bytes::new(), Arc::new(wall));
+    let store =
+        ReplicatedStore::with_clock(State::default(), log, |_| Bytes::new(), Arc::new(wall));
     (store, ahead)
 }
 
@@ -400,7 +401,7 @@ async fn ignores_a_brief_wall_clock_jump() {
 }
 
 /// Applies one transaction that creates `count` objects, and one that removes them.
-fn make_and_remove(store: &Ledger, count: usize) {
+fn make_and_remove(store: &ReplicatedStore, count: usize) {
     let mut made = Draft::new(&store.state(), Timestamp::ZERO);
     (0..count).for_each(|_| create(&mut made, "").unwrap());
     apply(store, 1, || made.finish().0);

@@ -11,14 +11,14 @@ use control::ingress::certificates::{self as rules, Step};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use routes::certificate::{PRIVATE_DOMAINS, inspect};
 use store::{Action, Change, Draft, State};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
-use types::ingress::{HostCertificate, Ingress, Issued};
+use types::ingress::{HostCertificate, Ingress, IssuedCertificate};
 use types::{SecretBytes, Timestamp};
 
 use crate::controller::{Controller, Next};
@@ -46,7 +46,13 @@ pub(crate) struct RouteCertificates {
 }
 
 impl RouteCertificates {
-    fn start_job(&mut self, store: &Arc<Ledger>, ingress: &Arc<Ingress>, host: String, step: Step) {
+    fn start_job(
+        &mut self,
+        store: &Arc<ReplicatedStore>,
+        ingress: &Arc<Ingress>,
+        host: String,
+        step: Step,
+    ) {
         if self.busy.len() < HOSTS_IN_FLIGHT_MAX && self.busy.insert(host.clone()) {
             let job = Job {
                 store: store.clone(),
@@ -62,7 +68,7 @@ impl RouteCertificates {
 impl Controller for RouteCertificates {
     const NAME: &'static str = "certificates of routes";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let Some(ingress) = state.ingress().cloned() else {
             return Next::IDLE.or_change(is_ingress_change).debounced(DEBOUNCE);
         };
@@ -101,7 +107,7 @@ fn affects_routes(change: &Change) -> bool {
 }
 
 /// Removes obsolete rows and creates the local CA. Returns whether all of that is done.
-async fn maintain(store: &Ledger, ingress: &Ingress, obsolete: Vec<store::Key>) -> bool {
+async fn maintain(store: &ReplicatedStore, ingress: &Ingress, obsolete: Vec<store::Key>) -> bool {
     let mut is_done = true;
     for key in obsolete {
         let remove = |draft: &mut Draft| control::crud::run(draft, Action::Remove(key));
@@ -137,7 +143,7 @@ fn write_error<E>(_: E) -> Error {
 
 /// One step toward the certificate of a host.
 struct Job {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     /// Held while the account is created, so that there is only one.
     registration: Arc<Mutex<()>>,
     /// The ingress when the job began. Nothing is stored if its settings have changed since.
@@ -203,7 +209,7 @@ impl Job {
                 "the new certificate has expired; check the leader's clock",
             ));
         }
-        let issued = Issued {
+        let issued = IssuedCertificate {
             pem: secret(pem),
             directory: directory.to_owned(),
             at: now,

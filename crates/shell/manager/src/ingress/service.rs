@@ -7,7 +7,7 @@ use control::ingress::{self, status, table};
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, Ledger};
+use manager_store::{Cursor, ReplicatedStore};
 use store::{Change, State};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,7 +15,7 @@ use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::NodeId;
-use types::ingress::Settings;
+use types::ingress::IngressSettings;
 use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
@@ -30,12 +30,16 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(crate) struct IngressApi {
     control: ControlApi,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     scaling: Arc<Scaling>,
 }
 
 impl IngressApi {
-    pub(crate) fn new(control: &ControlApi, store: &Arc<Ledger>, scaling: &Arc<Scaling>) -> Self {
+    pub(crate) fn new(
+        control: &ControlApi,
+        store: &Arc<ReplicatedStore>,
+        scaling: &Arc<Scaling>,
+    ) -> Self {
         Self {
             control: control.clone(),
             store: store.clone(),
@@ -107,7 +111,7 @@ impl pb::ingress_server::Ingress for IngressApi {
         &self,
         request: Request<pb::EnableIngressRequest>,
     ) -> Reply<pb::EnableIngressResponse> {
-        let settings = Settings::from(request.into_inner().settings.unwrap_or_default());
+        let settings = IngressSettings::from(request.into_inner().settings.unwrap_or_default());
         if !settings.acme_roots.is_empty() && !acme::check_roots(&settings.acme_roots) {
             let why = "the file for the ACME CA holds no PEM certificate";
             return Err(Status::invalid_argument(why));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Member, RaftId};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use replica::Handle;
 use replica::net::Addresses;
 use store::State;
@@ -51,7 +51,7 @@ pub(super) struct AddressRecorder {
 impl Controller for AddressRecorder {
     const NAME: &'static str = "addresses of managers";
 
-    async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, _: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         drop(state);
         let advertised = self.moved.borrow_and_update().clone();
         let (status, mut next) = (self.handle.status_now(), Next::after(PERIOD));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use autoscale::{Change, Order, PERIOD, is_watched};
-use manager_store::Ledger;
+use autoscale::{ChangeKind, PERIOD, ServiceChange, is_watched};
+use manager_store::ReplicatedStore;
 use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
 use types::Task;
@@ -30,7 +30,7 @@ impl Autoscaler {
     }
 
     /// If the write fails, the next pass decides again.
-    async fn execute(&self, store: &Ledger, order: Order) {
+    async fn execute(&self, store: &ReplicatedStore, order: ServiceChange) {
         let edit = |draft: &mut Draft| {
             let step = order.step(draft.state()).ok_or(())?;
             draft.add(step).map_err(drop)
@@ -40,11 +40,11 @@ impl Autoscaler {
         }
         let service = &order.service.spec.annotations.name;
         match &order.change {
-            Change::Scale(decision) => {
+            ChangeKind::Scale(decision) => {
                 let (from, to, reason) = (decision.from, decision.to, &decision.reason);
                 tracing::info!(service, from, to, reason, "scaled a service");
             }
-            Change::RollBack(reason) => tracing::warn!(service, reason, "stopped an update"),
+            ChangeKind::RollBack(reason) => tracing::warn!(service, reason, "stopped an update"),
         }
         self.scaling.confirm(order);
     }
@@ -53,7 +53,7 @@ impl Autoscaler {
 impl Controller for Autoscaler {
     const NAME: &'static str = "autoscaler";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         // After an idle period, collect measurements for one period first.
         if std::mem::take(&mut self.is_idle) {
             return Next::after(PERIOD);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::ca::certificate::{self, Shortening};
-use manager_store::Ledger;
+use control::ca::certificate::{self, LifetimeSweep};
+use manager_store::ReplicatedStore;
 use store::{Change, Draft, State};
 use types::NodeId;
 
@@ -15,7 +15,7 @@ const PACE: Duration = Duration::from_millis(20);
 
 /// Applies the certificate expiry setting to existing certificates.
 #[derive(Default)]
-pub(super) struct CertificateExpiry(Shortening);
+pub(super) struct CertificateExpiry(LifetimeSweep);
 
 impl CertificateExpiry {
     /// Returns the next node that must renew, without advancing past it.
@@ -33,7 +33,7 @@ impl CertificateExpiry {
 impl Controller for CertificateExpiry {
     const NAME: &'static str = "life of certificates";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let Some(node) = self.next_node(&state).await else {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         };

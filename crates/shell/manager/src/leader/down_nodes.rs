@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::node::down_nodes::{self, DownNodes};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::quorum::Quorum;
 use store::{Change, Draft, State};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ impl DownNodeRemoval {
 impl Controller for DownNodeRemoval {
     const NAME: &'static str = "removal of down nodes";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         if down_nodes::limit(&state).is_none() {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::{ControlError, crud};
-use leadership::level::{GRACE, Rise};
-use manager_store::Ledger;
+use leadership::level::{GRACE, LevelRaiser};
+use manager_store::ReplicatedStore;
 use manager_store::quorum::Quorum;
 use store::{Draft, State};
 use types::level::NEWEST;
@@ -18,12 +18,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Raises the feature level when it is due.
 pub(super) struct FeatureLevel {
     quorum: Arc<dyn Quorum>,
-    rise: Rise,
+    rise: LevelRaiser,
 }
 
 impl FeatureLevel {
     pub(super) fn new(quorum: Arc<dyn Quorum>) -> Self {
-        let rise = Rise::new(GRACE);
+        let rise = LevelRaiser::new(GRACE);
         Self { quorum, rise }
     }
 }
@@ -32,7 +32,7 @@ impl Controller for FeatureLevel {
     const NAME: &'static str = "feature level";
     const START_DELAY: Duration = POLL_INTERVAL;
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         if state.feature_level() >= NEWEST {
             return Next::IDLE;
         }
@@ -45,7 +45,7 @@ impl Controller for FeatureLevel {
             }
             let due = self
                 .rise
-                .look(draft.state(), &members, draft.state().time());
+                .poll(draft.state(), &members, draft.state().time());
             due.map(|raise| crud::run(draft, raise)).transpose()
         };
         // The next pass or the next leader retries a failed write.

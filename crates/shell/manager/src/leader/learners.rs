@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use replica::{Handle, Status};
 use store::State;
 use tokio::sync::watch;
@@ -36,7 +36,7 @@ impl LearnerPromotion {
 impl Controller for LearnerPromotion {
     const NAME: &'static str = "promotion of learners";
 
-    async fn reconcile(&mut self, _: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, _: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         drop(state);
         let learners = self.status.borrow().membership.learners.clone();
         self.is_idle = learners.is_empty();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use store::{Change, State};
 
 use crate::controller::{Controller, Next};
@@ -11,7 +11,7 @@ use crate::services::logs::LogBroker;
 impl Controller for LogBroker {
     const NAME: &'static str = "log broker";
 
-    async fn reconcile(&mut self, _: &Arc<Ledger>, _: Arc<State>) -> Next {
+    async fn reconcile(&mut self, _: &Arc<ReplicatedStore>, _: Arc<State>) -> Next {
         self.forget_removed();
         Next::IDLE.or_change(|change| matches!(change, Change::Node(diff) if diff.new.is_none()))
     }

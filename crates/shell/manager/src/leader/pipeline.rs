@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leadership::Pipeline;
-use leadership::stages::MakeStages;
-use manager_store::clock::{Steady, sleep_until};
+use leadership::stages::StageFactory;
+use manager_store::clock::{MonotonicClock, sleep_until};
 use manager_store::entropy::SystemEntropy;
-use manager_store::{Head, Leadership, Ledger, Proposal};
+use manager_store::{Head, Leadership, Proposal, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -19,9 +19,9 @@ const IDLE_PAUSE: Duration = Duration::from_millis(3);
 ///
 /// All proposals are sent to `proposals`, whose receiver must await them to detect refusals.
 pub async fn run(
-    store: &Ledger,
+    store: &ReplicatedStore,
     leadership: Leadership,
-    create_stages: Arc<MakeStages>,
+    create_stages: Arc<StageFactory>,
     proposals: &mpsc::Sender<Proposal>,
 ) {
     let Some(Head { state, clock, .. }) = store.head(leadership, 0) else {
@@ -44,11 +44,11 @@ pub async fn run(
 }
 
 struct Driver<'a> {
-    store: &'a Ledger,
+    store: &'a ReplicatedStore,
     leadership: Leadership,
     proposals: &'a mpsc::Sender<Proposal>,
     pipeline: Pipeline,
-    clock: Steady,
+    clock: MonotonicClock,
 }
 
 impl Driver<'_> {
@@ -158,7 +158,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stages_run_only_after_a_change_or_their_wake_time() {
-        let store = Ledger::new(State::default(), Box::new(PendingLog), |_| Bytes::new());
+        let store = ReplicatedStore::new(State::default(), Box::new(PendingLog), |_| Bytes::new());
         store.become_leader(LEADERSHIP);
         let passes = Arc::new(AtomicUsize::new(0));
         let (proposals, _outcomes) = mpsc::channel(1);

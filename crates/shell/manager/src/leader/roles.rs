@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leadership::member::Member;
-use leadership::roles::{Duty, duties};
-use manager_store::Ledger;
+use leadership::roles::{RoleChange, pending_changes};
+use manager_store::ReplicatedStore;
 use manager_store::quorum::Quorum;
 use store::{Draft, State};
 use types::{NodeId, NodeRole};
@@ -24,10 +24,10 @@ pub(super) struct RoleManager {
 impl Controller for RoleManager {
     const NAME: &'static str = "role manager";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let members = self.quorum.members();
         let (mut has_progressed, mut next) = (false, Next::after(PERIOD));
-        for duty in duties(&state, &members, self.own) {
+        for duty in pending_changes(&state, &members, self.own) {
             match execute(store, &*self.quorum, &members, &duty).await {
                 Ok(()) => has_progressed = true,
                 Err(why) => {
@@ -45,24 +45,24 @@ impl Controller for RoleManager {
 }
 
 async fn execute(
-    store: &Ledger,
+    store: &ReplicatedStore,
     quorum: &dyn Quorum,
     members: &[Member],
-    duty: &Duty,
+    duty: &RoleChange,
 ) -> Result<(), String> {
     match *duty {
-        Duty::Promote(id) => set_role(store, id, NodeRole::Manager).await,
-        Duty::Demote(id) => set_role(store, id, NodeRole::Worker).await,
+        RoleChange::Promote(id) => set_role(store, id, NodeRole::Manager).await,
+        RoleChange::Demote(id) => set_role(store, id, NodeRole::Worker).await,
         _ if duty.costs_quorum(members) => {
             Err("the remaining managers would have no quorum".into())
         }
-        Duty::StepDown(_) => quorum.transfer(None).await,
-        Duty::Remove(_, raft_id) => quorum.remove(raft_id).await,
+        RoleChange::StepDown(_) => quorum.transfer(None).await,
+        RoleChange::Remove(_, raft_id) => quorum.remove(raft_id).await,
     }
 }
 
-async fn set_role(store: &Ledger, id: NodeId, role: NodeRole) -> Result<(), String> {
-    let edit = |draft: &mut Draft| control::node::follow_role(draft, id, role);
+async fn set_role(store: &ReplicatedStore, id: NodeId, role: NodeRole) -> Result<(), String> {
+    let edit = |draft: &mut Draft| control::node::apply_role(draft, id, role);
     store.write(edit).await.map_err(|e| e.to_string())
 }
 
@@ -121,8 +121,14 @@ mod tests {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Manager, Worker)]);
         let both = [member(1), member(2)];
-        assert_eq!(duties(&state, &both, id(1)), [Duty::Remove(id(2), 2)]);
-        assert_eq!(duties(&state, &both[..1], id(1)), [Duty::Demote(id(2))]);
+        assert_eq!(
+            pending_changes(&state, &both, id(1)),
+            [RoleChange::Remove(id(2), 2)]
+        );
+        assert_eq!(
+            pending_changes(&state, &both[..1], id(1)),
+            [RoleChange::Demote(id(2))]
+        );
     }
 
     #[test]
@@ -130,14 +136,14 @@ mod tests {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Worker), (2, Manager, Manager)]);
         assert_eq!(
-            duties(&state, &[member(1), member(2)], id(1)),
-            [Duty::StepDown(id(1))]
+            pending_changes(&state, &[member(1), member(2)], id(1)),
+            [RoleChange::StepDown(id(1))]
         );
     }
 
     /// A log that commits each proposal when it is awaited.
     #[derive(Clone, Default)]
-    struct Committing(Arc<OnceLock<Weak<Ledger>>>);
+    struct Committing(Arc<OnceLock<Weak<ReplicatedStore>>>);
 
     impl Log for Committing {
         fn propose(&self, leadership: Leadership, _: Bytes) -> Proposal {
@@ -178,19 +184,19 @@ mod tests {
             Box::pin(async { Err("nobody takes it".into()) })
         }
 
-        fn reports(&self) -> manager_store::report::Reports {
-            manager_store::report::Reports::new()
+        fn reports(&self) -> manager_store::report::ManagerReports {
+            manager_store::report::ManagerReports::new()
         }
     }
 
     #[tokio::test]
     async fn leader_does_not_step_down_if_that_loses_the_quorum() {
         let log = Committing::default();
-        let store = Ledger::new(State::default(), Box::new(log), |_| Bytes::new());
+        let store = ReplicatedStore::new(State::default(), Box::new(log), |_| Bytes::new());
         let mut members = vec![member(1), member(2), member(3)];
         members[2].reachable = false;
         let quorum = Members(Mutex::new(members.clone()));
-        let step_down = Duty::StepDown(id(1));
+        let step_down = RoleChange::StepDown(id(1));
         let why = execute(&store, &quorum, &members, &step_down).await;
         assert!(why.unwrap_err().contains("no quorum"));
         members[2].reachable = true;
@@ -207,7 +213,7 @@ mod tests {
             (3, Manager, Manager),
         ]);
         let log = Committing::default();
-        let store = Ledger::new(state, Box::new(log.clone()), |_| Bytes::new());
+        let store = ReplicatedStore::new(state, Box::new(log.clone()), |_| Bytes::new());
         assert!(log.0.set(Arc::downgrade(&store)).is_ok());
         store.become_leader(Leadership { term: 1, epoch: 1 });
         let members = Members(Mutex::new(vec![member(1), member(2), member(3)]));
@@ -237,16 +243,19 @@ mod tests {
     fn promotes_at_once_and_removes_members_without_a_node() {
         use NodeRole::{Manager, Worker};
         let state = state(&[(1, Manager, Manager), (2, Worker, Manager)]);
-        assert_eq!(duties(&state, &[member(1)], id(1)), [Duty::Promote(id(2))]);
+        assert_eq!(
+            pending_changes(&state, &[member(1)], id(1)),
+            [RoleChange::Promote(id(2))]
+        );
         let removed_leader = [member(9), member(1)];
         assert_eq!(
-            duties(&state, &removed_leader, id(9)),
-            [Duty::Promote(id(2)), Duty::StepDown(id(9))]
+            pending_changes(&state, &removed_leader, id(9)),
+            [RoleChange::Promote(id(2)), RoleChange::StepDown(id(9))]
         );
         let stray = [member(1), member(9)];
         assert_eq!(
-            duties(&state, &stray, id(1)),
-            [Duty::Promote(id(2)), Duty::Remove(id(9), 9)]
+            pending_changes(&state, &stray, id(1)),
+            [RoleChange::Promote(id(2)), RoleChange::Remove(id(9), 9)]
         );
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::ca::rotation::{advance, ask};
-use manager_store::Ledger;
+use control::ca::rotation::{advance, request_renewal};
+use manager_store::ReplicatedStore;
 use manager_store::entropy::SystemEntropy;
 use pki::rotation::{Rotator, Step};
 use store::{Change, Draft, State};
@@ -34,12 +34,16 @@ impl RootRotation {
 impl Controller for RootRotation {
     const NAME: &'static str = "rotation of the root";
 
-    async fn reconcile(&mut self, store: &Arc<Ledger>, state: Arc<State>) -> Next {
+    async fn reconcile(&mut self, store: &Arc<ReplicatedStore>, state: Arc<State>) -> Next {
         let now = Timestamp::ZERO.plus(self.start.elapsed());
         match step(&mut self.rotator, &state, now) {
             None => return Next::IDLE.or_change(|c| matches!(c, Change::Cluster(_))),
             Some(Step::Wait) => {}
-            Some(Step::Ask(nodes)) => drop(store.write(|d: &mut Draft| ask(d, &nodes)).await),
+            Some(Step::RequestRenewal(nodes)) => drop(
+                store
+                    .write(|d: &mut Draft| request_renewal(d, &nodes))
+                    .await,
+            ),
             Some(Step::Advance) => {
                 let written = store.write(|d: &mut Draft| advance(d, &mut SystemEntropy));
                 if let Ok(Some(phase)) = written.await {

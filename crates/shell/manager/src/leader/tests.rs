@@ -8,12 +8,12 @@ use std::time::Duration;
 use consensus::{Member, Message, RaftId, Removal};
 use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
-use manager_store::clock::Steady;
+use manager_store::clock::MonotonicClock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::raft::{Raft, random_raft_id};
 use manager_store::state_machine::StoreStateMachine;
 use replica::{
-    Applied, Config, PeerReports, Peers, Replica, RestoreError, SnapshotSource, StateMachine,
+    Applied, Config, PeerReports, Peers, RaftNode, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,
 };
 use storage::SnapshotFile;
@@ -107,7 +107,7 @@ fn initial_state(own: NodeId) -> State {
 
 /// The only manager of a cluster.
 struct SingleManager {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     barrier: Arc<Barrier>,
     /// The wall clock's offset, in seconds.
     ahead: Arc<AtomicU64>,
@@ -118,15 +118,15 @@ struct SingleManager {
 }
 
 impl SingleManager {
-    fn start(threads: Arc<dyn Threads>, stages: Arc<MakeStages>) -> Self {
+    fn start(threads: Arc<dyn Threads>, stages: Arc<StageFactory>) -> Self {
         let raft = Arc::new(Raft::default());
         let ahead = Arc::new(AtomicU64::new(0));
-        let (clock, set) = (Steady::at(START), ahead.clone());
+        let (clock, set) = (MonotonicClock::at(START), ahead.clone());
         let wall = move || {
             let ahead = Duration::from_secs(set.load(Ordering::Relaxed));
             clock.now().plus(ahead)
         };
-        let store = Ledger::with_clock(
+        let store = ReplicatedStore::with_clock(
             initial_state(NodeId::MIN),
             Box::new(raft.clone()),
             wire::log::encode_transaction,
@@ -146,7 +146,8 @@ impl SingleManager {
         let storage = Storage::open(dir.path(), id, &Default::default()).unwrap();
         let machine = Held(machine, barrier.clone());
         let handle =
-            Replica::bootstrap(config, machine, storage, Arc::new(NoPeers), &first_member).unwrap();
+            RaftNode::bootstrap(config, machine, storage, Arc::new(NoPeers), &first_member)
+                .unwrap();
         raft.install(handle.clone());
         let (ready, is_ready) = watch::channel(false);
         let (moved, addresses) = watch::channel(Addresses::default());

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use control::monitoring::counters::Counters;
 use control::monitoring::problems::{self, Managers};
-use control::monitoring::webhook::{self, Pending};
+use control::monitoring::webhook::{self, PendingNotifications};
 use futures_util::future::join_all;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
-use manager_store::{FeedItem, Ledger};
+use manager_store::{FeedItem, ReplicatedStore};
 use serde_json::{Value, json};
 use store::State;
 use tonic::{Request, Response, Status};
@@ -42,7 +42,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub struct Alerts {
     control: ControlApi,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     own: NodeId,
     /// Why the last delivery to a webhook failed.
@@ -51,7 +51,7 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    pub(crate) fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
+    pub(crate) fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, own: NodeId) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             control,
@@ -108,7 +108,7 @@ impl Alerts {
         while let Some(update) = cursor.next().await {
             let mut counters = self.counters();
             match update {
-                FeedItem::Afresh(state) => counters.follow_services(&state),
+                FeedItem::Resync(state) => counters.follow_services(&state),
                 FeedItem::Commits(commits, _) => {
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| counters.observe(change));
@@ -123,7 +123,7 @@ impl Alerts {
 
     /// Notifies the webhooks while this manager is the leader, until the future is dropped.
     pub(crate) async fn notify(self) {
-        let mut pending = BTreeMap::<WebhookId, Pending>::new();
+        let mut pending = BTreeMap::<WebhookId, PendingNotifications>::new();
         loop {
             tokio::time::sleep(PERIOD).await;
             let (webhooks, leads) = (

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use authority::{Authority, Host};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
-use storage::Vault;
+use storage::KeyStore;
 use store::{Draft, State};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
@@ -22,10 +22,10 @@ use control::{ControlError, crud};
 /// Serves certificates.
 #[derive(Clone)]
 pub struct CaApi {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     root_pem: Arc<[u8]>,
     control: ControlApi,
-    vault: Vault,
+    vault: KeyStore,
     pub(crate) authority: Arc<Authority<StoreHost>>,
 }
 
@@ -35,7 +35,7 @@ impl CaApi {
         authority: Authority<StoreHost>,
         root_pem: Arc<[u8]>,
         control: ControlApi,
-        vault: Vault,
+        vault: KeyStore,
     ) -> Self {
         Self {
             store: authority.host.0.clone(),
@@ -48,7 +48,7 @@ impl CaApi {
 }
 
 /// Adapts the replicated store for the CA.
-pub struct StoreHost(pub Arc<Ledger>);
+pub struct StoreHost(pub Arc<ReplicatedStore>);
 
 impl Host for StoreHost {
     fn state(&self) -> Arc<State> {

@@ -9,7 +9,7 @@ use manager_store::health::Problem;
 use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
 use manager_store::report::ManagerReport;
-use manager_store::{Cursor, FeedItem, Ledger};
+use manager_store::{Cursor, FeedItem, ReplicatedStore};
 use store::{Draft, State};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -26,7 +26,7 @@ use control::Member;
 use control::crud;
 use control::recovery::has_quorum;
 use control::service::progress::Progress;
-use control::service::rebalance::{self, Asked};
+use control::service::rebalance::{self, RebalanceOptions};
 use control::service::removal::Removal;
 use control::task::standalone;
 
@@ -46,7 +46,7 @@ const REMOVAL_PERIOD: Duration = Duration::from_millis(300);
 /// Serves `swarm.v1.Cluster`.
 #[derive(Clone)]
 pub struct ClusterApi {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     control: ControlApi,
     node_id: NodeId,
@@ -54,7 +54,7 @@ pub struct ClusterApi {
 
 impl ClusterApi {
     /// Creates the service for the manager on `node_id`.
-    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, node_id: NodeId) -> Self {
         let control = ControlApi::new(store.clone(), quorum.clone());
         Self {
             store,
@@ -103,7 +103,7 @@ async fn watch_service(
     use pb::service_progress::Phase;
     let mut progress = Progress::new(id);
     loop {
-        let (tasks, needs_recount) = (state.tasks().len(), progress.counts_anew());
+        let (tasks, needs_recount) = (state.tasks().len(), progress.needs_recount());
         let message = blocking_if_large(tasks, || progress.message(&state, rows));
         let counted = message.tasks_desired.min(tasks as u64) * u64::from(needs_recount);
         let pause = PROGRESS_PERIOD_PER_TASK * u32::try_from(counted).unwrap_or(u32::MAX);
@@ -122,12 +122,12 @@ async fn watch_service(
             // The state may be newer than the commits that have been read so far.
             let is_caught_up = cursor.seen() == state.version();
             if is_caught_up {
-                progress.keep_up(&state);
+                progress.release_old_state(&state);
             }
             let update = tokio::select! {
                 biased;
                 () = out.closed() => return,
-                () = sleep_until(due), if is_caught_up && progress.has_news() => break,
+                () = sleep_until(due), if is_caught_up && progress.has_changes() => break,
                 update = cursor.next() => update,
             };
             match update {
@@ -136,7 +136,7 @@ async fn watch_service(
                     changes.for_each(|change| progress.observe(change));
                     state = newest;
                 }
-                Some(FeedItem::Afresh(newest)) => (progress, state) = (Progress::new(id), newest),
+                Some(FeedItem::Resync(newest)) => (progress, state) = (Progress::new(id), newest),
                 None => return,
             }
         }
@@ -144,7 +144,7 @@ async fn watch_service(
 }
 
 async fn watch_removal(
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     mut cursor: Cursor,
     mut removal: Removal,
     out: mpsc::Sender<Result<pb::RemovalProgress, Status>>,
@@ -164,7 +164,7 @@ async fn watch_removal(
                     let changes = commits.iter().flat_map(|commit| &commit.changes);
                     changes.for_each(|change| removal.observe(change));
                 }
-                Some(FeedItem::Afresh(state)) => {
+                Some(FeedItem::Resync(state)) => {
                     blocking_if_large(state.tasks().len(), || removal.count(&state))
                 }
                 None => return,
@@ -269,10 +269,10 @@ impl pb::cluster_server::Cluster for ClusterApi {
         request: Request<pb::RotateCertificateRequest>,
     ) -> Result<Response<pb::RotateCertificateResponse>, Status> {
         let id = request.into_inner().node_id;
-        let edit = |draft: &mut store::Draft| control::node::rotate(draft, &id);
+        let edit = |draft: &mut store::Draft| control::node::rotate_certificate(draft, &id);
         let node = self.store.write(edit).await.map_err(write_status)?;
         tracing::info!(node = %node.id, "asked for a new certificate");
-        let node = control::node::shown(&node, &self.quorum.members());
+        let node = control::node::to_api(&node, &self.quorum.members());
         Ok(Response::new(pb::RotateCertificateResponse {
             node: Some(node),
         }))
@@ -359,7 +359,8 @@ impl pb::cluster_server::Cluster for ClusterApi {
         &self,
         request: Request<pb::PlanServiceRequest>,
     ) -> Result<Response<pb::PlanServiceResponse>, Status> {
-        let change = control::service::plan::Change::read(request.into_inner()).or_status()?;
+        let change =
+            control::service::plan::PlannedChange::read(request.into_inner()).or_status()?;
         let state = self.control.read().await?;
         let dry_run =
             move || control::service::plan::of(&state, change, manager_store::clock::now());
@@ -412,7 +413,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
     ) -> Result<Response<pb::RebalanceResponse>, Status> {
         let request = request.into_inner();
         let state = self.control.read().await?;
-        let asked = Asked::read(&state, &request).or_status()?;
+        let asked = RebalanceOptions::read(&state, &request).or_status()?;
         let now = manager_store::clock::now();
         if request.stop {
             self.control.edit(rebalance::stop).await?;
@@ -428,7 +429,7 @@ impl pb::cluster_server::Cluster for ClusterApi {
             // Use the draft's time, which the pipeline compares with the leadership's clock.
             let ask = |draft: &mut Draft| {
                 let now = draft.state().time();
-                rebalance::ask(draft, asked, moves, now)
+                rebalance::start(draft, asked, moves, now)
             };
             self.control.edit(ask).await?;
             (reply.in_progress, reply.moves_left) = (true, moves);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::monitoring::events::EventLog;
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::offload::blocking_if_large;
 use store::Resume;
 use tokio::sync::{mpsc, watch};
@@ -24,7 +24,7 @@ pub(crate) struct EventsApi(watch::Sender<EventLog>);
 
 impl EventsApi {
     /// Adds the events of every commit, beginning with those that were replayed from the log.
-    pub(crate) async fn record(self, store: Arc<Ledger>) {
+    pub(crate) async fn record(self, store: Arc<ReplicatedStore>) {
         let (_, mut cursor) = store.subscribe();
         loop {
             self.catch_up(&store);
@@ -35,7 +35,7 @@ impl EventsApi {
         }
     }
 
-    fn catch_up(&self, store: &Ledger) {
+    fn catch_up(&self, store: &ReplicatedStore) {
         let seen = self.0.borrow().version();
         let feed = store.feed();
         let after = oldest_kept(&feed, seen);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::entropy::random_id;
 use store::State;
 use tokio::sync::mpsc;
@@ -54,13 +54,13 @@ struct BrokerState {
 /// Serves `swarm.v1.Exec`.
 #[derive(Clone)]
 pub struct ExecBroker {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     inner: Arc<Mutex<BrokerState>>,
 }
 
 impl ExecBroker {
     /// Creates a broker with no connected nodes.
-    pub fn new(store: Arc<Ledger>) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>) -> Self {
         Self {
             store,
             inner: Arc::default(),

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use leadership::roles::{Unwelcome, may_join};
-use manager_store::Ledger;
+use leadership::roles::{JoinRejection, may_join};
+use manager_store::ReplicatedStore;
 use manager_store::quorum::Quorum;
 use replica::net::Forks;
 use store::State;
@@ -13,19 +13,19 @@ use transport::Caller;
 use types::NodeId;
 use wire::api;
 
-use control::{Member, member::member_of, member::survives_without};
+use control::{Member, member::has_quorum_without, member::member_of};
 
 /// Serves `RaftMembership` and `Health`.
 #[derive(Clone)]
 pub struct MembershipApi {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     forks: Arc<Forks>,
 }
 
 impl MembershipApi {
     /// Creates the service.
-    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>, forks: Forks) -> Self {
         Self {
             store,
             quorum,
@@ -48,8 +48,10 @@ impl MembershipApi {
 
 fn check_may_join(state: &State, id: NodeId) -> Result<(), Status> {
     may_join(state, id).map_err(|why| match why {
-        Unwelcome::Unknown(_) | Unwelcome::Worker(_) => Status::permission_denied(why.to_string()),
-        Unwelcome::Pending(_) => Status::failed_precondition(why.to_string()),
+        JoinRejection::Unknown(_) | JoinRejection::Worker(_) => {
+            Status::permission_denied(why.to_string())
+        }
+        JoinRejection::Pending(_) => Status::failed_precondition(why.to_string()),
     })
 }
 
@@ -141,7 +143,7 @@ impl api::raft_membership_server::RaftMembership for MembershipApi {
                 "a manager can take only itself out",
             ));
         };
-        if !survives_without(&members, node) {
+        if !has_quorum_without(&members, node) {
             let text = "the remaining managers would have no quorum; promote another node first";
             return Err(Status::failed_precondition(text));
         }

@@ -13,8 +13,8 @@ use control::network::attachment;
 use control::network::data_path;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, FeedItem, Ledger};
-use overlay::{Receipts, Registry, Told};
+use manager_store::{Cursor, FeedItem, ReplicatedStore};
+use overlay::{Confirmations, NodeSubscription, Registry};
 use store::Change;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,8 +45,8 @@ const DRAIN_CALL_TIME_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct NetworksApi {
     registry: watch::Receiver<Registry>,
-    receipts: watch::Sender<Receipts>,
-    store: Arc<Ledger>,
+    receipts: watch::Sender<Confirmations>,
+    store: Arc<ReplicatedStore>,
     control: ControlApi,
 }
 
@@ -54,7 +54,7 @@ impl NetworksApi {
     /// Creates the service. [`track_registry`] keeps `registry` up to date.
     pub fn new(
         registry: watch::Receiver<Registry>,
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         control: ControlApi,
     ) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl NetworksApi {
 
 /// Updates the network registry from the committed feed, until `stop` is cancelled.
 pub async fn track_registry(
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     out: watch::Sender<Registry>,
     stop: CancellationToken,
 ) {
@@ -109,7 +109,7 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
     let mut next = Some(news);
     while let Some(news) = next {
         match news {
-            FeedItem::Afresh(state) => {
+            FeedItem::Resync(state) => {
                 *registry = blocking_if_large(state.tasks().len(), || Registry::new(&state));
                 has_changed = true;
             }
@@ -129,13 +129,13 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, news: FeedItem) -> boo
 struct Listener {
     node: NodeId,
     confirms: bool,
-    receipts: watch::Sender<Receipts>,
+    receipts: watch::Sender<Confirmations>,
 }
 
 impl Listener {
     fn record_sent(&self, version: u64, had_news: bool) {
         self.receipts.send_modify(|receipts| {
-            receipts.told(self.node, version, had_news);
+            receipts.record_sent(self.node, version, had_news);
             if !self.confirms {
                 receipts.confirm(self.node, version);
             }
@@ -145,14 +145,14 @@ impl Listener {
 
 async fn stream_updates(
     mut registry: watch::Receiver<Registry>,
-    mut sent: Told,
+    mut sent: NodeSubscription,
     listener: Listener,
     out: mpsc::Sender<Result<pb::NetworkNews, Status>>,
 ) {
     let mut is_first = true;
     loop {
         let known = registry.borrow_and_update().clone();
-        let news = sent.news(&known);
+        let news = sent.updates(&known);
         let is_new = is_first || !news.is_empty();
         let more = |news| pb::NetworkNews {
             more: true,
@@ -191,8 +191,8 @@ impl pb::networks_server::Networks for NetworksApi {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
         let sent = match request.get_ref().knows_encryption {
-            true => Told::new(node),
-            false => Told::of_older_node(node),
+            true => NodeSubscription::new(node),
+            false => NodeSubscription::of_older_node(node),
         };
         let state = self.store.state();
         self.receipts.send_modify(|receipts| receipts.prune(&state));
@@ -259,7 +259,7 @@ impl pb::networks_server::Networks for NetworksApi {
             .networks()
             .get(wanted.network)
             .and_then(|n| n.dual_stack());
-        let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::plain_address(&addr)?));
+        let ipv6 = dual.and_then(|dual| dual.cidr_of(types::network::ipv4_without_prefix(&addr)?));
         Ok(Response::new(pb::AttachContainerResponse {
             task_id: task.to_string(),
             ipv6_addr: ipv6.unwrap_or_default(),
@@ -334,7 +334,8 @@ mod tests {
 
     #[tokio::test]
     async fn does_not_retain_the_initial_state() {
-        let store = Ledger::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
+        let store =
+            ReplicatedStore::new(State::default(), Box::new(Unused), |_| bytes::Bytes::new());
         let first = Arc::downgrade(&store.state());
         let (out, mut sent) = watch::channel(Registry::new(&State::default()));
         tokio::spawn(track_registry(store.clone(), out, CancellationToken::new()));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::offload::blocking_if_large;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
@@ -10,7 +10,7 @@ use wire::swarm::v1 as pb;
 use crate::services::control_api::access::{Masks, principal};
 
 /// Serves `swarm.v1.Overview`.
-pub(crate) struct OverviewApi(pub(crate) Arc<Ledger>, pub(crate) Masks);
+pub(crate) struct OverviewApi(pub(crate) Arc<ReplicatedStore>, pub(crate) Masks);
 
 #[tonic::async_trait]
 impl pb::overview_server::Overview for OverviewApi {

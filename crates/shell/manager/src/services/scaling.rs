@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use autoscale::{Controller, Order, Outcomes};
-use manager_store::Ledger;
-use manager_store::clock::{self, Steady};
+use autoscale::{Controller, ResponseCounts, ServiceChange};
+use manager_store::ReplicatedStore;
+use manager_store::clock::{self, MonotonicClock};
 use manager_store::offload::blocking_if_large;
 use store::State;
 use tokio::sync::Notify;
@@ -28,14 +28,14 @@ pub struct Scaling {
 
 struct Inner {
     controller: Controller,
-    clock: Steady,
+    clock: MonotonicClock,
 }
 
 impl Default for Inner {
     fn default() -> Self {
         Self {
             controller: Controller::default(),
-            clock: Steady::at(clock::now()),
+            clock: MonotonicClock::at(clock::now()),
         }
     }
 }
@@ -46,27 +46,31 @@ impl Scaling {
     }
 
     /// The responses of a route in the last minute.
-    pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> Outcomes {
+    pub(crate) fn of_route(&self, service: ServiceId, route: &str) -> ResponseCounts {
         let inner = self.inner();
         inner.controller.of_route(service, route, inner.clock.now())
     }
 
     /// Resets the statistics for a new leadership. `clock` must be the clock of task statuses.
-    pub(crate) fn begin(&self, clock: Option<Steady>) {
+    pub(crate) fn begin(&self, clock: Option<MonotonicClock>) {
         let mut inner = self.inner();
         *inner = Inner::default();
         inner.clock = clock.unwrap_or(inner.clock);
     }
 
     /// Returns the changes that are due. `cpu` returns the CPU usage of a task.
-    pub(crate) fn plan(&self, state: &State, cpu: &dyn Fn(&Task) -> Option<u64>) -> Vec<Order> {
+    pub(crate) fn plan(
+        &self,
+        state: &State,
+        cpu: &dyn Fn(&Task) -> Option<u64>,
+    ) -> Vec<ServiceChange> {
         let mut inner = self.inner();
         let now = inner.clock.now();
         inner.controller.plan(state, now, cpu)
     }
 
     /// Records that a change was applied.
-    pub(crate) fn confirm(&self, order: Order) {
+    pub(crate) fn confirm(&self, order: ServiceChange) {
         self.inner().controller.confirm(order);
     }
 
@@ -79,7 +83,7 @@ impl Scaling {
 /// Serves `swarm.v1.Scaling`.
 pub(crate) struct ScalingApi {
     pub(crate) control: ControlApi,
-    pub(crate) store: Arc<Ledger>,
+    pub(crate) store: Arc<ReplicatedStore>,
     pub(crate) scaling: Arc<Scaling>,
 }
 

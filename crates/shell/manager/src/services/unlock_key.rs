@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
-use seal::{Key, Protection};
-use storage::Vault;
+use seal::{Key, KeyProtection};
+use storage::KeyStore;
 use store::State;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adds the settings for encryption at rest to a join response.
 pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
-    if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
+    if let Some(protection) = state.cluster().and_then(|c| KeyProtection::of(c)) {
         let mut value = MetadataValue::from_bytes(&protection.encode());
         value.set_sensitive(true);
         answer.insert_bin(PROTECTION_METADATA, value);
@@ -27,9 +27,12 @@ pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
 }
 
 /// Applies the encryption settings of a join response to the local vault.
-pub(crate) fn save_from_join_response(answer: &MetadataMap, vault: &Vault) -> std::io::Result<()> {
+pub(crate) fn save_from_join_response(
+    answer: &MetadataMap,
+    vault: &KeyStore,
+) -> std::io::Result<()> {
     let protection = answer.get_bin(PROTECTION_METADATA);
-    let protection = protection.and_then(|value| Protection::decode(&value.to_bytes().ok()?));
+    let protection = protection.and_then(|value| KeyProtection::decode(&value.to_bytes().ok()?));
     protection.map_or(Ok(()), |protection| vault.adopt(&protection))
 }
 
@@ -45,8 +48,8 @@ pub(crate) fn from_metadata(request: &MetadataMap) -> Result<Option<Key>, Status
 
 /// Returns the unlock key, or an empty one. Waits briefly until a new key unlocks this manager,
 /// which may be restarted right away. It never withholds the key, which other managers may need.
-pub(crate) async fn get(state: &State, vault: &Vault) -> Response<api::GetUnlockKeyResponse> {
-    let protection = state.cluster().and_then(|c| Protection::of(c));
+pub(crate) async fn get(state: &State, vault: &KeyStore) -> Response<api::GetUnlockKeyResponse> {
+    let protection = state.cluster().and_then(|c| KeyProtection::of(c));
     let (key, index) = protection.map_or((None, 0), |p| (p.unlock_key, p.version));
     let deadline = tokio::time::Instant::now() + STORE_TIMEOUT;
     while vault.unlock_key() != key && tokio::time::Instant::now() < deadline {

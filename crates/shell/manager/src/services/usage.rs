@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::monitoring::usage::{Reading, Usage};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::offload::blocking_if_large;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -39,7 +39,7 @@ impl UsageTable {
 }
 
 /// Serves `swarm.v1.Usage`.
-pub(crate) struct UsageApi(pub(crate) UsageTable, pub(crate) Arc<Ledger>);
+pub(crate) struct UsageApi(pub(crate) UsageTable, pub(crate) Arc<ReplicatedStore>);
 
 #[tonic::async_trait]
 impl pb::usage_server::Usage for UsageApi {

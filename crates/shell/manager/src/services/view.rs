@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use authority::UnknownNodes;
 use consensus::Role;
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use replica::{Disk, Status};
 use store::Change;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use transport::{ClusterView, Leader, LeaderAddress, Standing};
+use transport::{ClusterView, Leader, LeaderAddress, NodeMembership};
 use types::access::Login;
 use types::{ClusterId, NodeId};
 
 /// A manager's view of its cluster.
 pub struct View {
     cluster_id: ClusterId,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     leader: watch::Receiver<Leader>,
     access_changes: watch::Receiver<u64>,
     unknown_nodes: Arc<UnknownNodes>,
@@ -26,7 +26,7 @@ impl View {
     /// Creates the view. [`track_leader`] and [`track_access_changes`] feed the two receivers.
     pub fn new(
         cluster_id: ClusterId,
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         leader: watch::Receiver<Leader>,
         access_changes: watch::Receiver<u64>,
         unknown_nodes: Arc<UnknownNodes>,
@@ -46,9 +46,9 @@ impl ClusterView for View {
         self.cluster_id
     }
 
-    fn membership(&self, node_id: NodeId) -> Standing {
-        let membership = control::node::standing(&self.store.state(), node_id);
-        if membership == Standing::Unknown && *self.leader.borrow() == Leader::Here {
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
+        let membership = control::node::membership(&self.store.state(), node_id);
+        if membership == NodeMembership::Unknown && *self.leader.borrow() == Leader::Here {
             self.unknown_nodes.record(node_id);
         }
         membership
@@ -113,7 +113,7 @@ pub async fn track_leader(
 
 /// Increments `out` whenever a node's or user's access may have changed, until `stop` is cancelled.
 pub async fn track_access_changes(
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     out: watch::Sender<u64>,
     stop: CancellationToken,
 ) {

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use control::watch::Interest;
-use manager_store::{Cursor, FeedItem, Ledger};
+use control::watch::WatchFilter;
+use manager_store::{Cursor, FeedItem, ReplicatedStore};
 use store::{Commit, Resume};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,12 +22,12 @@ const WATCH_QUEUE: usize = 16;
 /// Serves watches.
 #[derive(Clone)]
 pub struct WatchApi {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
 }
 
 impl WatchApi {
     /// Creates the service.
-    pub fn new(store: Arc<Ledger>) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>) -> Self {
         Self { store }
     }
 }
@@ -37,7 +37,7 @@ type Sender = mpsc::Sender<Result<api::WatchMessage, Status>>;
 /// Sends the commits after version `after`, which may be ahead of this manager if the client
 /// watched a different one before.
 async fn relay(
-    interest: Interest,
+    interest: WatchFilter,
     mut cursor: Cursor,
     (after, start): (u64, Vec<Arc<Commit>>),
     out: Sender,
@@ -59,7 +59,7 @@ async fn relay(
         };
         commits = match update {
             Some(FeedItem::Commits(commits, _)) => commits,
-            Some(FeedItem::Afresh(_)) => {
+            Some(FeedItem::Resync(_)) => {
                 let text = "the watcher fell behind; list the objects and watch again";
                 let _gone = out.send(Err(Status::out_of_range(text))).await;
                 return;
@@ -79,7 +79,7 @@ impl api::watch_server::Watch for WatchApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
         let resume_from = request.resume_from;
-        let interest = Interest::new(request).or_status()?;
+        let interest = WatchFilter::new(request).or_status()?;
         let (_, cursor) = self.store.subscribe();
         let start = match resume_from {
             None => Vec::new(),

@@ -7,7 +7,7 @@ use control::volume::backup;
 use manager_store::clock;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, Ledger};
+use manager_store::{Cursor, ReplicatedStore};
 use store::{Change, State};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,7 +27,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(crate) struct BackupsApi {
     pub(crate) control: ControlApi,
-    pub(crate) store: Arc<Ledger>,
+    pub(crate) store: Arc<ReplicatedStore>,
     pub(crate) transfers: Transfers,
 }
 
@@ -162,7 +162,7 @@ impl pb::backups_server::Backups for BackupsApi {
         let node = Caller::of(&request)?.node_id()?;
         let mut frames = request.into_inner();
         let id = frames.message().await?.unwrap_or_default().operation_id;
-        let party = backup::party(&self.store.state(), &id, node).or_status()?;
+        let party = backup::authorize_transfer(&self.store.state(), &id, node).or_status()?;
         Ok(Response::new(self.transfers.join(party, frames)))
     }
 

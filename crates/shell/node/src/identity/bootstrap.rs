@@ -33,11 +33,10 @@ fn failed(error: impl std::fmt::Display) -> NodeError {
 ///
 /// # Errors
 /// If key generation fails or the files cannot be written.
-// RENAME: create_cluster
-pub fn found(dir: &StateDir, availability: Availability) -> Result<NewCluster, NodeError> {
+pub fn create_cluster(dir: &StateDir, availability: Availability) -> Result<NewCluster, NodeError> {
     let new_cluster = generate(availability)?;
     key_files::write(
-        dir.vault(),
+        dir.key_store(),
         ROOT_KEY_FILE,
         new_cluster.seed.root_key.expose(),
     )?;
@@ -139,12 +138,12 @@ pub(crate) fn unfinished(
         encrypts_traffic: saved.encrypts_traffic,
         cluster_id: node.identity.cluster_id,
         root_cert: node.roots.pem().to_vec(),
-        root_key: SecretBytes::new(key_files::read(dir.vault(), ROOT_KEY_FILE)?),
+        root_key: SecretBytes::new(key_files::read(dir.key_store(), ROOT_KEY_FILE)?),
         own_chain: node.chain.pem().as_bytes().to_vec(),
         availability,
         address_pool: pool.ranges,
         subnet_size: pool.subnet_size,
-        unlock_key: dir.vault().unlock_key(),
+        unlock_key: dir.key_store().unlock_key(),
     }))
 }
 
@@ -155,7 +154,7 @@ pub(crate) fn unfinished(
 pub(crate) fn finish(dir: &StateDir) -> Result<(), NodeError> {
     let path = dir.certificates().join(ROOT_KEY_FILE);
     // Without the lock, a concurrent re-encryption could recreate the file.
-    let _turn = path.exists().then(|| dir.vault().turn());
+    let _turn = path.exists().then(|| dir.key_store().write_lock());
     // On a read-only file system, even removing a missing file fails.
     if !path.exists() {
         return Ok(());

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use manager::clock::{self, Steady};
+use manager::clock::{self, MonotonicClock};
 use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use transport::Dialer;
@@ -126,12 +126,12 @@ const STEP_MIN: Duration = Duration::from_secs(60);
 /// Detects jumps of the wall clock.
 #[derive(Debug)]
 pub(crate) struct JumpDetector {
-    expected: Steady,
+    expected: MonotonicClock,
 }
 
 impl JumpDetector {
     pub(crate) fn start() -> Self {
-        let expected = Steady::at(clock::now());
+        let expected = MonotonicClock::at(clock::now());
         Self { expected }
     }
 

@@ -94,7 +94,7 @@ pub(crate) fn store(dir: &StateDir, node: &NodeCredentials) -> Result<(), NodeEr
     let chain = node.chain.pem().as_bytes();
     write(&at(ROOT_FILE), CERTIFICATE_MODE, node.roots.pem())?;
     write(&at(STAGED_CHAIN_FILE), CERTIFICATE_MODE, chain)?;
-    key_files::write(dir.vault(), KEY_FILE, node.key.expose().as_bytes())?;
+    key_files::write(dir.key_store(), KEY_FILE, node.key.expose().as_bytes())?;
     rename(&at(STAGED_CHAIN_FILE), &at(CHAIN_FILE))
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn remove_logs(dir: &StateDir) -> Result<(), NodeError> {
         let file = images.display().to_string();
         fs::remove_dir_all(images).map_err(|source| NodeError::File { file, source })?;
     }
-    key_files::release(dir.vault())?;
+    key_files::release(dir.key_store())?;
     Ok(dir.reset_format()?)
 }
 
@@ -190,7 +190,7 @@ fn read_with(dir: &StateDir, chain: &str) -> Result<StoredFiles, NodeError> {
     Ok(StoredFiles {
         roots: read(&at(ROOT_FILE))?,
         chain: text(read(&at(chain))?),
-        key: PrivateKeyPem::new(text(key_files::read(dir.vault(), KEY_FILE)?)),
+        key: PrivateKeyPem::new(text(key_files::read(dir.key_store(), KEY_FILE)?)),
     })
 }
 

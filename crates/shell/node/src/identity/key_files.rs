@@ -7,7 +7,7 @@ use std::path::Path;
 
 use pki::files::{DIRECTORY, KEY_FILE, KEY_MODE};
 use seal::{Key, Opener, Sealer};
-use storage::{KEYS_FILE, Vault};
+use storage::{KEYS_FILE, KeyStore};
 
 use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE};
@@ -16,13 +16,13 @@ use crate::identity::files::{self, ROOT_KEY_FILE};
 const MAGIC: &[u8] = b"swarmd sealed key\n";
 
 /// Returns the key that the files should be encrypted with, if any.
-fn sealing_key(vault: &Vault) -> Option<Key> {
+fn sealing_key(vault: &KeyStore) -> Option<Key> {
     vault.unlock_key().and(vault.keys().current())
 }
 
 /// Stores a key.
-pub(crate) fn write(vault: &Vault, name: &str, pem: &[u8]) -> Result<(), NodeError> {
-    let _turn = vault.turn();
+pub(crate) fn write(vault: &KeyStore, name: &str, pem: &[u8]) -> Result<(), NodeError> {
+    let _turn = vault.write_lock();
     put(
         &vault.root().join(DIRECTORY).join(name),
         pem,
@@ -40,8 +40,8 @@ fn put(path: &Path, pem: &[u8], key: Option<Key>) -> Result<(), NodeError> {
 }
 
 /// Reads a key. A damaged file is returned unchanged, and fails later when it is parsed.
-pub(crate) fn read(vault: &Vault, name: &str) -> Result<Vec<u8>, NodeError> {
-    let _turn = vault.turn();
+pub(crate) fn read(vault: &KeyStore, name: &str) -> Result<Vec<u8>, NodeError> {
+    let _turn = vault.write_lock();
     let stored = files::read(&vault.root().join(DIRECTORY).join(name))?;
     match vault.keys().all() {
         none if none.is_empty() && stored.starts_with(MAGIC) => Err(NodeError::KeysLost {
@@ -58,37 +58,37 @@ fn open(stored: &[u8], keys: Vec<Key>) -> Option<Vec<u8>> {
 }
 
 /// Encrypts or decrypts the files to match the vault.
-pub(crate) fn reseal(vault: &Vault) -> Result<(), NodeError> {
-    let _turn = vault.turn();
+pub(crate) fn reseal(vault: &KeyStore) -> Result<(), NodeError> {
+    let _turn = vault.write_lock();
     convert(vault, sealing_key(vault))
 }
 
 /// Decrypts the files and removes the vault after a demotion, since a worker starts without an
 /// unlock key. A vault that was never unlocked remains until `leave`.
-pub(crate) fn release(vault: &Vault) -> Result<(), NodeError> {
+pub(crate) fn release(vault: &KeyStore) -> Result<(), NodeError> {
     if vault.keys().current().is_none() {
         return Ok(());
     }
-    let turn = vault.turn();
+    let turn = vault.write_lock();
     convert(vault, None)?;
     drop(turn);
     discard(vault)
 }
 
 /// Removes the vault, which makes everything that it encrypts unreadable.
-pub(crate) fn discard(vault: &Vault) -> Result<(), NodeError> {
+pub(crate) fn discard(vault: &KeyStore) -> Result<(), NodeError> {
     vault.remove().map_err(|source| failed(vault, source))
 }
 
 /// The error for a vault that cannot be written.
-pub(crate) fn failed(vault: &Vault, source: std::io::Error) -> NodeError {
+pub(crate) fn failed(vault: &KeyStore, source: std::io::Error) -> NodeError {
     NodeError::File {
         file: vault.root().join(KEYS_FILE).display().to_string(),
         source,
     }
 }
 
-fn convert(vault: &Vault, key: Option<Key>) -> Result<(), NodeError> {
+fn convert(vault: &KeyStore, key: Option<Key>) -> Result<(), NodeError> {
     for name in [KEY_FILE, ROOT_KEY_FILE] {
         let path = vault.root().join(DIRECTORY).join(name);
         let stored = match files::read(&path) {

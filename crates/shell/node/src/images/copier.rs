@@ -7,8 +7,8 @@ use std::time::Duration;
 use backoff::Backoff;
 use executor::Executor;
 use futures_util::future::try_join;
-use manager::Ledger;
 use manager::Manager;
+use manager::ReplicatedStore;
 use manager::images::ImageStore;
 use store::Change;
 use tokio::sync::mpsc;
@@ -27,7 +27,7 @@ const CHUNKS_MAX: usize = 4;
 /// Keeps copies while the cluster's settings ask for them.
 pub(crate) struct ImageCopier {
     images: ImageStore,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     executor: Arc<dyn Executor>,
     failures: BTreeMap<String, Failure>,
 }
@@ -42,7 +42,7 @@ impl ImageCopier {
     pub(crate) fn new(manager: &Manager, executor: Arc<dyn Executor>) -> Self {
         Self {
             images: manager.images(),
-            store: manager.ledger().clone(),
+            store: manager.store().clone(),
             executor,
             failures: BTreeMap::new(),
         }

@@ -109,7 +109,7 @@ impl agent::Traffic for Tasks {
             while self.dir.exists() {
                 self.inner().draining.insert(task.to_string());
                 let dir = self.dir.clone();
-                let count = move || proxy::open_requests(&dir, &task.to_string());
+                let count = move || proxy::drain_task(&dir, &task.to_string());
                 if tokio::task::spawn_blocking(count).await.unwrap_or(0) == 0 {
                     return;
                 }

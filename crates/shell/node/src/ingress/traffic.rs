@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proxy::metrics::{Counts, Figures};
+use proxy::metrics::{ProxyMetrics, RequestCounts};
 use routes::Entry;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,7 @@ pub(crate) struct Total {
     pub(crate) route: String,
     /// The name of the service.
     pub(crate) service: String,
-    pub(crate) counts: Counts,
+    pub(crate) counts: RequestCounts,
     pub(crate) open: u64,
 }
 
@@ -62,7 +62,7 @@ struct Inner {
 #[derive(Default)]
 struct Unsent {
     /// The counts of each route, and the sum of its mean open requests in thousandths.
-    routes: BTreeMap<Key, (Counts, u64)>,
+    routes: BTreeMap<Key, (RequestCounts, u64)>,
     /// The number of samples.
     samples: u64,
     tasks: BTreeMap<String, (u64, u64)>,
@@ -87,7 +87,7 @@ impl Inner {
         }
     }
 
-    fn add(&mut self, all: Vec<Figures>) {
+    fn add(&mut self, all: Vec<ProxyMetrics>) {
         let unsent = self.unsent.get_or_insert_default();
         if unsent.tasks.len().max(unsent.routes.len()) > UNSENT_MAX {
             *unsent = Unsent::default();
@@ -126,15 +126,16 @@ impl Inner {
 
 impl From<Unsent> for pb::TrafficReport {
     fn from(unsent: Unsent) -> Self {
-        let route =
-            |((route, service_id), (counts, means)): (Key, (Counts, u64))| pb::RouteTraffic {
+        let route = |((route, service_id), (counts, means)): (Key, (RequestCounts, u64))| {
+            pb::RouteTraffic {
                 route,
                 service_id,
                 open_milli: means / unsent.samples.max(1),
                 active: counts.begun > 0 || counts.open_micros > 0,
                 responses: counts.responses(),
                 errors: counts.errors(),
-            };
+            }
+        };
         let task = |(task_id, (responses, errors))| pb::TaskTraffic {
             task_id,
             responses,
@@ -148,8 +149,8 @@ impl From<Unsent> for pb::TrafficReport {
 }
 
 /// Collects and resets the proxies' statistics, and writes their access log lines.
-fn take(dir: &Path) -> Vec<Figures> {
-    let mut all = proxy::take_figures(dir);
+fn take(dir: &Path) -> Vec<ProxyMetrics> {
+    let mut all = proxy::take_metrics(dir);
     for figures in all.iter_mut().filter(|figures| !figures.log.is_empty()) {
         if access_log::append(dir, &figures.log).is_err() {
             figures.log_dropped += figures.log.lines().count() as u64;
@@ -198,7 +199,7 @@ impl Traffic {
         }
     }
 
-    fn record(&self, entry: &Entry, figures: Vec<Figures>) {
+    fn record(&self, entry: &Entry, figures: Vec<ProxyMetrics>) {
         let mut inner = self.inner();
         inner.sync_routes(entry);
         inner.add(figures);

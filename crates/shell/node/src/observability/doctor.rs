@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::BoxFuture;
-use manager::Ledger;
+use manager::ReplicatedStore;
 use manager::clock;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use transport::Credentials;
-use types::network_status::TROUBLE_LABEL;
+use types::network_status::PROBLEM_LABEL;
 use types::node::NodeDescription;
 use wire::swarm::v1 as pb;
 
@@ -33,7 +33,7 @@ const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(6);
 pub(crate) struct Doctor {
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) credentials: Arc<Credentials>,
-    pub(crate) store: watch::Receiver<Option<Arc<Ledger>>>,
+    pub(crate) store: watch::Receiver<Option<Arc<ReplicatedStore>>>,
     pub(crate) managers: watch::Receiver<Vec<String>>,
     /// The advertised address, if it was chosen and no data path address was.
     pub(crate) advertised: Option<std::net::IpAddr>,
@@ -57,7 +57,7 @@ impl Doctor {
         let mut described = described.unwrap_or_default();
         let (identity, current) = (self.credentials.identity(), self.credentials.current());
         let root_expires = current.node().roots.not_after();
-        let network_problem = described.engine.labels.remove(TROUBLE_LABEL);
+        let network_problem = described.engine.labels.remove(PROBLEM_LABEL);
         pb::Examination {
             hostname: self.config.hostname.clone().unwrap_or(described.hostname),
             version: env!("CARGO_PKG_VERSION").to_owned(),

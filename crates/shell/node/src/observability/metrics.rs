@@ -13,7 +13,7 @@ use hyper::body::Bytes;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use manager::Ledger;
+use manager::ReplicatedStore;
 use manager::health::Problem;
 use store::State;
 use tokio::net::{TcpListener, TcpStream};
@@ -35,7 +35,7 @@ pub(crate) struct Subject {
     pub node: NodeId,
 }
 
-type StoreWatch = watch::Receiver<Option<Arc<Ledger>>>;
+type StoreWatch = watch::Receiver<Option<Arc<ReplicatedStore>>>;
 type ManagerWatch = watch::Receiver<Option<crate::handle::RunningManager>>;
 
 /// The delay after `accept` fails, for example for lack of file descriptors.
@@ -156,7 +156,7 @@ fn respond<B>(
 }
 
 /// The metrics as text (Prometheus exposition format 0.0.4).
-fn render(subject: Subject, store: Option<&Ledger>) -> String {
+fn render(subject: Subject, store: Option<&ReplicatedStore>) -> String {
     let mut out = String::new();
     let Subject { cluster, node } = subject;
     gauge(
@@ -195,7 +195,7 @@ fn render(subject: Subject, store: Option<&Ledger>) -> String {
     out
 }
 
-fn health(out: &mut String, store: &Ledger, mut problems: Vec<Problem>) {
+fn health(out: &mut String, store: &ReplicatedStore, mut problems: Vec<Problem>) {
     problems.extend(store.diverged_since().map(Problem::StateDiverged));
     let kinds = problems
         .iter()
@@ -229,7 +229,7 @@ fn nodes_and_tasks(out: &mut String, state: &State) {
         .nodes()
         .iter()
         .filter(|n| n.status.state != NodeState::Down);
-    let unhealthy = up.filter_map(|n| types::network_status::trouble(n)).count();
+    let unhealthy = up.filter_map(|n| types::network_status::problem(n)).count();
     let help = "Nodes that report a network problem; `swarmctl node ls` tells which.";
     gauge(
         out,

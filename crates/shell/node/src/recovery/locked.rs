@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use seal::Key;
-use storage::{StateDir, Vault};
+use storage::{KeyStore, StateDir};
 
 use crate::error::NodeError;
 use crate::recovery::repair;
@@ -27,14 +27,14 @@ fn needs_key(dir: &StateDir) -> bool {
             Ok(None) | Err(NodeError::RestoreInterrupted { .. })
         )
     };
-    dir.vault().is_locked() && !is_unused(repair::cluster(dir))
+    dir.key_store().is_locked() && !is_unused(repair::cluster(dir))
 }
 
 /// Opens the vault of a directory, if that is needed.
 pub(crate) fn unlock(dir: &StateDir, key: Option<&Key>) -> Result<(), NodeError> {
     match key {
         _ if !needs_key(dir) => Ok(()),
-        Some(key) => Ok(dir.vault().unlock(key)?),
+        Some(key) => Ok(dir.key_store().unlock(key)?),
         None => Err(NodeError::Locked {
             dir: dir.root().display().to_string(),
         }),
@@ -47,14 +47,14 @@ impl Locked {
     /// # Errors
     /// If the directory or the socket is unavailable.
     pub async fn find(state_dir: &Path, control_socket: &Path) -> Result<Option<Self>, NodeError> {
-        if !Vault::open(state_dir).is_ok_and(|vault| vault.is_locked()) {
+        if !KeyStore::open(state_dir).is_ok_and(|vault| vault.is_locked()) {
             return Ok(None);
         }
         let dir = StateDir::open(state_dir)?;
         if !needs_key(&dir) {
             return Ok(None);
         }
-        let unlocker = Unlocker::new(dir.vault().clone());
+        let unlocker = Unlocker::new(dir.key_store().clone());
         Ok(Some(Self {
             control: serve::locked(control_socket, unlocker.clone()).await?,
             _dir: dir,

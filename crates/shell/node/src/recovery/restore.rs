@@ -12,7 +12,7 @@ use manager::force_new_cluster;
 use manager::offline::{ReplayedLog, last_entry};
 use manager::peer_status;
 use pki::files::NodeCredentials;
-use seal::{Key, Protection};
+use seal::{Key, KeyProtection};
 use storage::StateDir;
 use store::State;
 use transport::{Credentials, Dialer};
@@ -138,9 +138,9 @@ impl StateBackup {
         former: &BTreeSet<String>,
     ) -> Result<(), NodeError> {
         saved.store(dir)?;
-        if let Some(protection) = state.cluster().and_then(|c| Protection::of(c)) {
-            let adopted = dir.vault().adopt(&protection);
-            adopted.map_err(|e| key_files::failed(dir.vault(), e))?;
+        if let Some(protection) = state.cluster().and_then(|c| KeyProtection::of(c)) {
+            let adopted = dir.key_store().adopt(&protection);
+            adopted.map_err(|e| key_files::failed(dir.key_store(), e))?;
         }
         let (id, addr) = (own.identity.node_id, saved.advertise_addr.clone());
         manager::state_backup::write_log(dir, &self.header, state, id, addr)?;

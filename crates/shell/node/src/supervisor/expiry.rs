@@ -33,6 +33,6 @@ impl Supervisor {
                 why: "it has expired, and no leader gives another yet".to_owned(),
             });
         };
-        bootstrap::self_issue(&managing.manager.ledger().state(), own.identity.node_id).await
+        bootstrap::self_issue(&managing.manager.store().state(), own.identity.node_id).await
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Pair, assert_contains, finish};
 use crate::limits::{STALL_TIMEOUT, STREAMS_MAX, WAIT_TIMEOUT, WAITING_MAX, WAKE_TIMEOUT};
 use crate::upstream::Io;
-use crate::{open_requests, tls};
+use crate::{drain_task, tls};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -195,7 +195,7 @@ async fn a_request_without_a_task_waits_longer_for_a_service_that_sleeps() {
 #[ignore = "soak: waits for the timeouts of stalled clients"]
 async fn clients_that_read_nothing_release_their_tasks() {
     let pair = Pair::new().await;
-    let open = || ["a", "b"].map(|task| open_requests(pair.worker.dir.path(), task));
+    let open = || ["a", "b"].map(|task| drain_task(pair.worker.dir.path(), task));
     let mut over_http1 = pair.begin("GET /large", "").await;
     over_http1.read_u8().await.unwrap();
     let sender = pair.h2().await;

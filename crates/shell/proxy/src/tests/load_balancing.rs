@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::{HTTP, Pair, assert_contains, finish};
 use crate::limits::STALL_TIMEOUT;
-use crate::metrics::Figures;
+use crate::metrics::ProxyMetrics;
 
 impl Pair {
     /// Makes the tasks `a` and `b` two services with one route.
@@ -40,8 +40,8 @@ impl Pair {
         });
     }
 
-    fn figures(&self) -> Figures {
-        crate::take_figures(self.entry.dir.path()).remove(0)
+    fn figures(&self) -> ProxyMetrics {
+        crate::take_metrics(self.entry.dir.path()).remove(0)
     }
 
     /// Sends requests, and returns how many of them `a` and `b` have answered.
@@ -70,7 +70,7 @@ async fn services_share_a_route_by_weight_and_one_with_weight_0_stands_by() {
     assert!(a + b == 150 && (5..65).contains(&b), "{a} {b}");
     pair.share([1, 0], false);
     assert_eq!(pair.spread(10, "").await, [10, 0]);
-    crate::open_requests(pair.worker.dir.path(), "a");
+    crate::drain_task(pair.worker.dir.path(), "a");
     assert_eq!(pair.spread(3, "").await, [0, 3]);
 }
 
@@ -86,7 +86,7 @@ async fn a_cookie_keeps_a_client_with_its_task_until_that_drains() {
     pair.share([0, 1], true);
     assert_eq!(pair.spread(10, &first).await, [10, 0]);
     assert_eq!(cookie_of(pair.ask("GET /", &first).await), None);
-    crate::open_requests(pair.worker.dir.path(), "a");
+    crate::drain_task(pair.worker.dir.path(), "a");
     let second = cookie_of(pair.ask("GET /", &first).await).unwrap();
     pair.share([1, 1], true);
     assert_eq!(pair.spread(10, &second).await, [0, 10]);

@@ -97,8 +97,7 @@ impl RaftService {
 
     /// Records a third party's report of a node's address. If this member and its peers have all
     /// moved, that lets it call them and advertise its own address.
-    // RENAME: record_address_hint
-    pub fn heard(&self, node_id: &str, addr: &str) {
+    pub fn record_address_hint(&self, node_id: &str, addr: &str) {
         let status = self.handle.status_now();
         let own = status.id;
         let member = status.membership.member_of_node(node_id);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use consensus::{Membership, Message, RaftId, Role};
-use replica::{Config, Handle, PeerReports, Peers, Replica, Status, Storage};
+use replica::{Config, Handle, PeerReports, Peers, RaftNode, Status, Storage};
 use storage::{DiskBudget, DiskFaults, EngineLogConfig, SnapshotFile};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -199,12 +199,12 @@ impl Cluster {
             self.net.peers(id),
         );
         let started = match begin {
-            Begin::Start => Replica::start(config, machine, storage, peers),
+            Begin::Start => RaftNode::start(config, machine, storage, peers),
             Begin::Bootstrap => {
-                Replica::bootstrap(config, machine, storage, peers, &member(id, "memory"))
+                RaftNode::bootstrap(config, machine, storage, peers, &member(id, "memory"))
             }
             Begin::ForceNewCluster => {
-                Replica::force_new_cluster(config, machine, storage, peers, "memory")
+                RaftNode::force_new_cluster(config, machine, storage, peers, "memory")
             }
         };
         let handle = started.unwrap();

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::Code;
 use tonic::body::Body;
-use transport::{Credentials, DialError, Dialer, Leader, RejectionReason, Standing};
+use transport::{Credentials, DialError, Dialer, Leader, NodeMembership, RejectionReason};
 
 /// Dials a server of `ca` with other credentials that trust it.
 async fn dial_with(
@@ -179,7 +179,7 @@ async fn a_removed_node_is_refused_on_the_connection_it_has() {
         .await
         .expect("connect");
     call(&channel, LIST_NODES).await.expect("still a member");
-    server.view.set_membership(7, Standing::Removed);
+    server.view.set_membership(7, NodeMembership::Removed);
     let status = call(&channel, LIST_NODES).await.expect_err("removed");
     assert_eq!(status.code(), Code::PermissionDenied);
     assert!(status.message().contains("was removed"), "{status}");

@@ -23,8 +23,8 @@ use tonic::transport::{Channel, Server};
 use tonic::{Code, Status};
 use tower::{Service, ServiceExt};
 use transport::{
-    Caller, Closer, ClusterView, Credentials, GateLayer, Leader, LeaderAddress, Listener, Standing,
-    server_builder,
+    AuthorizationLayer, Caller, Closer, ClusterView, Credentials, Leader, LeaderAddress, Listener,
+    NodeMembership, server_builder,
 };
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
@@ -117,7 +117,7 @@ pub(crate) fn shared(ca: &RootCa, wanted: CertificateSpec) -> Arc<Credentials> {
 /// A cluster view that the test controls.
 pub(crate) struct View {
     access_changes: watch::Sender<u64>,
-    known: Mutex<BTreeMap<NodeId, Standing>>,
+    known: Mutex<BTreeMap<NodeId, NodeMembership>>,
     pub leader: watch::Sender<Leader>,
 }
 
@@ -140,7 +140,7 @@ impl View {
     }
 
     /// Sets a node's membership and role.
-    pub(crate) fn set_membership(&self, node_number: u128, membership: Standing) {
+    pub(crate) fn set_membership(&self, node_number: u128, membership: NodeMembership) {
         let mut known = self.known.lock().expect("no panic");
         known.insert(node(node_number), membership);
         self.access_changes.send_modify(|version| *version += 1);
@@ -153,10 +153,10 @@ impl ClusterView for View {
     }
 
     /// By default, only a node's certificate limits its role.
-    fn membership(&self, node_id: NodeId) -> Standing {
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
         let known = self.known.lock().expect("no panic");
         let expected = known.get(&node_id).copied();
-        expected.unwrap_or(Standing::Known(NodeRole::Manager))
+        expected.unwrap_or(NodeMembership::Known(NodeRole::Manager))
     }
 
     fn access_changes(&self) -> watch::Receiver<u64> {
@@ -260,7 +260,7 @@ where
         .expect("bind");
     let addr = listener.local_addr();
     let view = View::new(leader);
-    let authorization = GateLayer::new(credentials.clone(), view.clone());
+    let authorization = AuthorizationLayer::new(credentials.clone(), view.clone());
     let incoming = listener.of_cluster(view.clone()).incoming();
     let closer = incoming.closer();
     let served = server

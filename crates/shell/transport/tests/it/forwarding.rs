@@ -20,7 +20,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::{Service, ServiceExt};
 use transport::{
-    Dialer, GateLayer, Leader, LocalListener, Standing, connect_local, server_builder,
+    AuthorizationLayer, Dialer, Leader, LocalListener, NodeMembership, connect_local,
+    server_builder,
 };
 use types::NodeRole;
 
@@ -102,7 +103,7 @@ async fn follower_authorizes_before_forwarding() {
 async fn the_leader_refuses_a_removed_node_that_the_follower_still_knows() {
     let ca = authority();
     let (leader, follower) = pair(&ca).await;
-    leader.view.set_membership(7, Standing::Removed);
+    leader.view.set_membership(7, NodeMembership::Removed);
     let channel = dial(&ca, worker(7), &follower).await;
     let status = call(&channel, HEARTBEAT).await.expect_err("removed");
     assert_eq!(status.code(), Code::PermissionDenied);
@@ -458,10 +459,10 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
         for (method, gone, expected) in [
             (
                 SUBSCRIBE_LOGS,
-                Standing::Known(NodeRole::Worker),
+                NodeMembership::Known(NodeRole::Worker),
                 "is not a manager any more",
             ),
-            (HEARTBEAT, Standing::Removed, "was removed"),
+            (HEARTBEAT, NodeMembership::Removed, "was removed"),
         ] {
             let channel = dial(&ca, manager(7), via).await;
             let (_sender, body) = open_stream_of(&channel, method).await;
@@ -473,7 +474,7 @@ async fn streams_of_a_manager_end_when_it_is_demoted_and_of_a_node_when_it_is_re
             assert!(status.message().contains(expected), "{status}");
             leader
                 .view
-                .set_membership(7, Standing::Known(NodeRole::Manager));
+                .set_membership(7, NodeMembership::Known(NodeRole::Manager));
         }
     }
 }
@@ -484,7 +485,7 @@ async fn demoted_manager_keeps_only_worker_permissions() {
     let (leader, follower) = pair(&ca).await;
     leader
         .view
-        .set_membership(7, Standing::Known(NodeRole::Worker));
+        .set_membership(7, NodeMembership::Known(NodeRole::Worker));
     for via in [&leader, &follower] {
         let channel = dial(&ca, manager(7), via).await;
         let answer = call(&channel, HEARTBEAT).await.expect("a worker may");
@@ -627,7 +628,8 @@ async fn local_call_has_the_nodes_identity_even_when_forwarded() {
     for (running, kind) in [(&leader, "LocalSocket"), (&follower, "Manager")] {
         let path = directory.path().join(format!("{kind}.sock"));
         let listener = LocalListener::bind(&path).await.expect("bind");
-        let authorization = GateLayer::new(running.credentials.clone(), running.view.clone());
+        let authorization =
+            AuthorizationLayer::new(running.credentials.clone(), running.view.clone());
         let service = crate::common::echo(node(LEADER).to_string());
         let served = server_builder()
             .layer(authorization)

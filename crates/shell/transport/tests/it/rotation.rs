@@ -159,7 +159,9 @@ async fn a_connection_ends_when_its_node_is_removed() {
     let removed = dialers[0].connect(&via).await.expect("connect");
     let other = dialers[1].connect(&addr).await.expect("connect");
     call(&removed, HEARTBEAT).await.expect("before");
-    server.view.set_membership(7, transport::Standing::Removed);
+    server
+        .view
+        .set_membership(7, transport::NodeMembership::Removed);
     let limit = std::time::Duration::from_secs(60);
     tokio::time::timeout(limit, relayed)
         .await

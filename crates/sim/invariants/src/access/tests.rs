@@ -1,6 +1,6 @@
 //! Shows that each access invariant can fail.
 
-use policy::{Caller, Standing, row};
+use policy::{Caller, NodeMembership, row};
 use store::{Draft, Object, Step};
 use types::{Cluster, ClusterId, ClusterSpec, NodeSpec, TaskState};
 
@@ -124,12 +124,12 @@ impl policy::ClusterFacts for Facts {
         cluster_id(7)
     }
 
-    fn membership(&self, id: NodeId) -> Standing {
+    fn membership(&self, id: NodeId) -> NodeMembership {
         if is_removed(&self.0, id) {
-            return Standing::Removed;
+            return NodeMembership::Removed;
         }
         let node = self.0.nodes().get(id);
-        node.map_or(Standing::Unknown, |n| Standing::Known(n.role))
+        node.map_or(NodeMembership::Unknown, |n| NodeMembership::Known(n.role))
     }
 
     fn is_leader(&self) -> bool {

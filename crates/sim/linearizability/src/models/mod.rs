@@ -6,6 +6,7 @@ mod register;
 
 pub use names::{Names, NamesInput, NamesOutput};
 pub use objects::{
-    Knowledge, Object, Objects, ObjectsInput, ObjectsOutput, ObjectsState, Seen, Touch,
+    Knowledge, Object, Objects, ObjectsInput, ObjectsOutput, ObjectsState, ObservedObject,
+    VersionWriters,
 };
 pub use register::{Register, RegisterInput, RegisterOutput};

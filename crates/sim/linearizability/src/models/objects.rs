@@ -12,14 +12,12 @@ use crate::{Model, Operation};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Objects {
     /// Who raises versions.
-    // RENAME: version_writers
-    pub touch: Touch,
+    pub version_writers: VersionWriters,
 }
 
 /// Who raises the versions of objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// RENAME: VersionWriters
-pub enum Touch {
+pub enum VersionWriters {
     /// Only the operations of the history.
     OnlyClients,
     /// The cluster too, at any time and without changing the value. A rejection for a stale version
@@ -81,13 +79,12 @@ pub enum ObjectsOutput {
     /// There is no object with this id.
     Missing,
     /// The object with the name, if any.
-    Found(Option<Seen>),
+    Found(Option<ObservedObject>),
 }
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME: ObservedObject
-pub struct Seen {
+pub struct ObservedObject {
     /// Id.
     pub id: String,
     /// Version.
@@ -156,10 +153,10 @@ impl<T: Ord + Clone> Knowledge<T> {
 
 impl ObjectsState {
     /// Returns a state whose object has a known ID and version.
-    fn stored(id: &str, version: u64, value: &str, touch: Touch) -> Self {
+    fn stored(id: &str, version: u64, value: &str, touch: VersionWriters) -> Self {
         let version_fact = match touch {
-            Touch::OnlyClients => Knowledge::Known(version),
-            Touch::ClusterToo => Knowledge::open(),
+            VersionWriters::OnlyClients => Knowledge::Known(version),
+            VersionWriters::ClusterToo => Knowledge::open(),
         };
         Self {
             object: Some(Object {
@@ -184,10 +181,10 @@ impl ObjectsState {
 impl Objects {
     /// Whether the object may have this version.
     fn has_version(self, state: &ObjectsState, object: &Object, version: u64) -> bool {
-        match (self.touch, &object.version) {
-            (Touch::ClusterToo, _) => version >= state.floor,
-            (Touch::OnlyClients, Knowledge::Known(known)) => *known == version,
-            (Touch::OnlyClients, open) => version > state.floor && open.may_be(&version),
+        match (self.version_writers, &object.version) {
+            (VersionWriters::ClusterToo, _) => version >= state.floor,
+            (VersionWriters::OnlyClients, Knowledge::Known(known)) => *known == version,
+            (VersionWriters::OnlyClients, open) => version > state.floor && open.may_be(&version),
         }
     }
 
@@ -202,7 +199,7 @@ impl Objects {
         }
         match output {
             Some(ObjectsOutput::Stored { id, version }) => (*version > state.floor)
-                .then(|| ObjectsState::stored(id, *version, value, self.touch)),
+                .then(|| ObjectsState::stored(id, *version, value, self.version_writers)),
             None => Some(ObjectsState {
                 object: Some(Object {
                     id: Knowledge::open(),
@@ -234,16 +231,16 @@ impl Objects {
         match output {
             Some(ObjectsOutput::Stored { id: same, version }) => (same == id
                 && *version > expected)
-                .then(|| ObjectsState::stored(id, *version, value, self.touch)),
+                .then(|| ObjectsState::stored(id, *version, value, self.version_writers)),
             None => Some(ObjectsState {
                 object: Some(Object {
                     id: Knowledge::Known(id.clone()),
                     version: Knowledge::open(),
                     value: value.to_owned(),
                 }),
-                floor: match self.touch {
-                    Touch::OnlyClients => expected,
-                    Touch::ClusterToo => expected + 1,
+                floor: match self.version_writers {
+                    VersionWriters::OnlyClients => expected,
+                    VersionWriters::ClusterToo => expected + 1,
                 },
             }),
             Some(_) => None,
@@ -258,9 +255,9 @@ impl Objects {
         id: &str,
         expected: u64,
     ) -> Option<ObjectsState> {
-        let version = match self.touch {
-            Touch::OnlyClients => object.version.but_not(&expected)?,
-            Touch::ClusterToo => Knowledge::open(),
+        let version = match self.version_writers {
+            VersionWriters::OnlyClients => object.version.but_not(&expected)?,
+            VersionWriters::ClusterToo => Knowledge::open(),
         };
         Some(ObjectsState {
             object: Some(Object {
@@ -302,7 +299,7 @@ impl Objects {
         }
     }
 
-    fn read(self, state: &ObjectsState, found: Option<&Seen>) -> Option<ObjectsState> {
+    fn read(self, state: &ObjectsState, found: Option<&ObservedObject>) -> Option<ObjectsState> {
         let (object, seen) = match (&state.object, found) {
             (None, None) => return Some(state.clone()),
             (Some(object), Some(seen)) => (object, seen),
@@ -311,7 +308,9 @@ impl Objects {
         let same = object.id.may_be(&seen.id)
             && object.value == seen.value
             && self.has_version(state, object, seen.version);
-        same.then(|| ObjectsState::stored(&seen.id, seen.version, &seen.value, self.touch))
+        same.then(|| {
+            ObjectsState::stored(&seen.id, seen.version, &seen.value, self.version_writers)
+        })
     }
 }
 

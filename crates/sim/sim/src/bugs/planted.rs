@@ -14,6 +14,6 @@ use ::leadership::stages;
 
 include!(concat!(env!("OUT_DIR"), "/planted.rs"));
 
-pub(crate) use leader_state::{Leading, Limits};
-pub(crate) use lifecycle::{End, LeaderLifecycle, Leadership, LogStatus};
+pub(crate) use leader_state::{LeaderState, Limits};
+pub(crate) use lifecycle::{EndReason, LeaderLifecycle, Leadership, LogStatus};
 pub(crate) use pipeline::Pipeline;

@@ -1,6 +1,6 @@
 //! Drives the autoscaler as the manager's shell does, with the load that a scenario has set.
 
-use autoscale::{Change, PERIOD};
+use autoscale::{ChangeKind, PERIOD};
 use store::State;
 use types::entropy::SeededEntropy;
 use types::{Entropy, Task, TaskState, Timestamp};
@@ -48,7 +48,7 @@ impl World {
             if step.is_none_or(|step| draft.add(step).is_err()) {
                 continue;
             }
-            if let Change::Scale(decision) = &order.change {
+            if let ChangeKind::Scale(decision) = &order.change {
                 self.mark_if(decision.to > decision.from, "autoscaler adds replicas");
                 self.mark_if(decision.to < decision.from, "autoscaler removes replicas");
             }

@@ -489,7 +489,7 @@ impl World {
                 self.log_is_old(at, (index(from), entry));
             }
         }
-        self.tell_removed(at, effects.tell_removed);
+        self.tell_removed(at, effects.notify_removed);
         if effects.want_snapshot {
             self.mark("snapshot wanted");
             self.maybe_make_snapshot(at, true);
@@ -573,7 +573,7 @@ impl World {
             return;
         };
         for later in process.waiting.drain(..) {
-            persist.absorb(later);
+            persist.merge(later);
         }
         process.writing = Some(persist);
         self.seal(at);
@@ -784,7 +784,7 @@ fn replay(state: &mut State, data: &Bytes, bug: Option<Bug>) -> Arc<Commit> {
     let commit = commit.unwrap_or_else(|e| panic!("R7: a committed entry cannot be applied: {e}"));
     // A real manager only reports a digest mismatch, and continues.
     assert!(
-        tx.made(state),
+        tx.matches_digest(state),
         "R7: tables differ from the leader's at {}",
         tx.version
     );

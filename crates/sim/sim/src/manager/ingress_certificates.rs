@@ -7,7 +7,7 @@ use control::ControlError;
 use control::ingress::certificates::{self as rules, Step};
 use invariants::Violation;
 use store::Draft;
-use types::ingress::{Ingress, Issued};
+use types::ingress::{Ingress, IssuedCertificate};
 use types::{SecretBytes, Timestamp};
 
 use crate::manager::host::Waiter;
@@ -75,7 +75,7 @@ impl World {
             }
             Step::Complete { url, key } => {
                 self.issue(host, url);
-                let issued = Issued {
+                let issued = IssuedCertificate {
                     pem: key,
                     directory: ingress.settings.acme_directory.clone(),
                     at: now,

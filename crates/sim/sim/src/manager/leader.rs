@@ -12,8 +12,8 @@ use pki::rotation::Rotator;
 use store::{Draft, Plan, State};
 use types::{Entropy, Timestamp};
 
-use crate::bugs::planted::level::Rise;
-use crate::bugs::planted::{End, Leadership, Leading, Limits, LogStatus, Pipeline};
+use crate::bugs::planted::level::LevelRaiser;
+use crate::bugs::planted::{EndReason, LeaderState, Leadership, Limits, LogStatus, Pipeline};
 use crate::bugs::{self, Bug};
 use crate::manager::dispatch::DispatcherDriver;
 use crate::manager::host::{ProposalOutcome, Waiter};
@@ -38,13 +38,13 @@ pub(crate) struct Leader {
     /// How far the newest transaction was ahead of the clock when the leadership began.
     ahead: Duration,
     pub(crate) since: u64,
-    pub(crate) core: Leading,
+    pub(crate) core: LeaderState,
     pub(crate) dispatch: DispatcherDriver,
-    pub(crate) rise: Rise,
+    pub(crate) rise: LevelRaiser,
     pub(crate) rotator: Rotator,
     pub(crate) autoscaler: autoscale::Controller,
     pub(crate) down_nodes: control::node::down_nodes::DownNodes,
-    pub(crate) shortening: control::ca::certificate::Shortening,
+    pub(crate) shortening: control::ca::certificate::LifetimeSweep,
     pipeline: Pipeline,
     wake_at: Option<Timestamp>,
     busy: bool,
@@ -91,11 +91,11 @@ impl World {
             leads: (status.role == Role::Leader).then_some(status.term),
             ready_term: status.ready_term,
             applied: process.applied,
-            has_room,
+            has_free_space: has_room,
         };
         let present = process.leadership.as_ref();
         if present.is_some_and(|l| l.leadership.is_deposed(&log)) {
-            self.end_leadership(at, &End::Deposed);
+            self.end_leadership(at, &EndReason::Deposed);
         }
         if let Some(leadership) = self.process(at).and_then(|p| p.lifecycle.begin(&log)) {
             self.begin_leadership(at, leadership);
@@ -109,7 +109,7 @@ impl World {
             return;
         };
         let (state, encode) = (process.state.clone(), wire::log::encode_transaction);
-        let core = Leading::new(leadership, state.clone(), clock, encode, LIMITS);
+        let core = LeaderState::new(leadership, state.clone(), clock, encode, LIMITS);
         let now = core.began();
         process.leadership = Some(Leader {
             leadership,
@@ -117,12 +117,12 @@ impl World {
             since,
             core,
             dispatch: DispatcherDriver::new((term, own), managers, &state, now),
-            rise: Rise::new(crate::manager::upgrades::GRACE),
+            rise: LevelRaiser::new(crate::manager::upgrades::GRACE),
             rotator: Rotator::default(),
             autoscaler: <_>::default(),
             down_nodes: <_>::default(),
             shortening: <_>::default(),
-            pipeline: Pipeline::new(Arc::new(stages::make), state, now),
+            pipeline: Pipeline::new(Arc::new(stages::create), state, now),
             wake_at: Some(Timestamp::ZERO),
             busy: false,
             due: None,
@@ -160,7 +160,7 @@ impl World {
         self.mark_if(ahead, "leadership whose clock is behind the one before");
     }
 
-    pub(crate) fn end_leadership(&mut self, at: usize, why: &End) {
+    pub(crate) fn end_leadership(&mut self, at: usize, why: &EndReason) {
         let Some(process) = self.process(at) else {
             return;
         };
@@ -276,7 +276,10 @@ impl World {
             process.chains = Chains::default();
             return;
         }
-        self.end_leadership(at, &End::Refused("it had no room, or did not lead".into()));
+        self.end_leadership(
+            at,
+            &EndReason::Refused("it had no room, or did not lead".into()),
+        );
     }
 
     /// Ends the pause after a failed leadership.
@@ -440,7 +443,7 @@ impl Leader {
 
     /// Passes the head's new changes to the pipeline.
     fn refresh(&mut self, clock: Timestamp) {
-        let changes = self.core.news(self.pipeline.head().version());
+        let changes = self.core.commits_since(self.pipeline.head().version());
         self.pipeline
             .catch_up(self.core.head().clone(), changes, clock);
     }

@@ -11,7 +11,7 @@ use leadership::roles;
 use types::{NodeId, NodeRole};
 
 use crate::bugs::Bug;
-use crate::bugs::planted::End;
+use crate::bugs::planted::EndReason;
 use crate::disk::Disk;
 use crate::disk::faults::StateCopy;
 use crate::manager::host::{Host, Waiter, index, raft_id};
@@ -108,13 +108,13 @@ impl World {
         let members = &status.membership;
         let free = process.changing.is_none() && status.role == Role::Leader;
         let shown = self.log_members(at);
-        let due = roles::duties(&process.state, &shown, self.hosts[at].node).into_iter();
+        let due = roles::pending_changes(&process.state, &shown, self.hosts[at].node).into_iter();
         let due = due.filter(|action| !action.costs_quorum(&shown));
         let step = |action| match action {
-            roles::Duty::Promote(node) => Some(MemberAction::Role(node, NodeRole::Manager)),
-            roles::Duty::Demote(node) => Some(MemberAction::Role(node, NodeRole::Worker)),
-            roles::Duty::StepDown(_) => Some(MemberAction::StepDown),
-            roles::Duty::Remove(_, id) => self.remove(RaftId::new(id)?),
+            roles::RoleChange::Promote(node) => Some(MemberAction::Role(node, NodeRole::Manager)),
+            roles::RoleChange::Demote(node) => Some(MemberAction::Role(node, NodeRole::Worker)),
+            roles::RoleChange::StepDown(_) => Some(MemberAction::StepDown),
+            roles::RoleChange::Remove(_, id) => self.remove(RaftId::new(id)?),
         };
         let mut member_actions: Vec<_> = due.filter_map(step).collect();
         member_actions.extend(self.joiners(at, &process.state, members));
@@ -185,7 +185,7 @@ impl World {
         let Some(mut draft) = self.draft(at) else {
             return;
         };
-        let followed = control::node::follow_role(&mut draft, id, role);
+        let followed = control::node::apply_role(&mut draft, id, role);
         if followed.is_ok() && !draft.is_empty() {
             self.accept(at, draft, Waiter::Pipeline);
         }
@@ -235,7 +235,7 @@ impl World {
             term: end,
             index: end,
         });
-        process.consensus.handle(Input::ToldRemoved { by, fork });
+        process.consensus.handle(Input::RemovalNotice { by, fork });
         if process.consensus.status().removal != Removal::No {
             self.violate(
                 "R1",
@@ -247,7 +247,7 @@ impl World {
 
     /// Stops a manager that has learned of its removal, and discards its state.
     pub(crate) fn manager_leaves(&mut self, at: usize) {
-        self.end_leadership(at, &End::Deposed);
+        self.end_leadership(at, &EndReason::Deposed);
         let host = &mut self.hosts[at];
         (host.process, host.gone, host.keyring) = (None, true, Keyring::default());
         self.mark("a removed manager stops");

@@ -127,7 +127,7 @@ impl World {
             Some(message) => self.raft(to, Input::Step(*message)),
             None => self.raft(
                 to,
-                Input::ToldRemoved {
+                Input::RemovalNotice {
                     by: raft_id(from),
                     fork: None,
                 },

@@ -1,7 +1,7 @@
 //! Creates and loads snapshots of a manager's cluster state.
 
 use consensus::{Input, SnapshotMeta};
-use store::{Image, ImageItem, Object, State};
+use store::{Object, SnapshotItem, State, StateBuilder};
 
 use crate::bugs::Bug;
 use crate::manager::host::raft_id;
@@ -17,10 +17,10 @@ pub(crate) struct SnapshotFile {
 
 /// Returns the state after a round trip through a snapshot.
 pub(crate) fn reloaded(state: &State, bug: Option<Bug>) -> State {
-    let mut image = Image::new();
-    for item in state.image() {
+    let mut image = StateBuilder::new();
+    for item in state.snapshot_items() {
         let ended =
-            matches!(&item, ImageItem::Object(Object::Task(t)) if t.status.state.is_terminal());
+            matches!(&item, SnapshotItem::Object(Object::Task(t)) if t.status.state.is_terminal());
         if ended && bug == Some(Bug::SnapshotWithoutHistory) {
             continue;
         }

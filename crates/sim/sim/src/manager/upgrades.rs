@@ -8,7 +8,7 @@ use std::time::Duration;
 use store::Step;
 use types::level::{NEWEST, OLDEST};
 
-use crate::bugs::planted::level::{self, Support};
+use crate::bugs::planted::level::{self, MemberLevel};
 use crate::manager::host::{Host, Waiter, index};
 use crate::script::params::SEC;
 use crate::script::rng::mix;
@@ -43,7 +43,7 @@ impl World {
         }
         let support = |member: &Host| {
             let answers = member.process.is_some() && !self.cut.contains(&(member.at, at));
-            Support {
+            MemberLevel {
                 node: member.node,
                 level_max: answers.then_some(member.level_max),
             }
@@ -55,7 +55,7 @@ impl World {
         let Some(leading) = self.leading(at) else {
             return;
         };
-        if let Some(raise) = leading.rise.look(leading.core.head(), &members, clock)
+        if let Some(raise) = leading.rise.poll(leading.core.head(), &members, clock)
             && let Some(mut draft) = leading.core.draft(clock)
         {
             draft

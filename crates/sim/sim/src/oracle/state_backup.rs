@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
-use control::recovery::{self, Alive, has_quorum};
+use control::recovery::{self, ClusterAlive, has_quorum};
 use invariants::{Checker, Violation};
 use store::{Draft, Key, State};
 use types::{Node, NodeId, NodeRole, Timestamp};
@@ -89,7 +89,11 @@ impl Backup {
     }
 
     /// Returns why the manager on `node`, which sees these members, blocks a restore.
-    pub(crate) fn objection(&self, node: NodeId, members: &[control::Member]) -> Option<Alive> {
+    pub(crate) fn objection(
+        &self,
+        node: NodeId,
+        members: &[control::Member],
+    ) -> Option<ClusterAlive> {
         let mut nodes = self.cluster_state.nodes().iter();
         let former = nodes.find(|node| node.role == NodeRole::Manager)?;
         let shown = |member: &control::Member| pb::Member {

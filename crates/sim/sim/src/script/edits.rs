@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control::service::{self, Update};
+use control::service::{self, ServiceUpdate};
 use control::{ControlError, cluster as settings, config, network, secret};
 use store::{Draft, State};
 use types::claim::VolumePolicy;
@@ -261,7 +261,7 @@ pub(crate) fn change(
     spec: ServiceSpec,
     now: Timestamp,
 ) -> Edited {
-    service::update(draft, Update::to(old, spec), now).map(drop)
+    service::update(draft, ServiceUpdate::to(old, spec), now).map(drop)
 }
 
 /// Applies a random change to a service's spec.
@@ -296,7 +296,7 @@ fn change_credentials(spec: &mut ServiceSpec, rng: &mut Rng) {
 }
 
 pub(crate) fn roll_back(draft: &mut Draft, old: &Service, now: Timestamp) -> Edited {
-    service::update(draft, Update::back(old), now).map(drop)
+    service::update(draft, ServiceUpdate::roll_back(old), now).map(drop)
 }
 
 // Scaling and cluster settings.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use store::{Draft, State};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
-use types::ingress::Settings;
+use types::ingress::IngressSettings;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
 };
@@ -79,11 +79,11 @@ fn enable_ingress(draft: &mut Draft, rng: &mut Rng) -> Edited {
     let (None, Some(node)) = (draft.state().ingress(), node) else {
         return Ok(());
     };
-    let settings = Settings {
+    let settings = IngressSettings {
         http_port: 80,
         https_port: 443,
         acme_directory: "https://acme.test".to_owned(),
-        ..Settings::default()
+        ..IngressSettings::default()
     };
     control::ingress::enable(draft, settings, rng)?;
     let report = ProxyReport {

@@ -2,7 +2,7 @@
 //! (X6). A rotation takes the same steps as on a real node, one per call.
 
 use invariants::{Verdict, Violation};
-use seal::{Key, KeyId, Protection, Ring};
+use seal::{Key, KeyId, KeyProtection, KeyRing};
 use types::Cluster;
 
 use crate::bugs::Bug;
@@ -17,7 +17,7 @@ pub(crate) struct Keyring {
     /// The keys that the stored data needs. `None` stands for plaintext.
     sealed: Vec<Option<KeyId>>,
     /// The latest settings that the manager received and could store. Its operator has that key.
-    due: Protection,
+    due: KeyProtection,
     /// Data keys that an older key file reveals without the current unlock key.
     exposed: Vec<KeyId>,
     /// The number of data keys generated.
@@ -26,7 +26,7 @@ pub(crate) struct Keyring {
 
 #[derive(Debug, Default)]
 struct Open {
-    ring: Ring,
+    ring: KeyRing,
     /// The cluster object's version at the last reconciliation, and whether the manager led.
     followed: Option<(u64, bool)>,
     /// The key that all data was last re-encrypted with.
@@ -42,7 +42,7 @@ fn must(holds: bool, text: &str) -> Verdict {
 impl Keyring {
     /// Whether a process has to wait for the unlock key.
     pub(crate) fn is_locked(&self) -> bool {
-        self.open.is_none() && self.file.as_deref().is_some_and(Ring::is_locked)
+        self.open.is_none() && self.file.as_deref().is_some_and(KeyRing::is_locked)
     }
 
     /// Returns the unlock key that the operator has.
@@ -59,9 +59,9 @@ impl Keyring {
             let key = self.unlock_key();
             let ring = match &self.file {
                 Some(file) if bug != Some(Bug::StartLocked) || !self.is_locked() => {
-                    Ring::decode(file, key)
+                    KeyRing::decode(file, key)
                 }
-                _ => Some(Ring::default()),
+                _ => Some(KeyRing::default()),
             };
             must(
                 ring.is_some(),
@@ -100,7 +100,7 @@ impl Keyring {
     /// # Errors
     /// Fails if [`Self::open`] would fail after a restart.
     pub(crate) fn adopt(&mut self, cluster: &Cluster) -> Verdict {
-        let Some(wanted) = Protection::of(cluster) else {
+        let Some(wanted) = KeyProtection::of(cluster) else {
             return Ok(());
         };
         let (has_data, fresh) = (!self.sealed.is_empty(), self.fresh());
@@ -137,7 +137,7 @@ impl Keyring {
     }
 
     fn follow(&mut self, cluster: &Cluster, leads: bool, bug: Option<Bug>) -> Verdict {
-        let Some(wanted) = Protection::of(cluster) else {
+        let Some(wanted) = KeyProtection::of(cluster) else {
             return Ok(());
         };
         if wanted.version > self.due.version {
@@ -150,7 +150,7 @@ impl Keyring {
             kept.unwrap_or_else(|| self.fresh()),
         );
         let leads = leads || bug == Some(Bug::FollowOldTables);
-        self.change(|ring| ring.follow(&wanted, leads, has_data, || fresh))
+        self.change(|ring| ring.reconcile(&wanted, leads, has_data, || fresh))
     }
 
     fn fresh(&mut self) -> Key {
@@ -159,7 +159,7 @@ impl Keyring {
     }
 
     /// Replaces the key file, and checks that the manager could restart with it.
-    fn change(&mut self, change: impl FnOnce(Ring) -> Ring) -> Verdict {
+    fn change(&mut self, change: impl FnOnce(KeyRing) -> KeyRing) -> Verdict {
         let Some(mut open) = self.open.take() else {
             return Ok(());
         };
@@ -179,11 +179,11 @@ impl Keyring {
     /// X6: after convergence, the cluster's unlock key is necessary and sufficient to read the
     /// disk.
     pub(crate) fn at_rest(&self, cluster: &Cluster) -> Verdict {
-        let Some(Protection { unlock_key, .. }) = Protection::of(cluster) else {
+        let Some(KeyProtection { unlock_key, .. }) = KeyProtection::of(cluster) else {
             return Ok(());
         };
         let file = self.file.as_deref().unwrap_or_default();
-        let ring = Ring::decode(file, unlock_key.as_ref());
+        let ring = KeyRing::decode(file, unlock_key.as_ref());
         must(
             ring.is_some(),
             "a manager does not open with the cluster's key",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use control::ca::certificate;
 use invariants::{Proof, admitted};
-use policy::{Call, ClusterFacts, Decision, Forwarded, Peer, Standing, Subject};
+use policy::{Call, ClusterFacts, Decision, Forwarded, NodeMembership, Peer, Subject};
 use store::{Draft, State};
 use types::node::IssuanceState;
 use types::{ClusterId, Entropy, Node, NodeId, NodeRole, defaults};
@@ -60,10 +60,10 @@ impl ClusterFacts for ManagerFacts<'_> {
         self.cluster
     }
 
-    fn membership(&self, node_id: NodeId) -> Standing {
-        match control::node::standing(self.cluster_state, node_id) {
-            Standing::Removed if self.bug == Some(Bug::ForgetRemoved) => {
-                Standing::Known(NodeRole::Worker)
+    fn membership(&self, node_id: NodeId) -> NodeMembership {
+        match control::node::membership(self.cluster_state, node_id) {
+            NodeMembership::Removed if self.bug == Some(Bug::ForgetRemoved) => {
+                NodeMembership::Known(NodeRole::Worker)
             }
             standing => standing,
         }

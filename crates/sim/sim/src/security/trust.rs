@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use control::ControlError;
-use control::ca::rotation::{self as steps, Wish};
+use control::ca::rotation::{self as steps, RootChange};
 use invariants::{Verdict, Violation};
 use pki::csr::CheckedCsr;
 use pki::rotation::{self, Goal, Phase, Rotator, Signer, Step};
@@ -175,7 +175,11 @@ impl Trust {
     pub(crate) fn offer_root(&mut self, node: NodeId, offered: &[u8]) -> bool {
         let (Files { root, chain }, new) = (self.machines[&node].memory, self.place(offered));
         let is_taken = new != root
-            && !rotation::is_step_back(&self.chains[&chain].0, &self.roots[root], &self.roots[new])
+            && !rotation::is_older_root(
+                &self.chains[&chain].0,
+                &self.roots[root],
+                &self.roots[new],
+            )
             && self.accepts(new, chain);
         if let Some(machine) = self.machines.get_mut(&node).filter(|_| is_taken) {
             machine.memory.root = new;
@@ -221,10 +225,10 @@ impl Trust {
             true => (old.ca_cert.clone(), SecretBytes::default()),
             false => new_root(&mut self.rng).expect("a root is made"),
         };
-        let roots = match steps::wish(draft.state(), &cluster, &mut settings, NOW)? {
-            Wish::Roots(roots) => roots,
-            Wish::Fresh => unreachable!("a root is given"),
-            Wish::Successor(root, key) => {
+        let roots = match steps::requested_change(draft.state(), &cluster, &mut settings, NOW)? {
+            RootChange::Roots(roots) => roots,
+            RootChange::Fresh => unreachable!("a root is given"),
+            RootChange::Successor(root, key) => {
                 let trusted = Signer::trusted(&old).load();
                 let serial = Serial::draw(&mut self.rng);
                 let bridge = trusted.and_then(|trusted| trusted.cross_sign(&root, serial));
@@ -256,7 +260,7 @@ impl Trust {
             .filter(counts);
         match rotator.step(&cluster.root_ca, nodes, now) {
             Step::Wait => Ok(None),
-            Step::Ask(nodes) => steps::ask(draft, &nodes).map(|()| None),
+            Step::RequestRenewal(nodes) => steps::request_renewal(draft, &nodes).map(|()| None),
             Step::Advance if ignores || self.bug == Some(Bug::NeverSettle) => {
                 self.advance_wrongly(draft, cluster).map(|()| None)
             }
@@ -307,7 +311,7 @@ impl Trust {
             return Ok(());
         };
         let goal = Goal::of(roots);
-        let lacks = |node: &Node| goal.as_ref().is_some_and(|g| g.lack(node).is_some());
+        let lacks = |node: &Node| goal.as_ref().is_some_and(|g| g.blocker(node).is_some());
         let trusts = |node| self.roots[self.machines[&node].disk.root].pem() == roots.ca_cert;
         let mut there = cluster_state
             .nodes()

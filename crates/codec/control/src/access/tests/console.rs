@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pki::users::{login_of_link, login_of_session};
-use types::ingress::{Console, Settings};
+use types::ingress::{Console, IngressSettings};
 
 use super::*;
 use crate::ingress;
@@ -19,7 +19,7 @@ fn publish(world: &mut World, host: Option<&str>) -> Result<String> {
 
 fn published() -> World {
     let mut world = World::new();
-    let settings = Settings {
+    let settings = IngressSettings {
         http_port: 80,
         https_port: 443,
         ..<_>::default()

@@ -36,7 +36,7 @@ fn a_volume_is_new_only_if_every_engine_has_said_so() {
     let created = world
         .create(&ADMIN, mounting("shop_a", "shop_one"))
         .unwrap();
-    let again = service::Update::to(&created, mounting("shop_a", "shop_one"));
+    let again = service::ServiceUpdate::to(&created, mounting("shop_a", "shop_one"));
     let update = |d: &mut Draft, _: &mut _| service::update(d, again, Timestamp::ZERO);
     world.edit(&who, update).unwrap();
 

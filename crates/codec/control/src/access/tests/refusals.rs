@@ -12,8 +12,8 @@ fn response_to<R>(
 ) -> Result<R> {
     let mut draft = Draft::new(&world.state, Timestamp::ZERO);
     match attempt(&mut draft, who.clone(), edit) {
-        Outcome::Told(answer) => answer,
-        Outcome::Withheld(replay) => replay.answer(),
+        Outcome::Visible(answer) => answer,
+        EditOutcome::Withheld(replay) => replay.answer(),
     }
 }
 

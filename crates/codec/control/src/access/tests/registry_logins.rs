@@ -98,15 +98,15 @@ fn no_response_to_a_deployer_contains_a_login() {
         panic!("{commit:?}");
     };
     let leaks = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains(LOGINS[0]);
-    assert!(leaks(service::shown(&stored).encode_to_vec()));
+    assert!(leaks(service::to_api(&stored).encode_to_vec()));
     let responses = [updated.unwrap(), rolled_back.unwrap()];
     let services = visible.services().iter().chain(&responses);
     for service in services.chain(&diff.old).chain(&diff.new) {
-        assert!(!leaks(service::shown(service).encode_to_vec()));
+        assert!(!leaks(service::to_api(service).encode_to_vec()));
     }
     let task = visible.tasks().get(TaskId::MIN).unwrap();
     assert!(!leaks(api::Task::from(&**task).encode_to_vec()));
-    let rollback = crate::service::plan::Change::Rollback(stored.id.to_string());
+    let rollback = crate::service::plan::PlannedChange::Rollback(stored.id.to_string());
     let plan = crate::service::plan::of(&visible, rollback, Timestamp::ZERO).unwrap();
     assert!(!leaks(plan.encode_to_vec()));
 }

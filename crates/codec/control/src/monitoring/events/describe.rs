@@ -2,7 +2,7 @@
 
 use store::{Change, Diff, State};
 use types::ingress::HostCertificate;
-use types::operation::{Phase, Work};
+use types::operation::{OperationKind, Phase};
 use types::service::UpdateState;
 use types::{Claim, Node, NodeState, Operation, Service, ServiceMode, Task, TaskState};
 use wire::swarm::v1::Event;
@@ -186,9 +186,13 @@ fn volume(state: &State, diff: &Diff<Claim>) -> Option<Event> {
 }
 
 fn operation(state: &State, old: &Operation, new: &Operation) -> Option<Event> {
-    let (work, is_move) = (new.work.name(), matches!(new.work, Work::Move(_)));
+    let (work, is_move) = (new.work.name(), matches!(new.work, OperationKind::Move(_)));
     let event = match new.phase {
-        _ if old.phase == new.phase || matches!(new.work, Work::Check | Work::List) => return None,
+        _ if old.phase == new.phase
+            || matches!(new.work, OperationKind::Check | OperationKind::List) =>
+        {
+            return None;
+        }
         Phase::Done if is_move => info("completed", work),
         Phase::Done => info("completed", format!("{work} with target {}", new.target)),
         Phase::Failed => warning("failed", format!("{work}: {}", new.outcome.message)),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use overlay::{Attached, KeyStep, Registry, Told};
+use overlay::{KeyStep, NodeNetworks, NodeSubscription, Registry};
 use store::{Action, Object};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, PluginDescription};
@@ -29,7 +29,7 @@ impl World {
         let node = |(n, can): (u8, &bool)| {
             let mut description = NodeDescription::default();
             let plugins = &mut description.engine.plugins;
-            plugins.push(PluginDescription::of_networks());
+            plugins.push(PluginDescription::overlay_networks());
             plugins.extend(can.then(types::data_path::plugin));
             let mut node = Node::new(id(n), NodeSpec::default());
             (node.description, node.status.state) = (Some(Arc::new(description)), NodeState::Ready);
@@ -177,11 +177,14 @@ fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_
     assert_eq!(network.mtu(), 1370);
     world.report(1, 1, None, &[]).unwrap();
     let registry = Registry::new(&world.state);
-    assert_eq!(Told::of_older_node(id(2)).news(&registry), []);
-    let mut attached = Attached::new(id(2));
-    for news in Told::new(id(2)).news(&registry) {
+    assert_eq!(
+        NodeSubscription::of_older_node(id(2)).updates(&registry),
+        []
+    );
+    let mut attached = NodeNetworks::new(id(2));
+    for news in NodeSubscription::new(id(2)).updates(&registry) {
         let sent = wire::convert::network_news((&news).into());
-        attached.learn(sent.unwrap().unwrap());
+        attached.apply(sent.unwrap().unwrap());
     }
     let (underlay, host) = (
         attached.underlay(&network),
@@ -199,8 +202,8 @@ struct Machine {
     n: u8,
     key: u8,
     next: Option<u8>,
-    sent: Told,
-    known: Attached,
+    sent: NodeSubscription,
+    known: NodeNetworks,
 }
 
 impl Machine {
@@ -209,13 +212,16 @@ impl Machine {
             n,
             key,
             next: None,
-            sent: Told::new(id(n)),
-            known: Attached::new(id(n)),
+            sent: NodeSubscription::new(id(n)),
+            known: NodeNetworks::new(id(n)),
         }
     }
 
     fn reconnect(&mut self) {
-        (self.sent, self.known) = (Told::new(id(self.n)), Attached::new(id(self.n)));
+        (self.sent, self.known) = (
+            NodeSubscription::new(id(self.n)),
+            NodeNetworks::new(id(self.n)),
+        );
     }
 
     fn published(&self, n: u8) -> Option<&Peer> {
@@ -223,8 +229,8 @@ impl Machine {
     }
 
     fn listen(&mut self, world: &World, fresh: &mut impl Iterator<Item = u8>) {
-        let news = self.sent.news(&Registry::new(&world.state));
-        news.into_iter().for_each(|news| self.known.learn(news));
+        let news = self.sent.updates(&Registry::new(&world.state));
+        news.into_iter().for_each(|news| self.known.apply(news));
         match KeyStep::of(self.published(self.n), key(self.key), self.next.map(key)) {
             KeyStep::Keep => {}
             KeyStep::Propose => self.next = fresh.next(),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orchestrator::Judge;
+use orchestrator::TaskInspector;
 use store::State;
 use types::task::{DEADLINE_EXCEEDED, RestartCondition};
 use types::{Service, SlotKey, Task, TaskId, TaskState};
@@ -66,7 +66,7 @@ impl Tally {
         (state, service): (&State, &Arc<Service>),
         mut tasks: Vec<&Arc<Task>>,
     ) {
-        let judge = Judge::new(state, service, &tasks);
+        let judge = TaskInspector::new(state, service, &tasks);
         tasks.sort_by_key(|task| SlotKey::of(task));
         for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
             let slot = Slot {
@@ -83,7 +83,7 @@ impl Tally {
         }
     }
 
-    fn count_task(&mut self, sign: Sign, judge: &Judge<'_>, slot: &Slot<'_>, task: &Task) {
+    fn count_task(&mut self, sign: Sign, judge: &TaskInspector<'_>, slot: &Slot<'_>, task: &Task) {
         let is_completion = slot.is_completion(task);
         let should_run = task.desired_state < TaskState::Shutdown;
         sign.count(&mut self.completed, is_completion);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use types::backup::{Method, Retention, Snapshot};
-use types::operation::{Move, Outcome, Phase, Restore, Work};
+use types::operation::{Move, OperationKind, OperationOutcome, Phase, Restore};
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
 use crate::record::field::{
@@ -118,11 +118,11 @@ impl TryFrom<v1::OperationRecord> for Operation {
     }
 }
 
-fn work(work: &Work) -> Kind {
+fn work(work: &OperationKind) -> Kind {
     match work {
-        Work::Check => Kind::Check(true),
-        Work::List => Kind::List(true),
-        Work::Backup { method, retention } => {
+        OperationKind::Check => Kind::Check(true),
+        OperationKind::List => Kind::List(true),
+        OperationKind::Backup { method, retention } => {
             let (method, service) = match method {
                 Method::Snapshot(pause) => {
                     let millis = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
@@ -139,13 +139,13 @@ fn work(work: &Work) -> Kind {
                 retention: retention.map(|kept| kept.to_string()).unwrap_or_default(),
             })
         }
-        Work::Restore(restore) => Kind::Restore(v1::RestoreWork {
+        OperationKind::Restore(restore) => Kind::Restore(v1::RestoreWork {
             source: restore.source.clone(),
             source_slot: restore.source_slot,
             snapshot: restore.snapshot.clone(),
             abandoned_node_id: optional_id_bytes(restore.abandoned.map(NodeId::to_bytes)),
         }),
-        Work::Move(moved) => {
+        OperationKind::Move(moved) => {
             let claims = moved.claims.iter().cloned();
             let claims = claims.map(|(volume, slot)| v1::MovedClaim { volume, slot });
             Kind::Relocate(v1::MoveWork {
@@ -156,11 +156,11 @@ fn work(work: &Work) -> Kind {
     }
 }
 
-fn read_work(kind: Kind) -> Result<Work> {
+fn read_work(kind: Kind) -> Result<OperationKind> {
     Ok(match kind {
-        Kind::Check(_) => Work::Check,
-        Kind::List(_) => Work::List,
-        Kind::Backup(backup) => Work::Backup {
+        Kind::Check(_) => OperationKind::Check,
+        Kind::List(_) => OperationKind::List,
+        Kind::Backup(backup) => OperationKind::Backup {
             method: match backup.method.ok_or(RecordError::Unknown("method"))? {
                 MethodRecord::SnapshotMs(ms) => Method::Snapshot(Duration::from_millis(ms)),
                 MethodRecord::Live(_) => Method::Live,
@@ -176,14 +176,14 @@ fn read_work(kind: Kind) -> Result<Work> {
         },
         Kind::Restore(restore) => {
             let abandoned = &restore.abandoned_node_id;
-            Work::Restore(Restore {
+            OperationKind::Restore(Restore {
                 abandoned: optional_id("abandoned_node_id", abandoned, NodeId::from_bytes)?,
                 source: restore.source,
                 source_slot: restore.source_slot,
                 snapshot: restore.snapshot,
             })
         }
-        Kind::Relocate(moved) => Work::Move(Move {
+        Kind::Relocate(moved) => OperationKind::Move(Move {
             from: id("source_node_id", &moved.source_node_id, NodeId::from_bytes)?,
             claims: (moved.claims.into_iter().map(|c| (c.volume, c.slot))).collect(),
         }),
@@ -216,8 +216,8 @@ impl From<OperationPhase> for Phase {
     }
 }
 
-impl From<&Outcome> for v1::OperationOutcome {
-    fn from(outcome: &Outcome) -> Self {
+impl From<&OperationOutcome> for v1::OperationOutcome {
+    fn from(outcome: &OperationOutcome) -> Self {
         let snapshot = |snapshot: &Snapshot| v1::BackupSnapshot {
             id: snapshot.id.clone(),
             time_ns: snapshot.time.0,
@@ -237,7 +237,7 @@ impl From<&Outcome> for v1::OperationOutcome {
     }
 }
 
-impl From<v1::OperationOutcome> for Outcome {
+impl From<v1::OperationOutcome> for OperationOutcome {
     fn from(outcome: v1::OperationOutcome) -> Self {
         let snapshot = |snapshot: v1::BackupSnapshot| Snapshot {
             id: snapshot.id,

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use control::ControlError;
-use control::access::{self, Masked, Outcome, Principal, Replay};
+use control::access::{self, EditOutcome, Masked, Principal, Replay};
 use manager_store::clock;
 use manager_store::offload::blocking_if_large;
 use store::{Draft, State};
@@ -29,8 +29,8 @@ pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError
 ) -> Result<R, ControlError> {
     let principal = Principal::of(draft.state(), login, clock::now())?;
     match access::attempt(draft, principal, edit) {
-        Outcome::Told(answer) => answer,
-        Outcome::Withheld(withheld) => {
+        Outcome::Visible(answer) => answer,
+        EditOutcome::Withheld(withheld) => {
             *replay = Some(withheld);
             Err(ControlError::Forbidden("the change is refused".to_owned()))
         }

@@ -13,11 +13,11 @@ mod streams;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::{ANSWER_BYTES_MAX, ControlError};
+use control::{ControlError, RESPONSE_BYTES_MAX};
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking_if_large;
 use manager_store::quorum::Quorum;
-use manager_store::{Leadership, Ledger, ProposeFailure, WriteError};
+use manager_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
 use prost::Message;
 use store::{Draft, State};
 use tonic::{Response, Status};
@@ -40,7 +40,7 @@ const UNKNOWN_OUTCOME_HINT: &str =
 
 /// Rejects a response that exceeds the clients' size limit.
 fn check_size<R: Message>(answer: R) -> Result<R, ControlError> {
-    if answer.encoded_len() <= ANSWER_BYTES_MAX {
+    if answer.encoded_len() <= RESPONSE_BYTES_MAX {
         return Ok(answer);
     }
     let text = "the list does not fit into one answer; narrow the filters down";
@@ -50,7 +50,7 @@ fn check_size<R: Message>(answer: R) -> Result<R, ControlError> {
 /// Serves the control API of a leader.
 #[derive(Clone)]
 pub struct ControlApi {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     quorum: Arc<dyn Quorum>,
     pub(crate) masks: access::Masks,
     /// The client certificate for testing external CAs.
@@ -61,7 +61,7 @@ pub struct ControlApi {
 
 impl ControlApi {
     /// Creates the service.
-    pub fn new(store: Arc<Ledger>, quorum: Arc<dyn Quorum>) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>, quorum: Arc<dyn Quorum>) -> Self {
         Self {
             store,
             quorum,

@@ -10,7 +10,7 @@ use types::{Annotations, Secret};
 use wire::api;
 use wire::api::control_server::Control;
 
-use control::filter::Common;
+use control::filter::CommonFilters;
 use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
 };
@@ -22,7 +22,7 @@ type Reply<T> = Result<Response<T>, Status>;
 
 macro_rules! common {
     ($filters:ident) => {
-        Common {
+        CommonFilters {
             names: &$filters.names,
             name_prefixes: &$filters.name_prefixes,
             id_prefixes: &$filters.id_prefixes,
@@ -48,7 +48,7 @@ impl Control for ControlApi {
         self.view_of(1, |state| {
             let found = crud::find(state.nodes(), &request.node_id)?;
             Ok(api::GetNodeResponse {
-                node: Some(node::shown(found, &members)),
+                node: Some(node::to_api(found, &members)),
             })
         })
         .await
@@ -65,7 +65,7 @@ impl Control for ControlApi {
             check_size(api::ListNodesResponse {
                 nodes: nodes
                     .into_iter()
-                    .map(|n| node::shown(n, &members))
+                    .map(|n| node::to_api(n, &members))
                     .collect(),
             })
         })
@@ -88,7 +88,7 @@ impl Control for ControlApi {
         self.edit(|draft| {
             let updated = node::update(draft, &request.node_id, version, spec, &members)?;
             Ok(api::UpdateNodeResponse {
-                node: Some(node::shown(&updated, &members)),
+                node: Some(node::to_api(&updated, &members)),
             })
         })
         .await
@@ -114,7 +114,7 @@ impl Control for ControlApi {
     async fn get_task(&self, request: Request<api::GetTaskRequest>) -> Reply<api::GetTaskResponse> {
         let request = request.into_inner();
         self.view_of(1, |state| {
-            let found = task::shown(state, task::find(state, &request.task_id)?);
+            let found = task::for_clients(state, task::find(state, &request.task_id)?);
             Ok(api::GetTaskResponse {
                 task: Some((&**found).into()),
             })
@@ -179,7 +179,7 @@ impl Control for ControlApi {
             let now = draft.state().time();
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
             Ok(api::CreateServiceResponse {
-                service: Some(service::shown(&created)),
+                service: Some(service::to_api(&created)),
             })
         })
         .await
@@ -194,7 +194,7 @@ impl Control for ControlApi {
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
         let (id, spec) = (request.service_id, service::spec(request.spec).or_status()?);
         self.edit(|draft| {
-            let update = service::Update {
+            let update = service::ServiceUpdate {
                 id,
                 version,
                 spec,
@@ -203,7 +203,7 @@ impl Control for ControlApi {
             let now = draft.state().time();
             let updated = service::update(draft, update, now)?;
             Ok(api::UpdateServiceResponse {
-                service: Some(service::shown(&updated)),
+                service: Some(service::to_api(&updated)),
             })
         })
         .await
@@ -296,7 +296,7 @@ impl Control for ControlApi {
         self.view_of(1, |state| {
             let found = cluster::find(state, &request.cluster_id)?;
             Ok(api::GetClusterResponse {
-                cluster: Some(cluster::shown(found)),
+                cluster: Some(cluster::to_api(found)),
             })
         })
         .await
@@ -349,7 +349,7 @@ impl Control for ControlApi {
                 updated = control::ca::rotation::install(draft, &updated, roots)?;
             }
             Ok(api::UpdateClusterResponse {
-                cluster: Some(cluster::shown(&updated)),
+                cluster: Some(cluster::to_api(&updated)),
             })
         })
         .await

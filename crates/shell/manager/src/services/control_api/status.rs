@@ -2,7 +2,7 @@
 
 use control::ControlError;
 use manager_store::{ProposeFailure, WriteError};
-use store::{ApplyError, Dropped};
+use store::{ApplyError, StepError};
 use tonic::{Code, Status};
 use wire::Refusal;
 
@@ -31,8 +31,8 @@ pub fn error_status(e: ControlError) -> Status {
 }
 
 /// SwarmKit's phrases come first in each message, because existing tools match on them.
-fn store_status(dropped: &Dropped) -> Status {
-    let Dropped::Action(error) = dropped else {
+fn store_status(dropped: &StepError) -> Status {
+    let StepError::Action(error) = dropped else {
         let text = "the object changed meanwhile; read it again and repeat";
         return Refusal::Outdated.mark(Status::aborted(text));
     };

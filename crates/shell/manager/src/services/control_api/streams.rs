@@ -23,7 +23,7 @@ impl ControlApi {
         let principal = super::access::principal(&self.store.state())?;
         let mut checker = Checker::new(&state, manager_store::clock::now()).on_behalf_of(principal);
         while let Some(change) = changes.message().await? {
-            checker.take(change).or_status()?;
+            checker.check(change).or_status()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.
             tokio::task::yield_now().await;
         }
@@ -47,7 +47,7 @@ impl ControlApi {
         let filters = request.filters.unwrap_or_default();
         let found = self.view(|state| Ok(service::select(state, &filters)));
         let found = found.await?.into_inner().into_iter();
-        Ok(streamed(found.map(|one| service::shown(&one))))
+        Ok(streamed(found.map(|one| service::to_api(&one))))
     }
 
     /// Streams configs without their data.

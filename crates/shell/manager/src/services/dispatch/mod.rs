@@ -20,10 +20,10 @@ use dispatcher::{
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leadership::member::announced;
-use manager_store::clock::{Steady, sleep_until};
+use manager_store::clock::{MonotonicClock, sleep_until};
 use manager_store::entropy::SystemEntropy;
 use manager_store::quorum::{BoxFuture, Quorum};
-use manager_store::{Cursor, FeedItem, Leadership, Ledger, Proposal};
+use manager_store::{Cursor, FeedItem, Leadership, Proposal, ReplicatedStore};
 use store::{Change, State};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -124,7 +124,7 @@ impl DispatchApi {
     /// Runs the dispatcher of a leadership until it is dropped.
     pub async fn lead(
         calls: Calls,
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         managers: Managers,
         leadership: Leadership,
         own: NodeId,
@@ -132,7 +132,9 @@ impl DispatchApi {
         if let Some(clock) = store.clock(leadership) {
             let mut driver = Driver::new(store, managers, (leadership, clock), own);
             if let Some(at) = calls.recovered_at {
-                driver.core.follow_recovery(at.elapsed(), &driver.view);
+                driver
+                    .core
+                    .extend_after_recovery(at.elapsed(), &driver.view);
             }
             driver.run(calls).await;
         }
@@ -185,13 +187,13 @@ struct PendingAssignments {
 }
 
 struct Driver {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     members: Managers,
     leadership: Leadership,
     core: Dispatcher,
     view: Arc<State>,
     cursor: Cursor,
-    clock: Steady,
+    clock: MonotonicClock,
     streams: Streams,
     calls: std::collections::BTreeMap<CallId, Reply>,
     settling: FuturesUnordered<BoxFuture<'static, (BatchId, BatchOutcome)>>,
@@ -201,9 +203,9 @@ struct Driver {
 
 impl Driver {
     fn new(
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         members: Managers,
-        (leadership, clock): (Leadership, Steady),
+        (leadership, clock): (Leadership, MonotonicClock),
         own: NodeId,
     ) -> Self {
         let (view, cursor) = store.subscribe();
@@ -267,7 +269,7 @@ impl Driver {
                     self.feed(Input::Committed(commit));
                 }
             }
-            FeedItem::Afresh(state) => {
+            FeedItem::Resync(state) => {
                 self.view = state;
                 self.feed(Input::Resync);
             }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use control::ControlError;
 use image_archive::{Archive, ArchiveError};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::entropy::SystemEntropy;
 use manager_store::offload::blocking;
 use manager_store::quorum::Quorum;
@@ -48,7 +48,7 @@ type Pushes = BTreeMap<BTreeSet<Blob>, Instant>;
 pub struct ImageStore {
     pub(crate) peers: Arc<Peers>,
     control: ControlApi,
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     pushes: Arc<Mutex<Pushes>>,
     /// Why registry images could not be copied.
     copy_errors: Arc<Mutex<BTreeMap<String, String>>>,
@@ -66,7 +66,7 @@ fn interrupted() -> Status {
 impl ImageStore {
     pub(crate) fn new(
         dir: PathBuf,
-        store: Arc<Ledger>,
+        store: Arc<ReplicatedStore>,
         quorum: Arc<dyn Quorum>,
         dialer: Dialer,
         own: NodeId,

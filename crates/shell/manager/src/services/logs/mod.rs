@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
-use manager_store::Ledger;
+use manager_store::ReplicatedStore;
 use manager_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -73,13 +73,13 @@ impl BrokerState {
 /// The log broker of a leader.
 #[derive(Clone)]
 pub struct LogBroker {
-    store: Arc<Ledger>,
+    store: Arc<ReplicatedStore>,
     inner: Arc<Mutex<BrokerState>>,
 }
 
 impl LogBroker {
     /// Creates a broker without subscriptions.
-    pub fn new(store: Arc<Ledger>) -> Self {
+    pub fn new(store: Arc<ReplicatedStore>) -> Self {
         Self {
             store,
             inner: Arc::default(),
@@ -268,7 +268,9 @@ mod tests {
             actions: vec![Action::Create(node.into())],
         };
         state.apply(&create).unwrap();
-        LogBroker::new(Ledger::new(state, Box::new(NoLog), |_| Bytes::new()))
+        LogBroker::new(ReplicatedStore::new(state, Box::new(NoLog), |_| {
+            Bytes::new()
+        }))
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
 use types::NodeId;
-use wire::{Seen, api as pb};
+use wire::{LogCursor, api as pb};
 
 use super::{Event, LogBroker, Subscription, selector};
 
@@ -25,7 +25,7 @@ struct Forwarder {
     relay: Relay,
     began: Instant,
     /// In follow mode, the position in each node's logs, from which a reconnected node resumes.
-    seen: BTreeMap<NodeId, Seen>,
+    seen: BTreeMap<NodeId, LogCursor>,
 }
 
 /// Runs until all nodes have finished or, in follow mode, until the reader disconnects.
@@ -82,13 +82,13 @@ impl Forwarder {
                 Some(event) => return self.take(event).await,
                 None => return false,
             },
-            state = cursor.next_where(Relay::is_moved_by), if self.follow => match state {
+            state = cursor.next_where(Relay::is_affected_by), if self.follow => match state {
                 Some(state) => self.ask(&state),
                 None => return false,
             },
             () = late => {
                 let (state, now) = (self.broker.store.state(), self.began.elapsed());
-                self.relay.give_up_late(&state, now, |node| self.broker.is_listening(node));
+                self.relay.expire_unresponsive(&state, now, |node| self.broker.is_listening(node));
             }
         }
         true
@@ -105,18 +105,21 @@ impl Forwarder {
     /// Returns whether the reader is still there.
     async fn take(&mut self, event: Event) -> bool {
         let asks_again = match event {
-            Event::Lines(source, _) if self.relay.is_overtaken(source) => false,
+            Event::Lines(source, _) if self.relay.is_superseded(source) => false,
             Event::Lines(source, messages) => return self.forward(source.node, messages).await,
             Event::Began(source) => {
-                self.relay.begins(source);
+                self.relay.stream_started(source);
                 // Skip the lines that the new stream repeats.
                 if let Some(seen) = self.seen.get_mut(&source.node) {
                     seen.interrupted();
                 }
                 false
             }
-            Event::Ended(source, end) => self.relay.ends(&self.broker.store.state(), source, end),
-            Event::Listening(node) => self.relay.listens(node),
+            Event::Ended(source, end) => {
+                self.relay
+                    .stream_ended(&self.broker.store.state(), source, end)
+            }
+            Event::Listening(node) => self.relay.node_connected(node),
         };
         if asks_again {
             self.ask(&self.broker.store.state());
@@ -128,7 +131,7 @@ impl Forwarder {
     async fn forward(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
         if self.follow {
             let began = manager_store::clock::now();
-            let seen = self.seen.entry(node).or_insert(Seen::new(began, true));
+            let seen = self.seen.entry(node).or_insert(LogCursor::new(began, true));
             messages.retain(|message| seen.is_new(message));
         }
         if messages.is_empty() {
@@ -139,18 +142,19 @@ impl Forwarder {
     }
 
     fn ask(&mut self, state: &State) {
-        self.relay.ask(state, self.began.elapsed(), |node| {
-            let subscription_for =
-                subscription_for(&self.subscription.message, self.seen.get_mut(&node));
-            self.broker.push(node, &subscription_for)
-        });
+        self.relay
+            .subscribe_nodes(state, self.began.elapsed(), |node| {
+                let subscription_for =
+                    subscription_for(&self.subscription.message, self.seen.get_mut(&node));
+                self.broker.push(node, &subscription_for)
+            });
     }
 }
 
 /// Returns the subscription for a node, resuming after the lines that it has already sent.
 fn subscription_for(
     all: &pb::SubscriptionMessage,
-    seen: Option<&mut Seen>,
+    seen: Option<&mut LogCursor>,
 ) -> pb::SubscriptionMessage {
     let mut message = all.clone();
     let seen = seen.filter(|seen| seen.count() > 0);

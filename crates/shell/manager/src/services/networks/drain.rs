@@ -1,6 +1,6 @@
 //! Connection draining: lets a node wait until all nodes have taken a task out of load balancing.
 
-use overlay::{Receipts, Registry};
+use overlay::{Confirmations, Registry};
 use store::State;
 use tokio::sync::watch;
 use types::TaskId;
@@ -10,7 +10,7 @@ pub(super) async fn drained(
     state: &State,
     task: TaskId,
     mut registry: watch::Receiver<Registry>,
-    mut receipts: watch::Receiver<Receipts>,
+    mut receipts: watch::Receiver<Confirmations>,
 ) -> Option<()> {
     let task = state.tasks().get(task);
     let Some(task) = task.filter(|task| overlay::is_draining(state, task)) else {
@@ -24,7 +24,7 @@ pub(super) async fn drained(
     registry.wait_for(is_withdrawn).await.ok()?;
     let (version, senders) = found?;
     for node in senders {
-        let has_applied = |known: &Receipts| known.has_applied(node, version);
+        let has_applied = |known: &Confirmations| known.has_applied(node, version);
         receipts.wait_for(has_applied).await.ok()?;
     }
     Some(())

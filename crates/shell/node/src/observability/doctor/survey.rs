@@ -68,10 +68,10 @@ fn node(state: &State, node: &Node) -> pb::SurveyedNode {
             None => String::new(),
         },
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
-        is_stock_engine: described.is_some_and(|d| !d.is_of_own_agent()),
+        is_stock_engine: described.is_some_and(|d| !d.runs_swarmd()),
         answers_probes: network_status::answers_probes(node),
         engine_version: version.unwrap_or_default(),
-        network_problem: network_status::trouble(node).unwrap_or_default().to_owned(),
+        network_problem: network_status::problem(node).unwrap_or_default().to_owned(),
         certificate_expires_ns: identity.map_or(0, |identity| identity.not_after.0),
         availability: node.spec.availability.name().to_owned(),
     }

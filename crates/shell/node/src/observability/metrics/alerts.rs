@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use control::service::Counts;
+use control::service::TaskCounts;
 use manager::alerts::Alerts;
 use store::State;
 use types::Timestamp;
@@ -93,7 +93,7 @@ fn services(out: &mut String, state: &State) {
     let counted = |s: &std::sync::Arc<types::Service>| {
         (
             labels(&[("service", &s.spec.annotations.name)]),
-            Counts::of(state, s),
+            TaskCounts::of(state, s),
         )
     };
     let all: Vec<_> = all.take(SERIES_MAX).map(counted).collect();

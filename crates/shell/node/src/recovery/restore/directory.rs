@@ -90,7 +90,7 @@ fn may_have_intact_log(dir: &StateDir, key: Option<&Key>) -> bool {
     if !dir.raft_log().exists() {
         return false;
     }
-    let vault = dir.vault();
+    let vault = dir.key_store();
     if vault.is_locked() && key.is_none_or(|key| vault.unlock(key).is_err()) {
         return true;
     }
