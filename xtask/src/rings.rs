@@ -15,7 +15,7 @@ const BANNED_PATHS: [(&str, &str); 6] = [
     ("swarm-sim", "tonic"),
     ("rpc", "scheduler"),
     ("agent", "scheduler"),
-    ("swarmctl", "scheduler"),
+    ("compose", "scheduler"),
 ];
 
 /// Returns a finding for each forbidden dependency.

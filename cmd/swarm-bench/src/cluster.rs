@@ -4,9 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use integration::{Binaries, Cluster, Node, Rig};
+use rpc::api::control_client::ControlClient;
+use rpc::v1::cluster_client::ClusterClient;
 use tonic::transport::Channel;
-use wire::api::{self, control_client::ControlClient};
-use wire::swarm::v1::{StatusRequest, StatusResponse, cluster_client::ClusterClient};
+use wire::api;
+use wire::swarm::v1::{StatusRequest, StatusResponse};
 
 /// The maximum response size. A list of everything that a benchmark wrote must fit.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;

@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use integration::{Cluster, resident_bytes};
+use rpc::api::control_client::ControlClient;
 use serde::Serialize;
 use tonic::transport::Channel;
-use wire::api::control_client::ControlClient;
 
 use crate::stats::{self, mib};
 use crate::{Format, cluster};

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use integration::Cluster;
+use rpc::api::control_client::ControlClient;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
-use wire::api::{self, control_client::ControlClient};
+use wire::api;
 
 use crate::stats::{self, median, mib};
 use crate::{Format, cluster};

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use integration::{Cluster, Rig, Role};
+use rpc::v1::usage_client::UsageClient;
 use serde::Serialize;
-use wire::swarm::v1::{GetUsageRequest, usage_client::UsageClient};
+use wire::swarm::v1::GetUsageRequest;
 
 use crate::{Format, cluster, stats};
 

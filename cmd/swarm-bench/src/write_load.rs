@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use integration::Node;
+use rpc::api::control_client::ControlClient;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
-use wire::api::{self, control_client::ControlClient};
+use wire::api;
 
 use crate::cluster::{self, until};
 

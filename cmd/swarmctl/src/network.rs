@@ -2,10 +2,11 @@
 
 use clap::{Args, Subcommand};
 use manager_client::network::{self, remove};
+use rpc::Refusal;
 use serde_json::{Value, json};
 use tonic::Code;
 use types::network::OVERLAY;
-use wire::{Refusal, api};
+use wire::api;
 
 use crate::client::Client;
 use crate::error::{CliError, Result};

@@ -17,6 +17,7 @@ use manager::control_api::ControlApi;
 use manager::quorum::{BoxFuture, Quorum, RaftStatus};
 use manager::view::View;
 use prost::Message;
+use rpc::api::control_server::ControlServer;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -24,7 +25,6 @@ use tower::{Layer, Service};
 use transport::{ClusterView, Leader};
 use types::{ClusterId, NodeId};
 use wire::api;
-use wire::api::control_server::ControlServer;
 
 /// A bug that can be planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

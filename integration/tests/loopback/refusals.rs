@@ -4,9 +4,10 @@ use std::fs;
 
 use anyhow::Context;
 use integration::{Cluster, Node, Role};
+use rpc::api::control_client::ControlClient;
 use tonic::Code;
 use tonic::transport::Channel;
-use wire::api::{self, control_client::ControlClient};
+use wire::api;
 
 use crate::support::{SOON, sleepers};
 

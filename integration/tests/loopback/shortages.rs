@@ -7,12 +7,13 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use integration::{Cluster, Role};
+use rpc::api::control_client::ControlClient;
+use rpc::api::logs_client::LogsClient;
+use rpc::api::node_ca_client::NodeCaClient;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 use transport::Dialer;
-use wire::api::{
-    self, control_client::ControlClient, logs_client::LogsClient, node_ca_client::NodeCaClient,
-};
+use wire::api;
 
 use crate::support::{SOON, processes, sleepers};
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use linearizability::models::{ObjectsInput, ObjectsOutput, ObservedObject};
+use rpc::api::control_client::ControlClient;
 use store::{Object, SnapshotItem, State, StateBuilder};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use wire::api;
-use wire::api::control_client::ControlClient;
 
 use crate::history::ObjectKind;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use integration::{Binaries, Cluster, Faketime, Rig, Role};
+use rpc::v1::cluster_client::ClusterClient;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use wire::api;
 use wire::swarm::v1::StatusRequest;
-use wire::swarm::v1::cluster_client::ClusterClient;
 
 use crate::api_client::ApiClient;
 use crate::disk::SmallDisk;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use console::Term;
+use rpc::Refusal;
 use seal::Key;
-use wire::Refusal;
 use wire::api;
 use wire::swarm::v1::{GetKeyRequest, UnlockRequest};
 

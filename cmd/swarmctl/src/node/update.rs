@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use rpc::Refusal;
 use tokio::time::{Instant, sleep};
-use wire::Refusal;
 use wire::api::node_spec::Availability;
 use wire::api::{self, Node, NodeRole, NodeSpec};
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use docker_json::lines::{Assembler, Line};
+use rpc::Refusal;
 use tonic::{Code, Status};
 use types::Timestamp;
-use wire::Refusal;
 use wire::{LogCursor, api};
 
 use self::names::{Names, Prefix};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use rpc::api::control_client::ControlClient;
+use rpc::v1::cluster_client::ClusterClient;
 use tonic::transport::Channel;
 use wire::api;
-use wire::api::control_client::ControlClient;
 use wire::swarm::v1 as pb;
-use wire::swarm::v1::cluster_client::ClusterClient;
 
 use super::nodes::Nodes;
 use crate::cli::DevArgs;

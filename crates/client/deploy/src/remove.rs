@@ -11,8 +11,9 @@ use manager_client::resolve::Named;
 use manager_client::secret_config::Kind;
 use manager_client::wait::WaitArgs;
 use manager_client::{list, network, out, service};
+use rpc::Refusal;
 use tokio::time::{Instant, sleep};
-use wire::{Refusal, api};
+use wire::api;
 
 /// How long to retry removing a network that stopping tasks still use.
 const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);

@@ -3,8 +3,8 @@
 use docker_cli::out::FormatError;
 use docker_cli::parse::filter::FilterError;
 use docker_cli::spec::error::SpecError;
+use rpc::Refusal;
 use tonic::{Code, Status};
-use wire::Refusal;
 
 /// The command succeeded.
 pub const EXIT_DONE: u8 = 0;

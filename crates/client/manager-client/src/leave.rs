@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
+use rpc::Refusal;
 use tokio::time::{Instant, sleep};
-use wire::Refusal;
 use wire::swarm::v1::StatusRequest;
 
 use crate::client::{self, Client, call};

@@ -4,7 +4,7 @@
 
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
-use wire::Refusal;
+use rpc::Refusal;
 use wire::api::{Platform, ServiceSpec};
 use wire::swarm::v1::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
 

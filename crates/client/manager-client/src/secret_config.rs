@@ -6,9 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use docker_cli::parse::filter::Filters;
 use docker_cli::show;
+use rpc::Refusal;
 use serde_json::Value;
 use types::Timestamp;
-use wire::Refusal;
 use wire::api;
 
 use crate::client::{Client, call};

@@ -7,9 +7,10 @@ use hyper::body::Incoming;
 use manager_client::client::{CALL_TIMEOUT, Client, call, map_transport_error};
 use manager_client::error::{CliError, Result};
 use manager_client::out::human;
+use rpc::Refusal;
 use tonic::{Code, Response, Status, Streaming};
+use wire::api;
 use wire::swarm::v1 as pb;
-use wire::{Refusal, api};
 
 use crate::actions::Action;
 use crate::pages::{Snapshot, cluster, resources, workloads};

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use docker_json::read::ReadError;
 use http::StatusCode;
+use rpc::Refusal;
 use tonic::{Code, Status};
-use wire::Refusal;
 
 /// Tools retry an update if the message ends with these words.
 const STALE: &str = "update out of sequence";

@@ -1,7 +1,9 @@
-//! Messages and services that cross a process boundary, and their conversions to domain types.
+//! Messages that cross a process boundary, and their conversions to domain types.
 //!
 //! - [`api`] is SwarmKit's package `docker.swarmkit.v1`: what stock Docker Engines and tools speak.
-//! - [`swarm::v1`] is ours: the replicated log, snapshots, and services that SwarmKit lacks.
+//! - [`swarm::v1`] is ours: the replicated log, snapshots, and calls that SwarmKit lacks.
+//!
+//! The gRPC clients and servers are in `rpc`.
 //!
 //! Core crates never use the generated types. They work on the domain types of `types`.
 
@@ -11,7 +13,6 @@ pub mod log;
 mod log_cursor;
 pub mod reason;
 mod record;
-mod refusal;
 pub mod snapshot;
 pub mod state_backup;
 #[cfg(any(test, feature = "testgen"))]
@@ -24,7 +25,6 @@ pub use docker::swarmkit::v1 as api;
 pub use log_cursor::LogCursor;
 pub use record::RecordError;
 pub use record::volumes::operation;
-pub use refusal::Refusal;
 
 /// Packages with SwarmKit's names and numbers.
 pub mod docker {

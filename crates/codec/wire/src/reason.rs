@@ -2,14 +2,10 @@
 //! are carried in metadata and extra fields that stock engines and older releases ignore.
 
 use prost::Message;
-use tonic::metadata::{MetadataMap, MetadataValue};
 use types::{TaskReason, TaskStatus, UpdateOrigin};
 
 use crate::api;
 use crate::swarm::v1;
-
-/// Metadata of `UpdateTaskStatus`: one byte for each update, the number of its reason.
-const REASONS_KEY: &str = "swarm-reasons-bin";
 
 /// Returns the protobuf number of a reason, or 0 for `None`.
 pub fn number(reason: Option<TaskReason>) -> i32 {
@@ -31,7 +27,7 @@ pub fn number(reason: Option<TaskReason>) -> i32 {
 }
 
 /// Returns the reason with this protobuf number, if it is known.
-pub(crate) fn of_number(wanted: i32) -> Option<TaskReason> {
+pub fn of_number(wanted: i32) -> Option<TaskReason> {
     let mut all = TaskReason::ALL.into_iter();
     all.find(|reason| number(Some(*reason)) == wanted)
 }
@@ -51,26 +47,6 @@ pub(crate) fn origin_of_number(number: i32) -> Option<UpdateOrigin> {
         v1::UpdateOrigin::Asked => Some(UpdateOrigin::Asked),
         v1::UpdateOrigin::Resumed => Some(UpdateOrigin::Resumed),
         v1::UpdateOrigin::Failure => Some(UpdateOrigin::Failure),
-    }
-}
-
-/// Adds the reason of each status, in order, to the metadata of a status report.
-pub fn attach<'a>(metadata: &mut MetadataMap, statuses: impl Iterator<Item = &'a TaskStatus>) {
-    let byte = |status: &TaskStatus| u8::try_from(number(status.stated_reason)).unwrap_or_default();
-    let bytes: Vec<u8> = statuses.map(byte).collect();
-    if bytes.iter().any(|byte| *byte != 0) {
-        metadata.insert_bin(REASONS_KEY, MetadataValue::from_bytes(&bytes));
-    }
-}
-
-/// Returns one reason for each of the `count` statuses in a report.
-pub fn attached(metadata: &MetadataMap, count: usize) -> Vec<Option<TaskReason>> {
-    let bytes = metadata
-        .get_bin(REASONS_KEY)
-        .and_then(|v| v.to_bytes().ok());
-    match bytes.filter(|bytes| bytes.len() == count) {
-        Some(bytes) => bytes.iter().map(|b| of_number(i32::from(*b))).collect(),
-        None => vec![None; count],
     }
 }
 
@@ -100,18 +76,6 @@ mod tests {
             err: "why".into(),
             ..TaskStatus::default()
         }
-    }
-
-    #[test]
-    fn reasons_arrive_with_their_statuses_or_not_at_all() {
-        let mut reasons = TaskReason::ALL.map(Some).to_vec();
-        reasons.insert(3, None);
-        let statuses: Vec<_> = reasons.iter().copied().map(status).collect();
-        let mut metadata = MetadataMap::new();
-        assert_eq!(attached(&metadata, 1), [None]);
-        attach(&mut metadata, statuses.iter());
-        assert_eq!(attached(&metadata, reasons.len()), reasons);
-        assert_eq!(attached(&metadata, 2), [None, None]);
     }
 
     #[test]

@@ -4,12 +4,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::TaskId;
-use wire::swarm::v1::networks_client::NetworksClient;
 use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
 
 /// How long a task waits for a node that does not confirm. With all other waits before the stop

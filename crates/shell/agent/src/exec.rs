@@ -10,13 +10,13 @@ use executor::{
     Output, RunningCommand, TerminalSize,
 };
 use prost::Message;
+use rpc::v1::exec_client::ExecClient;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use types::TaskId;
-use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output as Reply;
 use wire::swarm::v1::{self as pb, ExecInput, ExecOffer, ExecOutput, ListenExecRequest};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::{ExecError, Executor, LogChunk, LogOptions, Output};
+use rpc::api::log_broker_client::LogBrokerClient;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -14,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::transport::Channel;
 use types::{NodeId, Task, TaskId, TaskState, Timestamp};
-use wire::api::{self, log_broker_client::LogBrokerClient};
+use wire::api;
 use wire::convert::timestamp;
 
 use crate::event_loop::Message;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use executor::{Attacher, BoxFuture, ExecError, Executor};
 use overlay::NodeNetworks;
+use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::{Attachment, Network, NodeId, TaskId};
 use wire::convert::network_news;
-use wire::swarm::v1::networks_client::NetworksClient;
 use wire::swarm::v1::{
     DetachContainerRequest, FindNetworkRequest, NetworkNews, WatchNetworksRequest,
 };

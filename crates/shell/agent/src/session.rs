@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use executor::Executor;
+use rpc::api::dispatcher_client::DispatcherClient;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
-use wire::api::{self, dispatcher_client::DispatcherClient};
+use wire::api;
 
 use crate::connect::{ConnectError, SessionFacts};
 use crate::convert::{MessageError, SpecCache, unreadable, updates};
@@ -77,9 +78,7 @@ impl SessionError {
     /// reused.
     pub fn is_node_removed(&self) -> bool {
         match self {
-            Self::Refused { status, .. } => {
-                wire::Refusal::of(status) == Some(wire::Refusal::Removed)
-            }
+            Self::Refused { status, .. } => rpc::Refusal::of(status) == Some(rpc::Refusal::Removed),
             _ => false,
         }
     }
@@ -283,7 +282,7 @@ impl Session<'_> {
                 session_id: session.to_owned(),
                 updates: updates(&statuses),
             });
-            wire::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
+            rpc::reason::attach(request.metadata_mut(), statuses.iter().map(|(_, s)| s));
             let accepted = match call_manager(CALL, client.update_task_status(request)).await {
                 Ok(_) => true,
                 // The report could not be committed, but the session is still valid.

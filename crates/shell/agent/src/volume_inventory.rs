@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
+use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
-use wire::swarm::v1::volumes_client::VolumesClient;
 
 /// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);

@@ -137,7 +137,7 @@ impl<H: Host> Authority<H> {
 }
 
 #[tonic::async_trait]
-impl<H: Host> pb::authority_server::Authority for Authority<H> {
+impl<H: Host> rpc::v1::authority_server::Authority for Authority<H> {
     async fn come_back(
         &self,
         request: Request<pb::ComeBackRequest>,

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use executor::{CommandOutput, ExecCommand, Output};
+use rpc::v1::cluster_client::ClusterClient;
 use tokio::io::AsyncWriteExt;
 use types::Timestamp;
 use types::backup::{Method, Retention, Snapshot};
 use types::operation::OperationOutcome;
 use wire::swarm::v1::BackupRequest;
-use wire::swarm::v1::cluster_client::ClusterClient;
 
 use crate::disk::{self, DATA};
 use crate::error::{Context, Result};

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rpc::v1::backups_client::BackupsClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use types::Operation;
 use types::operation::{OperationOutcome, Phase};
-use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, OperationPhase, ReportOperationRequest};
 
 use crate::error::{CANCELED, Result};

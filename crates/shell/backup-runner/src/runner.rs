@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Executor;
+use rpc::v1::backups_client::BackupsClient;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::operation::Phase;
 use types::{Operation, OperationId};
-use wire::swarm::v1::backups_client::BackupsClient;
 use wire::swarm::v1::{OperationOrder, WatchOperationsRequest};
 
 use crate::error::Result;

@@ -7,10 +7,11 @@ use docker_api::{ApiError, Result};
 use http::{Method, StatusCode};
 use node::{AUDIT_TARGET, LocalManager};
 use policy::{CallerKind, Denied, EngineCaller, Reach, decide_engine};
+use rpc::v1::users_client::UsersClient;
 use tonic::{Code, Status};
 use transport::PeerInfo;
 use types::access::{Login, Role};
-use wire::swarm::v1::{WhoAmIRequest, users_client::UsersClient};
+use wire::swarm::v1::WhoAmIRequest;
 
 use crate::body::Request;
 use crate::phase::Phase;

@@ -3,10 +3,10 @@
 use docker_api::{ApiError, Result};
 use docker_json::read::Json;
 use http::StatusCode;
+use rpc::api::ca_client::CaClient;
 use seal::Key;
 use serde_json::json;
 use wire::api::GetUnlockKeyRequest;
-use wire::api::ca_client::CaClient;
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;

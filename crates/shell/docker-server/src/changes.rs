@@ -6,9 +6,9 @@ use docker_api::{ApiError, Result};
 use docker_json::show::Fields;
 use http::{Method, StatusCode};
 use node::LocalChannel;
+use rpc::api::control_client::ControlClient;
 use serde_json::{Value, json};
 use store::State;
-use wire::api::control_client::ControlClient;
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;

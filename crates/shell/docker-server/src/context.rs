@@ -12,11 +12,11 @@ use manager::ReplicatedStore;
 use manager::control_api::access::Masks;
 use node::{Handle, LocalChannel, LocalManager, Reader};
 use policy::Reach;
+use rpc::api::control_client::ControlClient;
 use store::State;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use transport::PeerInfo;
 use types::NodeId;
-use wire::api::control_client::ControlClient;
 
 use crate::authorization::{self, Grant};
 use crate::body::{Request, Response};

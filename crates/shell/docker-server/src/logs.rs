@@ -6,9 +6,10 @@ use docker_api::Result;
 use docker_api::logs::LogReader;
 use docker_api::route::Kind;
 use node::LocalChannel;
+use rpc::api::logs_client::LogsClient;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
-use wire::api::{SubscribeLogsMessage, logs_client::LogsClient};
+use wire::api::SubscribeLogsMessage;
 
 use crate::body::{self, Response, Sink};
 use crate::context::Context;

@@ -8,8 +8,9 @@ use docker_api::{ApiError, Result};
 use manager::control_api::VERSION_KEY;
 use manager::control_api::access::Masks;
 use node::LocalManager;
+use rpc::api::control_client::ControlClient;
 use tokio::sync::{mpsc, oneshot};
-use wire::api::{self, control_client::ControlClient};
+use wire::api;
 
 use crate::authorization::{DAEMON, unknown_user};
 

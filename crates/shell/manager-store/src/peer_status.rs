@@ -26,7 +26,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fetches the status of a manager.
 pub async fn fetch_status(channel: Channel) -> Result<pb::StatusResponse, Status> {
-    let mut client = pb::cluster_client::ClusterClient::new(channel);
+    let mut client = rpc::v1::cluster_client::ClusterClient::new(channel);
     let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(pb::StatusRequest {})).await;
     let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))?;
     answer.map(tonic::Response::into_inner)

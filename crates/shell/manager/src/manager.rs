@@ -196,7 +196,7 @@ async fn join_through(
     config: &ManagerConfig,
 ) -> Result<RaftId, String> {
     let channel = dialer.connect(addr).await.map_err(|e| e.to_string())?;
-    let mut client = api::raft_membership_client::RaftMembershipClient::new(channel);
+    let mut client = rpc::api::raft_membership_client::RaftMembershipClient::new(channel);
     let request = api::JoinRequest {
         addr: config.advertise_addr.clone(),
     };
@@ -419,23 +419,26 @@ impl Manager {
                     .max_encoding_message_size(BULK_BYTES_MAX)
             };
         }
-        use api::ca_server as ca;
-        use api::control_server as control;
-        use api::dispatcher_server as dispatcher;
-        use api::health_server as health;
-        use api::log_broker_server as log_broker;
-        use api::logs_server as logs;
-        use api::node_ca_server as node_ca;
-        use api::raft_membership_server as raft_membership;
-        use api::watch_server as watch;
-        use pb::cluster_server as cluster;
-        use pb::exec_server as exec;
-        use pb::image_store_server as images;
-        use pb::networks_server as networks;
-        use pb::raft_transport_server as raft_transport;
-        use pb::scaling_server;
-        use pb::volumes_server as volumes;
-        use pb::{alerts_server, backups_server, ingress_server, users_server};
+        use rpc::api::ca_server as ca;
+        use rpc::api::control_server as control;
+        use rpc::api::dispatcher_server as dispatcher;
+        use rpc::api::health_server as health;
+        use rpc::api::log_broker_server as log_broker;
+        use rpc::api::logs_server as logs;
+        use rpc::api::node_ca_server as node_ca;
+        use rpc::api::raft_membership_server as raft_membership;
+        use rpc::api::watch_server as watch;
+        use rpc::v1::alerts_server;
+        use rpc::v1::backups_server;
+        use rpc::v1::cluster_server as cluster;
+        use rpc::v1::exec_server as exec;
+        use rpc::v1::image_store_server as images;
+        use rpc::v1::ingress_server;
+        use rpc::v1::networks_server as networks;
+        use rpc::v1::raft_transport_server as raft_transport;
+        use rpc::v1::scaling_server;
+        use rpc::v1::users_server;
+        use rpc::v1::volumes_server as volumes;
         let users = crate::services::users::UsersApi(s.control.clone());
         let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
         let (control, store) = (s.control.clone(), self.store.clone());
@@ -446,7 +449,8 @@ impl Manager {
         };
         let ingress = crate::ingress::service::IngressApi::new(&s.control, &self.store, &s.scaling);
         let scaling = ingress.scaling_api();
-        let authority = pb::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
+        let authority =
+            rpc::v1::authority_server::AuthorityServer::from_arc(s.ca.authority.clone());
         let dispatcher = server!(dispatcher::DispatcherServer, s.dispatch, BULK_BYTES_MAX);
         let (small, usual) = (CERTIFICATE_BYTES_MAX, MESSAGE_BYTES_MAX);
         let membership = s.membership.clone();
@@ -487,9 +491,9 @@ impl Manager {
         let overview = OverviewApi(self.store.clone(), self.services.control.masks.clone());
         let events = self.services.events.clone();
         Routes::default()
-            .with(pb::events_server::EventsServer::new(events))
-            .with(pb::overview_server::OverviewServer::new(overview))
-            .with(pb::usage_server::UsageServer::new(usage))
+            .with(rpc::v1::events_server::EventsServer::new(events))
+            .with(rpc::v1::overview_server::OverviewServer::new(overview))
+            .with(rpc::v1::usage_server::UsageServer::new(usage))
     }
 
     /// Returns the view of the cluster for the authorization layer.

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use dataplane::{LazyPlane, Plane};
 use overlay::NodeNetworks;
+use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use types::data_path::Links;
 use wire::swarm::v1::ReportDataPathRequest;
-use wire::swarm::v1::networks_client::NetworksClient;
 
 use crate::addresses::Addresses;
 use crate::config::{NodeConfig, Start};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rpc::api::dispatcher_client::DispatcherClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Credentials, Dialer};
@@ -10,7 +11,6 @@ use types::container::MountKind;
 use types::node::ABSENCE_LEFT;
 use types::{NodeId, Task};
 use wire::api::HeartbeatRequest;
-use wire::api::dispatcher_client::DispatcherClient;
 
 /// How long a leaving node tries to notify the leader. There is no retry.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);

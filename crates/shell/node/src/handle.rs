@@ -14,6 +14,7 @@ use manager::ReplicatedStore;
 use manager::alerts::Alerts;
 use manager::control_api::access::Masks;
 use manager::voter_progress::VoterProgress;
+use rpc::v1::images_server::ImagesServer;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Layer;
@@ -23,7 +24,6 @@ use types::access::{Login, User};
 use types::node::NodeDescription;
 use types::{Network, NodeId};
 use wire::swarm::v1::UserSummary;
-use wire::swarm::v1::images_server::ImagesServer;
 
 use crate::audit::AuditLayer;
 use crate::images::resolve::Images;

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use proxy::{Addresses, ProxyConfig, Supervisor};
 use routes::Table;
+use rpc::v1::ingress_client::IngressClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
-use wire::swarm::v1::ingress_client::IngressClient;
 use wire::swarm::v1::{ProxyReport, WatchProxyTableRequest};
 
 pub(crate) use self::tasks::Tasks;

@@ -12,6 +12,7 @@ use overlay::{NetworkUpdate, NodeNetworks};
 use pki::PrivateKeyPem;
 use pki::files::NodeCredentials;
 use prost::Message;
+use rpc::api::dispatcher_client::DispatcherClient;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -20,7 +21,6 @@ use transport::{Credentials, Dialer};
 use types::node::{ABSENCE_OVER, ABSENCE_TASKS_RUN};
 use types::{NodeId, Task};
 use wire::api::HeartbeatRequest;
-use wire::api::dispatcher_client::DispatcherClient;
 use wire::swarm::v1::NetworkNews;
 
 /// The heartbeat interval: the shortest period that a cluster can configure.

@@ -9,6 +9,9 @@ use std::time::Duration;
 use executor::BoxFuture;
 use http::{Request, Response};
 use manager::Manager;
+use rpc::v1::doctor_server::DoctorServer;
+use rpc::v1::images_server::ImagesServer;
+use rpc::v1::lock_server::LockServer;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -19,9 +22,6 @@ use tower::{Layer, Service, ServiceExt};
 use transport::{
     AuthorizationLayer, Closer, Credentials, Incoming, Listener, LocalListener, Routes,
 };
-use wire::swarm::v1::doctor_server::DoctorServer;
-use wire::swarm::v1::images_server::ImagesServer;
-use wire::swarm::v1::lock_server::LockServer;
 
 use crate::audit::AuditLayer;
 use crate::error::NodeError;
@@ -151,7 +151,7 @@ pub(crate) async fn worker_control(
         }
     };
     let layer = RefuseLayer {
-        kind: wire::Refusal::NoManager,
+        kind: rpc::Refusal::NoManager,
         text: Arc::new(text),
         except: "/swarm.v1.Doctor/",
     };
@@ -170,7 +170,7 @@ pub(crate) async fn worker_control(
 pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;
     let refuse = RefuseLayer {
-        kind: wire::Refusal::Locked,
+        kind: rpc::Refusal::Locked,
         text: Arc::new(|| LOCKED.to_owned()),
         except: "/swarm.v1.Lock/Unlock",
     };
@@ -185,7 +185,7 @@ pub(crate) async fn locked(path: &Path, unlocker: Unlocker) -> Result<ServerHand
 /// Rejects all calls except those of one method or service.
 #[derive(Clone)]
 struct RefuseLayer {
-    kind: wire::Refusal,
+    kind: rpc::Refusal,
     text: Arc<dyn Fn() -> String + Send + Sync>,
     /// The path prefix of the calls that are served.
     except: &'static str,

@@ -64,7 +64,7 @@ impl Unlocker {
 }
 
 #[tonic::async_trait]
-impl pb::lock_server::Lock for LockApi {
+impl rpc::v1::lock_server::Lock for LockApi {
     async fn unlock(
         &self,
         request: Request<pb::UnlockRequest>,
@@ -84,7 +84,7 @@ impl pb::lock_server::Lock for LockApi {
         _: Request<pb::GetKeyRequest>,
     ) -> Result<Response<pb::GetKeyResponse>, Status> {
         let Self::Running(vault) = self else {
-            return Err(wire::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
+            return Err(rpc::Refusal::Locked.mark(Status::failed_precondition(LOCKED)));
         };
         let key = vault.unlock_key().map(|key| key.expose().to_vec());
         let unlock_key = key.unwrap_or_default().into();

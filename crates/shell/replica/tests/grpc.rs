@@ -14,6 +14,7 @@ use consensus::{Membership, Removal};
 use machine::{Recorded, Recorder, TICK, TIMEOUT, has_dropped, member, raft_id, wait};
 use replica::net::{Dial, DialError, GrpcPeers, Identity, RaftService, endpoint_settings};
 use replica::{Config, Handle, RaftNode, Storage};
+use rpc::v1::raft_transport_client::RaftTransportClient;
 use storage::{
     AppendError, LogBatch, LogStore, MemoryDisk, MemoryLog, SnapshotMark, SnapshotStore,
 };
@@ -25,7 +26,6 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Code, Extensions, Request, Status};
 use wire::swarm::v1::RaftSnapshotId;
-use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
 const CLUSTER: &str = "cluster-one";
 

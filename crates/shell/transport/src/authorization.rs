@@ -507,8 +507,8 @@ fn status(denied: &Denied) -> Status {
     };
     let status = Status::new(code, denied.to_string());
     match denied {
-        Denied::Removed { .. } => wire::Refusal::Removed.mark(status),
-        Denied::Demoted { .. } => wire::Refusal::NoManager.mark(status),
+        Denied::Removed { .. } => rpc::Refusal::Removed.mark(status),
+        Denied::Demoted { .. } => rpc::Refusal::NoManager.mark(status),
         _ => status,
     }
 }

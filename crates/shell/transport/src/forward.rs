@@ -459,7 +459,7 @@ fn not_sent(error: &tonic::transport::Error) -> Status {
 
 fn no_leader(failed: Option<&DialError>) -> Status {
     match failed {
-        None => wire::Refusal::NoQuorum.mark(Status::unavailable(
+        None => rpc::Refusal::NoQuorum.mark(Status::unavailable(
             "the cluster has no leader: a majority of the managers must be running and reach \
              each other, and locked managers must be unlocked; try again, or, if that majority \
              is lost for good, start a survivor with `swarmd run --force-new-cluster`",

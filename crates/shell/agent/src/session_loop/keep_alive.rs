@@ -4,13 +4,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use rpc::api::dispatcher_client::DispatcherClient;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::defaults::HEARTBEAT_PERIOD_MIN;
 use types::node::ABSENCE_TASKS_RUN;
 use wire::api::HeartbeatRequest;
-use wire::api::dispatcher_client::DispatcherClient;
 
 use super::dial;
 use crate::connect::Connect;

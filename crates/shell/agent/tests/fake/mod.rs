@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use agent::{Connect, ConnectError, Peer};
 use executor::BoxFuture;
+use rpc::api::dispatcher_server::{Dispatcher, DispatcherServer};
+use rpc::api::log_broker_server::{LogBroker, LogBrokerServer};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -15,8 +17,6 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use types::{NodeId, Task, TaskId, TaskState, TaskStatus};
-use wire::api::dispatcher_server::{Dispatcher, DispatcherServer};
-use wire::api::log_broker_server::{LogBroker, LogBrokerServer};
 use wire::api::{self, assignment::Item, assignment_change::AssignmentAction};
 
 type Stream_<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rpc::v1::backups_client::BackupsClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -12,7 +13,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 use wire::swarm::v1::TransferFrame;
-use wire::swarm::v1::backups_client::BackupsClient;
 
 use crate::job::Job;
 use crate::node::RETRY_DELAY;

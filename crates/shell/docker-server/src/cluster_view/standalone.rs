@@ -12,13 +12,13 @@ use docker_api::standalone::{self, PlacementRequest};
 use docker_api::{ApiError, Result, containers, images};
 use docker_json::read::Json;
 use http::{Method, StatusCode};
+use rpc::v1::cluster_client::ClusterClient;
 use serde_json::Value;
 use store::{Record, State};
 use tokio::time::timeout;
 use types::{NodeId, Task, TaskId};
 use wire::api::RemoveTaskRequest;
 use wire::swarm::v1::RenameContainerRequest;
-use wire::swarm::v1::cluster_client::ClusterClient;
 
 use super::engines::{self, Engines, escape};
 use super::volumes::Volume;

@@ -103,7 +103,7 @@ async fn stream_tables(
 }
 
 #[tonic::async_trait]
-impl pb::ingress_server::Ingress for IngressApi {
+impl rpc::v1::ingress_server::Ingress for IngressApi {
     type ListRoutesStream = BoxStream<pb::RouteStatus>;
     type WatchStream = ReceiverStream<Result<pb::ProxyTable, Status>>;
 

@@ -237,7 +237,7 @@ fn report(
 }
 
 #[tonic::async_trait]
-impl pb::alerts_server::Alerts for Alerts {
+impl rpc::v1::alerts_server::Alerts for Alerts {
     async fn list_problems(
         &self,
         _: Request<pb::ListProblemsRequest>,

@@ -84,7 +84,7 @@ fn availability(given: api::node_spec::Availability) -> Result<Availability, Sta
 }
 
 #[tonic::async_trait]
-impl api::ca_server::Ca for CaApi {
+impl rpc::api::ca_server::Ca for CaApi {
     async fn get_root_ca_certificate(
         &self,
         _: Request<api::GetRootCaCertificateRequest>,
@@ -108,7 +108,7 @@ impl api::ca_server::Ca for CaApi {
 }
 
 #[tonic::async_trait]
-impl api::node_ca_server::NodeCa for CaApi {
+impl rpc::api::node_ca_server::NodeCa for CaApi {
     async fn issue_node_certificate(
         &self,
         request: Request<api::IssueNodeCertificateRequest>,

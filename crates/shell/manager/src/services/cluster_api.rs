@@ -174,7 +174,7 @@ async fn watch_removal(
 }
 
 #[tonic::async_trait]
-impl pb::cluster_server::Cluster for ClusterApi {
+impl rpc::v1::cluster_server::Cluster for ClusterApi {
     async fn status(
         &self,
         _: Request<pb::StatusRequest>,

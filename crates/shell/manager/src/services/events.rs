@@ -94,7 +94,7 @@ async fn relay(
 }
 
 #[tonic::async_trait]
-impl pb::events_server::Events for EventsApi {
+impl rpc::v1::events_server::Events for EventsApi {
     type WatchStream = ReceiverStream<Result<pb::EventBatch, Status>>;
 
     async fn watch(

@@ -194,7 +194,7 @@ async fn relay_output(
 }
 
 #[tonic::async_trait]
-impl pb::exec_server::Exec for ExecBroker {
+impl rpc::v1::exec_server::Exec for ExecBroker {
     type RunStream = ReceiverStream<Result<pb::ExecOutput, Status>>;
     type ListenStream = ReceiverStream<Result<pb::ExecOffer, Status>>;
     type ServeStream = ReceiverStream<Result<pb::ExecInput, Status>>;

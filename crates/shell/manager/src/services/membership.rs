@@ -96,7 +96,7 @@ fn to_proto(member: &Member) -> api::RaftMember {
 }
 
 #[tonic::async_trait]
-impl api::raft_membership_server::RaftMembership for MembershipApi {
+impl rpc::api::raft_membership_server::RaftMembership for MembershipApi {
     async fn join(
         &self,
         request: Request<api::JoinRequest>,
@@ -173,7 +173,7 @@ fn with_host(addr: &str, from: Option<SocketAddr>) -> String {
 }
 
 #[tonic::async_trait]
-impl api::health_server::Health for MembershipApi {
+impl rpc::api::health_server::Health for MembershipApi {
     async fn check(
         &self,
         request: Request<api::HealthCheckRequest>,

@@ -181,7 +181,7 @@ async fn stream_updates(
 }
 
 #[tonic::async_trait]
-impl pb::networks_server::Networks for NetworksApi {
+impl rpc::v1::networks_server::Networks for NetworksApi {
     type WatchStream = ReceiverStream<Result<pb::NetworkNews, Status>>;
 
     async fn watch(

@@ -13,7 +13,7 @@ use crate::services::control_api::access::{Masks, principal};
 pub(crate) struct OverviewApi(pub(crate) Arc<ReplicatedStore>, pub(crate) Masks);
 
 #[tonic::async_trait]
-impl pb::overview_server::Overview for OverviewApi {
+impl rpc::v1::overview_server::Overview for OverviewApi {
     async fn get(
         &self,
         request: Request<pb::GetOverviewRequest>,

@@ -88,7 +88,7 @@ pub(crate) struct ScalingApi {
 }
 
 #[tonic::async_trait]
-impl pb::scaling_server::Scaling for ScalingApi {
+impl rpc::v1::scaling_server::Scaling for ScalingApi {
     type ListAutoscalersStream = BoxStream<pb::AutoscalerStatus>;
 
     async fn promote(

@@ -42,7 +42,7 @@ impl UsageTable {
 pub(crate) struct UsageApi(pub(crate) UsageTable, pub(crate) Arc<ReplicatedStore>);
 
 #[tonic::async_trait]
-impl pb::usage_server::Usage for UsageApi {
+impl rpc::v1::usage_server::Usage for UsageApi {
     async fn report(
         &self,
         request: Request<pb::UsageReport>,

@@ -15,7 +15,7 @@ type Reply<T> = Result<Response<T>, Status>;
 pub(crate) struct UsersApi(pub(crate) ControlApi);
 
 #[tonic::async_trait]
-impl pb::users_server::Users for UsersApi {
+impl rpc::v1::users_server::Users for UsersApi {
     async fn add(&self, request: Request<pb::AddUserRequest>) -> Reply<pb::UserSummary> {
         let add = |draft: &mut _| users::add(draft, request.get_ref(), &mut SystemEntropy);
         self.0.edit(add).await

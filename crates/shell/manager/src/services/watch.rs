@@ -70,7 +70,7 @@ async fn relay(
 }
 
 #[tonic::async_trait]
-impl api::watch_server::Watch for WatchApi {
+impl rpc::api::watch_server::Watch for WatchApi {
     type WatchStream = ReceiverStream<Result<api::WatchMessage, Status>>;
 
     async fn watch(

@@ -60,7 +60,7 @@ async fn stream_orders(
 }
 
 #[tonic::async_trait]
-impl pb::backups_server::Backups for BackupsApi {
+impl rpc::v1::backups_server::Backups for BackupsApi {
     type ListOperationsStream = BoxStream<pb::OperationStatus>;
     type ListHealthStream = BoxStream<pb::BackupHealth>;
     type WatchStream = ReceiverStream<Result<pb::OperationOrders, Status>>;

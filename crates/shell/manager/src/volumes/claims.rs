@@ -17,7 +17,7 @@ type Reply<T> = Result<Response<T>, Status>;
 pub(crate) struct VolumesApi(pub(crate) ControlApi);
 
 #[tonic::async_trait]
-impl pb::volumes_server::Volumes for VolumesApi {
+impl rpc::v1::volumes_server::Volumes for VolumesApi {
     type ListStream = BoxStream<pb::LocalVolume>;
 
     async fn list(&self, request: Request<pb::ListLocalVolumesRequest>) -> Reply<Self::ListStream> {

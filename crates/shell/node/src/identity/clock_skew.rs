@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 use manager::clock::{self, MonotonicClock};
+use rpc::api::ca_client::CaClient;
 use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use transport::Dialer;
 use types::Timestamp;
 use types::node::MANAGER_TIME_KEY;
 use wire::api::GetRootCaCertificateRequest;
-use wire::api::ca_client::CaClient;
 
 use crate::error::{ClockSkewError, NodeError};
 

@@ -8,6 +8,8 @@ use manager::clock;
 use manager::entropy::SystemEntropy;
 use pki::files::NodeCredentials;
 use pki::{Csr, JoinToken, PrivateKeyPem, RootBundle};
+use rpc::api::ca_client::CaClient;
+use rpc::api::node_ca_client::NodeCaClient;
 use tokio::time::Instant;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
@@ -16,8 +18,6 @@ use transport::{DialError, Dialer, Network};
 use types::Entropy;
 use types::node::{Availability, OWN_AGENT_LABEL};
 use wire::api;
-use wire::api::ca_client::CaClient;
-use wire::api::node_ca_client::NodeCaClient;
 
 use crate::error::NodeError;
 use crate::identity::clock_skew::Clocks;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use manager::clock;
 use manager::offline::ReplayedLog;
 use pki::files::NodeCredentials;
+use rpc::v1::authority_client::AuthorityClient;
 use storage::StateDir;
 use tokio::task::JoinSet;
 use tonic::Code;
 use transport::Dialer;
 use types::NodeRole;
 use wire::swarm::v1::ComeBackRequest;
-use wire::swarm::v1::authority_client::AuthorityClient;
 
 use crate::error::NodeError;
 use crate::identity::{bootstrap, clock_skew};

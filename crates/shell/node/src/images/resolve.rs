@@ -24,7 +24,7 @@ impl Images {
 }
 
 #[tonic::async_trait]
-impl pb::images_server::Images for Images {
+impl rpc::v1::images_server::Images for Images {
     async fn resolve(
         &self,
         request: Request<pb::ResolveImageRequest>,

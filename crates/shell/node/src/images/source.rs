@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use agent::{Connect, Peer, SessionFacts};
 use executor::{BoxFuture, ByteSink, ExecError, ImageSource};
+use rpc::v1::image_store_client::ImageStoreClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use types::NodeId;
 use types::image::{Blob, Manifest};
-use wire::swarm::v1::image_store_client::ImageStoreClient;
 use wire::swarm::v1::{BlobChunk, FindImageRequest, ImageBlob};
 
 /// How long a transfer may stall.

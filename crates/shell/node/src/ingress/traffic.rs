@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use proxy::metrics::{ProxyMetrics, RequestCounts};
 use routes::Entry;
+use rpc::v1::scaling_client::ScalingClient;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 use wire::swarm::v1 as pb;
-use wire::swarm::v1::scaling_client::ScalingClient;
 
 use super::{ProxyConfig, access_log};
 

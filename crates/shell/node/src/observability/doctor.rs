@@ -140,7 +140,7 @@ impl agent::Examiner for Doctor {
 }
 
 #[tonic::async_trait]
-impl pb::doctor_server::Doctor for Doctor {
+impl rpc::v1::doctor_server::Doctor for Doctor {
     async fn survey(
         &self,
         request: Request<pb::SurveyRequest>,

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use agent::Processes;
 use control::monitoring::usage::{History, PERIOD, Reading, SERIES_MAX};
 use executor::Executor;
+use rpc::v1::usage_client::UsageClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use types::{Task, TaskId};
 use wire::swarm::v1::UsageReport;
-use wire::swarm::v1::usage_client::UsageClient;
 
 use kernel::{Cgroup, Counters};
 

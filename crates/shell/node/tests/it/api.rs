@@ -97,7 +97,7 @@ async fn enforces_unique_names_versions_and_immutable_fields() {
 }
 
 async fn rollback(
-    control: &mut api::control_client::ControlClient<tonic::transport::Channel>,
+    control: &mut rpc::api::control_client::ControlClient<tonic::transport::Channel>,
     service: &api::Service,
 ) -> Result<api::Service, tonic::Status> {
     use api::update_service_request::Rollback;

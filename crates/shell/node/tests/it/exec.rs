@@ -1,10 +1,10 @@
 //! Exec: any manager accepts a command, and the task's node runs it.
 
+use rpc::v1::exec_client::ExecClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 use types::NodeRole;
-use wire::swarm::v1::exec_client::ExecClient;
 use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ExecCommand, ExecInput};

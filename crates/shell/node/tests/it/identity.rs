@@ -1,11 +1,11 @@
 //! Authentication with join tokens and certificates.
 
+use rpc::api::dispatcher_client::DispatcherClient;
+use rpc::api::node_ca_client::NodeCaClient;
+use rpc::api::raft_membership_client::RaftMembershipClient;
 use tonic::Code;
 use types::NodeRole;
 use wire::api;
-use wire::api::dispatcher_client::DispatcherClient;
-use wire::api::node_ca_client::NodeCaClient;
-use wire::api::raft_membership_client::RaftMembershipClient;
 
 use crate::support::{Cluster, Machine, assert_refused, join, remove_node, set_role};
 
@@ -152,7 +152,7 @@ async fn a_worker_may_not_call_what_managers_call() {
     let (mut worker, _) = cluster.join("w1", NodeRole::Worker).await;
     worker.stop().await;
     let channel = cluster.dial(worker.credentials()).await;
-    let mut control = api::control_client::ControlClient::new(channel);
+    let mut control = rpc::api::control_client::ControlClient::new(channel);
     let listed = control.list_nodes(api::ListNodesRequest::default()).await;
     assert_refused(listed, Code::PermissionDenied, "may not call");
 }

@@ -1,11 +1,11 @@
 //! The log broker: selection, warnings about missing nodes, and access control.
 
+use rpc::api::log_broker_client::LogBrokerClient;
+use rpc::api::logs_client::LogsClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::NodeRole;
 use wire::api;
-use wire::api::log_broker_client::LogBrokerClient;
-use wire::api::logs_client::LogsClient;
 
 use crate::support::{
     Cluster, assert_refused, create, eventually, remove_node, running, service, spec, update,

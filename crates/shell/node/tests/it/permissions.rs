@@ -2,13 +2,13 @@
 //! when the two differ, or on request.
 
 use node::{NodeConfig, Start};
+use rpc::api::control_client::ControlClient;
+use rpc::api::dispatcher_client::DispatcherClient;
+use rpc::api::logs_client::LogsClient;
+use rpc::api::watch_client::WatchClient;
+use rpc::v1::cluster_client::ClusterClient;
 use tonic::{Code, Status, Streaming};
 use types::NodeRole;
-use wire::api::control_client::ControlClient;
-use wire::api::dispatcher_client::DispatcherClient;
-use wire::api::logs_client::LogsClient;
-use wire::api::watch_client::WatchClient;
-use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::{api, swarm::v1 as pb};
 
 use crate::support::{

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use rpc::v1::cluster_client::ClusterClient;
 use tonic::transport::Channel;
 use wire::api;
 use wire::swarm::v1 as pb;
-use wire::swarm::v1::cluster_client::ClusterClient;
 
 use crate::support::{Cluster, create, eventually, service, spec, update, with_timeout};
 

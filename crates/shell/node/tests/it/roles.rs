@@ -68,7 +68,7 @@ async fn workers_become_managers_and_the_leader_becomes_a_worker_and_nothing_is_
     .await;
     eventually("it says that it is none", async || {
         let mut client = match transport::connect_local(&cluster.first.socket()).await {
-            Ok(channel) => api::control_client::ControlClient::new(channel),
+            Ok(channel) => rpc::api::control_client::ControlClient::new(channel),
             Err(_) => return None,
         };
         let refusal = client.list_nodes(api::ListNodesRequest::default()).await;
@@ -167,7 +167,7 @@ async fn demoted_while_down(keeps_its_log: bool) {
     assert_eq!(third.resume().await.role, NodeRole::Worker);
     eventually("it is a worker", async || {
         let mut client = match transport::connect_local(&third.socket()).await {
-            Ok(channel) => api::control_client::ControlClient::new(channel),
+            Ok(channel) => rpc::api::control_client::ControlClient::new(channel),
             Err(_) => return None,
         };
         let refusal = client.list_nodes(api::ListNodesRequest::default()).await;

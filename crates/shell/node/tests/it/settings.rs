@@ -1,9 +1,9 @@
 //! Cluster settings either take effect or are rejected by name.
 
+use rpc::api::control_client::ControlClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use wire::api;
-use wire::api::control_client::ControlClient;
 
 use crate::support::{Cluster, annotations, assert_refused, create, eventually, running, spec};
 

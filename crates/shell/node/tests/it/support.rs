@@ -10,13 +10,13 @@ use executor_sim::{SimConfig, SimEngine, SimExecutor};
 use node::{ExecutorSettings, Node, NodeConfig, NodeError, Ready, Start};
 use pki::PrivateKeyPem;
 use pki::files::{CHAIN_FILE, KEY_FILE, NodeCredentials, ROOT_FILE};
+use rpc::api::control_client::ControlClient;
+use rpc::v1::cluster_client::ClusterClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use transport::{Credentials, Dialer};
 use types::NodeRole;
 use types::node::Availability;
-use wire::api::control_client::ControlClient;
-use wire::swarm::v1::cluster_client::ClusterClient;
 use wire::{api, swarm::v1 as pb};
 
 /// Nothing that a test waits for takes this long on a healthy machine.

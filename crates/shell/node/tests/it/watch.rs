@@ -1,9 +1,9 @@
 //! The watch API: ordering and resuming.
 
+use rpc::api::watch_client::WatchClient;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use wire::api;
-use wire::api::watch_client::WatchClient;
 
 use crate::support::{Cluster, Machine, assert_refused, create, spec, update, with_timeout};
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use consensus::Message;
+use rpc::v1::raft_transport_client::RaftTransportClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use wire::swarm::v1::RaftMessageBatch;
-use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 
 use super::metadata::{self, CallMetadata};
 use super::reconnect;

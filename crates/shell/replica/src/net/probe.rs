@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wire::swarm::v1::raft_transport_client::RaftTransportClient;
+use rpc::v1::raft_transport_client::RaftTransportClient;
 use wire::swarm::v1::{RaftIdentifyRequest, RaftIdentity};
 
 use super::Dial;

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use consensus::{Message, MessageKind, RaftId};
+use rpc::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
 use storage::{SnapshotError, SnapshotReceiver, SnapshotStore};
 use tokio::sync::Mutex;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
-use wire::swarm::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
 use wire::swarm::v1::{
     RaftIdentifyRequest, RaftIdentity, RaftMessageBatch, RaftMessagesEnd, RaftSnapshotChunk,
     RaftSnapshotId, RaftSnapshotProgress,

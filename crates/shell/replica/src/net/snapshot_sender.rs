@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use consensus::Message;
+use rpc::v1::raft_transport_client::RaftTransportClient;
 use storage::SnapshotFile;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use wire::swarm::v1::raft_transport_client::RaftTransportClient;
 use wire::swarm::v1::{RaftMessage, RaftSnapshotChunk};
 
 use super::convert;
@@ -163,11 +163,11 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use consensus::{Membership, MessageKind, RaftId, SnapshotMeta};
+    use rpc::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
     use storage::SnapshotStore;
     use tokio_stream::wrappers::TcpListenerStream;
     use tonic::transport::{Channel, Endpoint, Server};
     use tonic::{Request, Response, Status, Streaming};
-    use wire::swarm::v1::raft_transport_server::{RaftTransport, RaftTransportServer};
     use wire::swarm::v1::{
         RaftMessageBatch, RaftMessagesEnd, RaftSnapshotId, RaftSnapshotProgress,
     };

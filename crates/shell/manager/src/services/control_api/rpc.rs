@@ -4,11 +4,11 @@
 //! clock, which may differ from the wall clock.
 
 use manager_store::entropy::SystemEntropy;
+use rpc::api::control_server::Control;
 use store::Draft;
 use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
 use wire::api;
-use wire::api::control_server::Control;
 
 use control::filter::CommonFilters;
 use control::{

@@ -2,9 +2,9 @@
 
 use control::ControlError;
 use manager_store::{ProposeFailure, WriteError};
+use rpc::Refusal;
 use store::{ApplyError, StepError};
 use tonic::{Code, Status};
-use wire::Refusal;
 
 /// Converts an error to a gRPC status.
 pub fn error_status(e: ControlError) -> Status {

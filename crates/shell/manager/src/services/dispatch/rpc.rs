@@ -6,6 +6,7 @@ use dispatcher::{Absence, Answer};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use prost::Message;
+use rpc::api::dispatcher_server::Dispatcher;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -14,7 +15,6 @@ use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN, NodeDescription
 use types::service::PortConfig;
 use types::{TaskId, TaskStatus};
 use wire::api;
-use wire::api::dispatcher_server::Dispatcher;
 
 use super::{Command, DispatchApi, Reply, convert};
 
@@ -74,7 +74,7 @@ fn decode_updates(
     updates: Vec<api::update_task_status_request::TaskStatusUpdate>,
     metadata: &tonic::metadata::MetadataMap,
 ) -> Vec<(TaskId, TaskStatus)> {
-    let reasons = wire::reason::attached(metadata, updates.len());
+    let reasons = rpc::reason::attached(metadata, updates.len());
     let read = |(update, reason): (api::update_task_status_request::TaskStatusUpdate, _)| {
         let id = update.task_id.parse().ok()?;
         let mut status = update.status?;

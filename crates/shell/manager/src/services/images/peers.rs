@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use manager_store::offload::blocking;
 use manager_store::quorum::Quorum;
+use rpc::v1::image_store_client::ImageStoreClient;
 use store::State;
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -18,7 +19,6 @@ use transport::Dialer;
 use types::NodeId;
 use types::image::{Blob, ImageKind};
 use wire::swarm::v1 as pb;
-use wire::swarm::v1::image_store_client::ImageStoreClient;
 
 use super::files::Files;
 

@@ -25,7 +25,7 @@ fn pushed(request: Request<pb::ImageManifest>) -> Result<Manifest, Status> {
 }
 
 #[tonic::async_trait]
-impl pb::image_store_server::ImageStore for ImageStore {
+impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 
     async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {

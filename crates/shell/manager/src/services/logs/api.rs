@@ -13,7 +13,7 @@ use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrStatus;
 
 #[tonic::async_trait]
-impl pb::logs_server::Logs for LogBroker {
+impl rpc::api::logs_server::Logs for LogBroker {
     type SubscribeLogsStream = ReceiverStream<Result<pb::SubscribeLogsMessage, Status>>;
 
     async fn subscribe_logs(
@@ -60,7 +60,7 @@ fn check(broker: &LogBroker, selector: &pb::LogSelector, follow: bool) -> Result
 }
 
 #[tonic::async_trait]
-impl pb::log_broker_server::LogBroker for LogBroker {
+impl rpc::api::log_broker_server::LogBroker for LogBroker {
     type ListenSubscriptionsStream = ReceiverStream<Result<pb::SubscriptionMessage, Status>>;
 
     async fn listen_subscriptions(

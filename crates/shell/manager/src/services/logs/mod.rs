@@ -122,7 +122,7 @@ impl LogBroker {
         }
         self.inner().forget(node);
         let text = format!("node {node} was removed from the cluster");
-        Err(wire::Refusal::Removed.mark(Status::permission_denied(text)))
+        Err(rpc::Refusal::Removed.mark(Status::permission_denied(text)))
     }
 
     fn inner(&self) -> MutexGuard<'_, BrokerState> {

@@ -57,7 +57,7 @@ pub(super) async fn run(
         .unregister(&forwarder.subscription.message.id);
     // The warning is sent as the stream's final status.
     if let Some(warning) = forwarder.relay.warning() {
-        let end = wire::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
+        let end = rpc::Refusal::IncompleteLogs.mark(Status::unavailable(warning));
         let _gone = forwarder.reader.send(Err(end)).await;
     }
 }

@@ -1,12 +1,12 @@
 //! Whether this node reaches the port of each manager, and how their clocks compare.
 
 use manager::clock;
+use rpc::api::ca_client::CaClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::Dialer;
 use types::Timestamp;
 use wire::api::GetRootCaCertificateRequest;
-use wire::api::ca_client::CaClient;
 use wire::swarm::v1::ManagerProbe;
 
 use super::{MEASUREMENT_TIME_MAX, too_slow};
