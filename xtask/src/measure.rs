@@ -17,7 +17,7 @@ const LEADER: [&str; 7] = [
     "crates/core/allocator/",
     "crates/core/scheduler/",
     "crates/core/dispatcher/",
-    "crates/codec/control/",
+    "crates/api/control/",
     "crates/shell/manager/",
 ];
 

@@ -98,6 +98,8 @@ fn split_services(code: &str) -> [String; 2] {
         parts[usize::from(is_service)] += line;
         is_service &= line != "}\n";
     }
+    // Services name the messages of the other package by a relative path.
+    parts[1] = parts[1].replace("super::super::super::docker", "wire::docker");
     parts
 }
 

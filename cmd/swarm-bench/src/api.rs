@@ -40,7 +40,7 @@ const PS: &str = "/containers/json";
 /// Arguments.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Pretended nodes.
+    /// Simulated nodes.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
     /// Commands that wait at once, spread over the managers.

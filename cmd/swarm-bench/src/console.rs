@@ -27,7 +27,7 @@ const OPEN_TIME: Duration = Duration::from_secs(15);
 /// Arguments.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Pretended nodes.
+    /// Simulated nodes.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
     /// Tasks, in services of a hundred.

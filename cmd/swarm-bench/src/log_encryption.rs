@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use consensus::{Entry, EntryKind};
+use disk_storage::{EngineLog, EngineLogConfig, Keys, LogBatch, LogStore};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use seal::{Key, Sealer};
 use serde::Serialize;
-use storage::{EngineLog, EngineLogConfig, Keys, LogBatch, LogStore};
 
 use crate::Format;
 use crate::stats::{self, median};

@@ -56,7 +56,7 @@ enum Format {
 
 #[derive(Debug, Subcommand)]
 enum Benchmark {
-    /// Places tasks on nodes: the scheduler and the tables alone, without a log.
+    /// Places tasks on nodes: the scheduler and the cluster state alone, without a log.
     Scheduler(scheduler::Args),
     /// Lets tasks of one huge service die one by one: what each costs the orchestrator.
     Orchestrator(stages::OrchestratorArgs),
@@ -66,7 +66,7 @@ enum Benchmark {
     Writes(writes::Args),
     /// Appends to a sealed log and to one in clear, in turns: what sealing costs.
     Sealing(log_encryption::Args),
-    /// Creates services and waits until all their tasks run, with pretended containers.
+    /// Creates services and waits until all their tasks run, with simulated containers.
     Converge(converge::Args),
     /// Gives the everyday commands to clusters of rising size; fails if a cost grows faster.
     Scale(scale::Args),

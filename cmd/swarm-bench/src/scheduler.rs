@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
+use cluster_state::{Draft, Object, SnapshotItem, State, StateBuilder};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use scheduler::Scheduler;
 use serde::Serialize;
-use store::{Draft, Object, SnapshotItem, State, StateBuilder};
 use types::entropy::SeededEntropy;
 use types::network::NetworkAttachment;
 use types::node::{EngineDescription, NodeDescription, NodeStatus, Platform, PluginDescription};

@@ -6,10 +6,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster_state::{Action, Draft, Plan, SnapshotItem, State, StateBuilder, Step};
 use leadership::stages::{self, Stage};
 use orchestrator::Orchestrator;
 use serde::Serialize;
-use store::{Action, Draft, Plan, SnapshotItem, State, StateBuilder, Step};
 use types::entropy::SeededEntropy;
 use types::{
     Entropy, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
@@ -217,7 +217,7 @@ fn fail(state: &State, id: TaskId) -> anyhow::Result<Step> {
     }))
 }
 
-fn apply(state: &mut State, steps: Vec<Step>) -> anyhow::Result<store::Commit> {
+fn apply(state: &mut State, steps: Vec<Step>) -> anyhow::Result<cluster_state::Commit> {
     let mut draft = Draft::new(state, NOW);
     for step in steps {
         draft.add(step).context("apply a step of the plan")?;

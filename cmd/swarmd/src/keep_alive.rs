@@ -10,10 +10,10 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use disk_storage::StateDir;
 use executor_process::ProcessRef;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use node::{Handover, KeepAlive, KeepAliveNotNeeded, Node};
-use storage::StateDir;
 use tokio::task::spawn_blocking;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};

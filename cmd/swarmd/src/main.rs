@@ -128,7 +128,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Proxy => {
             // The files of the Raft log stay open across `exec`.
             executor_process::inherited::close();
-            proxy::process::main().context("cannot run the ingress proxy")?;
+            ingress_proxy::process::main().context("cannot run the ingress proxy")?;
             Ok(exit::DONE)
         }
         Command::UserspaceWireguard => {

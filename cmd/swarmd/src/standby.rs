@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use disk_storage::{KeyStore, StateDir};
 use docker_api::ApiError;
 use docker_api::membership::{Command, NodeOptions};
 use docker_server::{Phase, Server};
 use node::{AddressPool, Addresses, Locked, Node, Start};
-use storage::{KeyStore, StateDir};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

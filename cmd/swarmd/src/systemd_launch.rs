@@ -16,8 +16,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use disk_storage::StateDir;
 use node::Start;
-use storage::StateDir;
 
 use crate::cli::{CONTROL_SOCKET, NodeArgs, STATE_DIR};
 use crate::{detach, exit, join_token, report, shutdown};

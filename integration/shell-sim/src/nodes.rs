@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use agent::{Agent, Connect, ConnectError, Peer};
 use anyhow::Context;
+use disk_storage::StateDir;
 use executor::BoxFuture;
 use executor_sim::{SimConfig, SimExecutor};
 use manager::quorum::Quorum;
@@ -19,7 +20,6 @@ use manager::seed::Seed;
 use manager::{FeedItem, ReplicatedStore};
 use manager::{Manager, ManagerConfig, Origin};
 use pki::files::NodeCredentials;
-use storage::StateDir;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
@@ -247,7 +247,7 @@ async fn start(
             image_dir: raft_dir.join("images"),
             // Joining managers encrypt their logs and the first one does not, so snapshots are
             // tested in both directions.
-            vault: storage::KeyStore::open(&raft_dir)?,
+            vault: disk_storage::KeyStore::open(&raft_dir)?,
             origin,
             root_pem: testbed.seed.root_cert.clone(),
             environment: crate::environment::simulated(),

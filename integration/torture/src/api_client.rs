@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_state::{Object, SnapshotItem, State, StateBuilder};
 use linearizability::models::{ObjectsInput, ObjectsOutput, ObservedObject};
 use rpc::api::control_client::ControlClient;
-use store::{Object, SnapshotItem, State, StateBuilder};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};

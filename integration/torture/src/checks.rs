@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster_state::State;
 use integration::TaskProcess;
 use invariants::{check_converged, history_is_bounded};
-use store::State;
 use tokio::time::timeout;
 use types::TaskState;
 

@@ -138,7 +138,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "upgrades",
         about: "upgrades from each release, and its stored state",
-        covers: "wire rpc seal raft-storage cluster-state types integration/fixtures",
+        covers: "wire rpc seal disk-storage cluster-state types integration/fixtures",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },
@@ -221,7 +221,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "torture",
         about: "random faults on real clusters",
-        covers: "torture raft-node raft-storage replicated-store manager",
+        covers: "torture raft-node disk-storage replicated-store manager",
         runs: "torture swarmd swarmctl",
         steps: CLUSTER_TESTS,
     },

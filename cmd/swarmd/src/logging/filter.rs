@@ -12,7 +12,7 @@ const RENAMED: [(&str, &str); 5] = [
     ("manager_store", "replicated_store"),
     ("proxy", "ingress_proxy"),
     ("replica", "raft_node"),
-    ("storage", "raft_storage"),
+    ("storage", "disk_storage"),
 ];
 
 /// Returns the directives for a level or a filter. `info` and `warn` omit the noisy libraries.

@@ -1,13 +1,13 @@
 //! Validates a whole stack before the first change. If the leader does not support that, the client
 //! applies the same rules to the objects that it can list.
 
+use cluster_state::{Action, Draft, State};
 use control::service::check::{Checker, ListedObjects};
 use manager_client::check::check;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::secret_config::NewEntry;
 use manager_client::{list, out};
-use store::{Action, Draft, State};
 use types::level::SEEDED_VOLUMES;
 use types::seed::PARTS_LABEL;
 use wire::api::{self, Annotations, NetworkSpec};

@@ -9,7 +9,6 @@ pub use refusal::Refusal;
 
 /// The services of SwarmKit's package `docker.swarmkit.v1`.
 #[expect(
-    clippy::all,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
     clippy::too_many_lines,
@@ -23,7 +22,6 @@ pub mod api {
 
 /// The services of this project's package `swarm.v1`.
 #[expect(
-    clippy::all,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
     clippy::too_many_lines,

@@ -31,14 +31,7 @@ pub mod docker {
     /// SwarmKit's packages.
     pub mod swarmkit {
         /// SwarmKit's only version.
-        #[expect(
-            missing_docs,
-            clippy::all,
-            clippy::allow_attributes,
-            clippy::allow_attributes_without_reason,
-            clippy::too_many_lines,
-            reason = "generated code"
-        )]
+        #[expect(missing_docs, clippy::all, reason = "generated code")]
         pub mod v1 {
             include!("generated/docker.swarmkit.v1.rs");
         }
@@ -48,14 +41,7 @@ pub mod docker {
 /// Packages of this project.
 pub mod swarm {
     /// First version.
-    #[expect(
-        missing_docs,
-        clippy::all,
-        clippy::allow_attributes,
-        clippy::allow_attributes_without_reason,
-        clippy::too_many_lines,
-        reason = "generated code"
-    )]
+    #[expect(missing_docs, clippy::all, reason = "generated code")]
     pub mod v1 {
         include!("generated/swarm.v1.rs");
     }

@@ -4,8 +4,8 @@
 //! 10,000 new tasks take about 170 KB instead of megabytes. The order of actions is preserved.
 
 use bytes::Bytes;
+use cluster_state::{Action, Digest, NewTask, Transaction};
 use prost::Message;
-use store::{Action, Digest, NewTask, Transaction};
 use types::task::TaskStatus;
 use types::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 

@@ -8,8 +8,8 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use cluster_state::{LoadError, Object, SnapshotItem, State, StateBuilder};
 use prost::Message;
-use store::{LoadError, Object, SnapshotItem, State, StateBuilder};
 use types::network::Network;
 use types::service::{Endpoint, ServiceSpec};
 use types::{ClusterId, Driver, NetworkId, Service, ServiceId, Task};

@@ -11,8 +11,8 @@
 //! chunk number. The stream has its own end marker, so truncation is detected.
 
 use bytes::Bytes;
+use cluster_state::State;
 use seal::{Key, OVERHEAD_BYTES, OpenError, Opener, Sealer};
-use store::State;
 use types::Timestamp;
 
 use crate::snapshot::{self, SnapshotError};

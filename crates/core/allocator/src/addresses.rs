@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::level::ADDRESS_HANDOVER;
 use types::network::IpamConfig;
 use types::subnet::number;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::network::{NODE_NETWORKS, NetworkAttachment};
 use types::service::{ResolutionMode, VirtualIp};
 use types::{Attachment, Labels, Network, NetworkId, Node, Service, ServiceSpec, Task};

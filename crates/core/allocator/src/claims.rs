@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use store::{Change, Diff, State};
+use cluster_state::{Change, Diff, State};
 use types::network::NetworkAttachment;
 use types::service::Endpoint;
 use types::{NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};

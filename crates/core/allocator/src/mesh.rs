@@ -1,7 +1,7 @@
 //! The ingress network of the routing mesh, which is created when a service first publishes an
 //! ingress port.
 
-use store::{Action, Object, State};
+use cluster_state::{Action, Object, State};
 use types::network::{INGRESS, IpamConfig, IpamOptions};
 use types::node::PluginDescription;
 use types::service::PublishMode;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use store::State;
+use cluster_state::State;
 use types::service::{Endpoint, EndpointSpec, PortConfig, Protocol, PublishMode};
 use types::{Service, ServiceId};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Change, Diff, Guard, Object, Plan, State, Step};
+use cluster_state::{Action, Change, Diff, Guard, Object, Plan, State, Step};
 use types::service::Endpoint;
 use types::task::TaskStatus;
 use types::{

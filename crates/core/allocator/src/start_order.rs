@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::options::{Dependency, DependencyCondition};
 use types::{Service, ServiceMode, ServiceSpec, SlotKey, Task, TaskState};
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use store::State;
+use cluster_state::State;
 use types::data_path::{ENCRYPTED_MTU, TrafficEncryption};
 use types::dual_stack::{DualStack, MESH_PREFIX};
 use types::network::{

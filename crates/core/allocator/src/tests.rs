@@ -5,7 +5,7 @@ mod start_order;
 
 use std::sync::Arc;
 
-use store::{Action, Draft, NewTask, Object, Plan, State, Step};
+use cluster_state::{Action, Draft, NewTask, Object, Plan, State, Step};
 use types::entropy::SeededEntropy;
 use types::service::{EndpointSpec, PortConfig, PublishMode};
 use types::{Annotations, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState, Timestamp};
@@ -255,7 +255,7 @@ fn reassigns_port_planned_for_removed_service() {
     let actions = plan.steps.iter().flat_map(|step| &step.actions);
     let given = actions.filter(|a| matches!(a, Action::Update(Object::Service(_))));
     assert_eq!(given.count(), 1);
-    harness.apply(vec![Action::Remove(store::Key::Service(first))]);
+    harness.apply(vec![Action::Remove(cluster_state::Key::Service(first))]);
     harness.settle();
     assert_eq!(harness.published(second), [8080]);
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, State, Step};
 use orchestrator::TaskInspector;
-use store::{Action, State, Step};
 use types::autoscale::Autoscale;
 use types::service::UpdateState;
 use types::{NodeId, Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{Action, Draft, Object, State, Step};
+use cluster_state::{Action, Draft, Object, State, Step};
 use types::entropy::SeededEntropy;
 use types::ingress::{Ingress, Proxy};
 use types::service::{UpdateState, UpdateStatus};

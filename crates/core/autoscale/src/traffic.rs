@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use store::State;
+use cluster_state::State;
 use types::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::error_rate::{ResponseCounts, Series};

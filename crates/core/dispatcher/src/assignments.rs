@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::claim::MUST_EXIST_LABEL;
 use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
@@ -209,7 +209,7 @@ impl AssignmentSet {
 
 /// Labels the mounts whose volumes the node must not create.
 fn mark_required_volumes(view: &State, task: &Task, sent: &mut Arc<Task>) {
-    let required = volumes::must_exist(view, task);
+    let required = volume_claims::must_exist(view, task);
     if required.is_empty() {
         return;
     }

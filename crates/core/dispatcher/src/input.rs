@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Commit, Plan};
+use cluster_state::{Commit, Plan};
 use types::cluster::EncryptionKey;
 use types::node::NodeDescription;
 use types::{Config, ConfigId, Node, NodeId, Secret, SecretId, Task, TaskId, TaskStatus};

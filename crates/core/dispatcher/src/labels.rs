@@ -1,7 +1,7 @@
 //! Applies pending labels to a new node by host name. They are written together with its READY
 //! state, so no task is scheduled on the node without them.
 
-use store::{Action, Object, State, Step};
+use cluster_state::{Action, Object, State, Step};
 use types::{Cluster, Node, waiting_labels};
 
 /// Returns the step that updates a node from `old` to `new`. It also removes the labels from the

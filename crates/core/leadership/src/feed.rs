@@ -1,6 +1,6 @@
 //! Reads the feed of committed changes.
 
-use store::{History, Resume};
+use cluster_state::{History, Resume};
 
 /// The maximum number of commits per read, which keeps each call short.
 const COMMITS_MAX: usize = 256;

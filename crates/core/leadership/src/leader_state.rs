@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use store::{
+use cluster_state::{
     Action, CommittedState, Draft, History, Resume, Speculative, State, Step, StepError,
     Transaction,
 };

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use store::{Action, State};
+use cluster_state::{Action, State};
 use types::level::{LevelPolicy, NEWEST, POLICY_LABEL};
 use types::{NodeId, Timestamp};
 
@@ -121,7 +121,7 @@ pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
 
 #[cfg(test)]
 mod tests {
-    use store::{Draft, Step};
+    use cluster_state::{Draft, Step};
     use types::{Cluster, ClusterId, ClusterSpec};
 
     use super::*;

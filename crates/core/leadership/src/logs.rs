@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Change, State};
+use cluster_state::{Change, State};
 use types::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState};
 
 /// How often to check a node that has not started sending. A connected node is waited for

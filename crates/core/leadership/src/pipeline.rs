@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use store::{Plan, Resume, State};
+use cluster_state::{Plan, Resume, State};
 use types::{Entropy, Timestamp};
 
 use crate::stages::{Stage, StageFactory, StageKind};

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::node::Membership;
 use types::{Node, NodeId, NodeRole};
 

@@ -1,12 +1,12 @@
 //! The stages of the pipeline, in the order in which they run.
 
 use allocator::Allocator;
-use backups::BackupController;
+use cluster_state::{Change, Plan, State};
 use orchestrator::{Enforcer, Orchestrator, Reaper, Rebalancer};
 use scheduler::Scheduler;
-use store::{Change, Plan, State};
 use types::{Entropy, Timestamp};
-use volumes::ClaimKeeper;
+use volume_claims::ClaimKeeper;
+use volume_operations::BackupController;
 
 /// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

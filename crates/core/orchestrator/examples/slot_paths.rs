@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use orchestrator::Orchestrator;
-use store::{
+use cluster_state::{
     Action, Change, Commit, Draft, LoadError, Plan, SnapshotItem, State, StateBuilder, Step,
 };
+use orchestrator::Orchestrator;
 use types::entropy::SeededEntropy;
 use types::{
     Annotations, Node, NodeId, NodeSpec, NodeState, Service, ServiceId, ServiceMode, ServiceSpec,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use store::{Action, Guard, Plan, Step};
+use cluster_state::{Action, Guard, Plan, Step};
 use types::{NodeId, ServiceId, TaskId};
 
 /// The maximum number of actions in a plan, which the last step may exceed. A new task takes about
@@ -99,7 +99,7 @@ impl Guarded {
 
 #[cfg(test)]
 mod tests {
-    use store::NewTask;
+    use cluster_state::NewTask;
     use types::TaskState;
     use types::entropy::SeededEntropy;
 

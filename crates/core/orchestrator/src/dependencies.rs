@@ -1,7 +1,7 @@
 //! Finds the missing dependencies of a spec. A secret, config or network can be removed while only
 //! an earlier spec of a service refers to it.
 
-use store::State;
+use cluster_state::State;
 use types::ServiceSpec;
 use types::network::NODE_NETWORKS;
 

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{Action, Change, Diff, Guard, Plan, State, Step};
+use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
 use types::service::UpdateState;
 use types::task::{EVICTED, TaskStatus};
 use types::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::{Service, SlotKey, Task, Timestamp};
 
 use crate::job_deadline::Deadline;

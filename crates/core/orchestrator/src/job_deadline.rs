@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::State;
+use cluster_state::State;
 use types::task::DEADLINE_EXCEEDED;
 use types::{Service, SlotKey, Task, Timestamp};
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use calendar::Calendar;
-use store::{Action, Step};
+use cluster_state::{Action, Step};
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::service::JobStatus;
 use types::{Service, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};

@@ -124,7 +124,7 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
         .map(|slot| Ranked::of(service_view, slot))
         .collect();
     let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
-    if volumes::has_claims(&service_view.service.spec) {
+    if volume_claims::has_claims(&service_view.service.spec) {
         ranked.sort_by_key(|r| r.key);
         return ranked.into_iter().skip(keep).map(|r| r.key).collect();
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use store::{Action, Change, Diff, Plan, State, Step};
+use cluster_state::{Action, Change, Diff, Plan, State, Step};
 use types::{
     Entropy, Node, NodeId, ServiceId, ServiceMode, SlotKey, Task, TaskState, Timers, Timestamp,
 };
@@ -480,7 +480,7 @@ fn is_stalled(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let mut active = slot.records.iter().filter(|task| task.is_active());
     active.any(|task| match service_view.is_wanted(task) {
         true => service_view.is_lost(task),
-        false => volumes::blocks_successor(service_view.view, task, &task.service_spec),
+        false => volume_claims::blocks_successor(service_view.view, task, &task.service_spec),
     })
 }
 

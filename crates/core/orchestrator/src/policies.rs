@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::State;
+use cluster_state::State;
 use types::defaults::{TASK_HISTORY_RETENTION_LIMIT, UPDATE_MONITOR};
 use types::options::{Concurrency, Schedule};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState};

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Change, Guard, Key, Plan, State, Step};
+use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
 use types::{
     Cluster, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
 };

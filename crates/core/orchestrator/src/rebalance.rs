@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_state::{Action, Change, Object, Plan, State, Step};
 use scheduler::Failures;
 use scheduler::rebalance::{self as planner, Move, Scope};
-use store::{Action, Change, Object, Plan, State, Step};
 use types::defaults::UPDATE_MONITOR;
 use types::options::{Rebalance, Rebalancing};
 use types::{Cluster, Entropy, Service, ServiceId, ServiceMode, SlotKey, TaskState, Timestamp};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use store::State;
+use cluster_state::State;
 use types::defaults::{OLD_TASK_WAIT_MAX, RESTART_DELAY, STOP_WAIT_SLACK};
 use types::task::{RestartCondition, RestartPolicy};
 use types::{
@@ -188,7 +188,7 @@ pub(crate) fn start_at(
     candidate: &Candidate<'_>,
 ) -> Option<Timestamp> {
     let others = || slot.records.iter().filter(|t| Some(t.id) != candidate.id);
-    if others().any(|t| volumes::blocks_successor(service_view.view, t, candidate.spec)) {
+    if others().any(|t| volume_claims::blocks_successor(service_view.view, t, candidate.spec)) {
         return None;
     }
     let after_delay = candidate

@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::level::KEPT_TASKS;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Availability, Node, NodeState, Service, ServiceMode, Task, TaskState, Timestamp};
@@ -190,7 +190,7 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a volume keeps the task and its replacements on its node.
     pub(crate) fn is_pinned(&self, task: &Task) -> bool {
-        volumes::pinned_volume(self.view, task).is_some()
+        volume_claims::pinned_volume(self.view, task).is_some()
     }
 
     /// Whether the task's node is being drained.

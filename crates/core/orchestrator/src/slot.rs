@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::{ServiceId, SlotKey, Task, TaskId, TaskReason, TaskState, Timestamp};
 
 use crate::dependencies;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::Step;
+use cluster_state::Step;
 use types::{Entropy, Task, TaskState, Timestamp};
 
 use crate::job_deadline::Deadline;

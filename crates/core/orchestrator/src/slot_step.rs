@@ -1,6 +1,6 @@
 //! Builds the step that changes one slot.
 
-use store::{Action, Guard, NewTask, Step};
+use cluster_state::{Action, Guard, NewTask, Step};
 use types::task::{TaskStatus, message};
 use types::{Entropy, NodeId, Task, TaskId, TaskState};
 

@@ -1,5 +1,5 @@
 //! Stop-first updates to a different image. The new task is prepared, which pulls the image, before
-//! the old one is stopped. Until then it is a standby; see [`store::State::predecessor`].
+//! the old one is stopped. Until then it is a standby; see [`cluster_state::State::predecessor`].
 
 use scheduler::in_place;
 use types::service::PublishMode;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{State, Step};
+use cluster_state::{State, Step};
 use types::service::{CanaryPhase, FailureAction, UpdateConfig, UpdateState, UpdateStatus};
 use types::{Entropy, Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrigin};
 

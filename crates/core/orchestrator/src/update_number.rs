@@ -3,7 +3,7 @@
 //! Transaction times increase strictly, regardless of clocks. An update's start time therefore
 //! identifies it, and comparing that with a task's creation time is exact.
 
-use store::State;
+use cluster_state::State;
 use types::{Service, Task, Timestamp};
 
 /// The number of an update, a rollback or a resumption: its `started_at`.

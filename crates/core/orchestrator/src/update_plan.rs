@@ -1,6 +1,6 @@
 //! The changes that an update, a canary or a schedule requests in one pass over a service.
 
-use store::{Action, Object, Step};
+use cluster_state::{Action, Object, Step};
 use types::{Service, SlotKey, Timestamp};
 
 /// The next changes of an update.

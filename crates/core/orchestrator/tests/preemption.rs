@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, Commit, State, Step};
 use orchestrator::Orchestrator;
 use scheduler::Scheduler;
-use store::{Action, Commit, State, Step};
 use test_cluster::{Leader, TestCluster, ready_node};
 use types::node::NodeDescription;
 use types::{
@@ -50,7 +50,7 @@ fn allocations(state: &State) -> Vec<Step> {
     state.tasks().iter().filter(is_new).map(allocate).collect()
 }
 
-fn create(c: &mut TestCluster<Stages>, object: impl Into<store::Object>) {
+fn create(c: &mut TestCluster<Stages>, object: impl Into<cluster_state::Object>) {
     c.act(Action::Create(object.into())).unwrap();
     c.settle().unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use store::State;
+use cluster_state::State;
 use types::{Node, NodeState, Task, TaskState, network_status};
 
 /// The default data path port, which is IANA's port for VXLAN.

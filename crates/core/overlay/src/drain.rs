@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store::State;
+use cluster_state::State;
 use types::{NodeId, NodeState, Task};
 
 use crate::data_path::serves;

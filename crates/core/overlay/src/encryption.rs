@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use cluster_state::State;
 use imbl::OrdMap;
-use store::State;
 use types::data_path::{PublicKey, TrafficEncryption, wireguard_port};
 use types::{Network, Node, NodeId, NodeState};
 

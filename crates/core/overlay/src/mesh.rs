@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use cluster_state::State;
 use imbl::OrdMap;
-use store::State;
 use types::network::ipv4_without_prefix;
 use types::port_scope::Bind;
 use types::service::{Endpoint, PortConfig, PublishMode};

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use cluster_state::{Change, State};
 use imbl::{OrdMap, OrdSet};
-use store::{Change, State};
 use template::spec::{TemplateContext, expand_text};
 use types::naming::STACK_LABEL;
 use types::network::ipv4_without_prefix;

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use cluster_state::State;
 use imbl::OrdMap;
-use store::State;
 use types::naming::STACK_LABEL;
 use types::{NetworkId, Service, ServiceId};
 

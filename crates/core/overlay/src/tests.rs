@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use cluster_state::{Action, Commit, Object, State, Transaction};
 use proptest::prelude::*;
-use store::{Action, Commit, Object, State, Transaction};
 use types::naming::STACK_LABEL;
 use types::network::NetworkAttachment;
 use types::service::{Endpoint, VirtualIp};
@@ -477,7 +477,7 @@ fn the_name_of_a_waiting_service_never_means_another_stacks_service() {
     }
     assert_eq!(resolve(&harness, "10.0.0.11", "db"), foreign);
 
-    harness.apply(Action::Remove(store::Key::Service(ServiceId::MAX)));
+    harness.apply(Action::Remove(cluster_state::Key::Service(ServiceId::MAX)));
     assert_eq!(resolve(&harness, "10.0.0.10", "db"), foreign);
 }
 

@@ -11,8 +11,10 @@
 
 use std::sync::Arc;
 
+use cluster_state::{
+    Action, Change, Commit, Draft, LoadError, Plan, SnapshotItem, State, StateBuilder,
+};
 use scheduler::Scheduler;
-use store::{Action, Change, Commit, Draft, LoadError, Plan, SnapshotItem, State, StateBuilder};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, NodeStatus};
 use types::options::Strategy;
@@ -138,7 +140,7 @@ fn replace(mut state: State, scheduler: &mut Scheduler) -> State {
             task: victim.id,
             status: Box::new(status),
         };
-        let step = store::Step::together([end, Action::Create(next.into())]);
+        let step = cluster_state::Step::together([end, Action::Create(next.into())]);
         let mut draft = Draft::new(&state, now);
         let _ = draft.add(step);
         let (_, commit, next) = draft.finish();
@@ -160,7 +162,7 @@ fn flap(mut state: State, scheduler: &mut Scheduler) -> State {
         let mut node = Node::clone(node);
         node.spec.availability = Availability::Pause;
         let mut draft = Draft::new(&state, now);
-        let _ = draft.add(store::Step::unguarded(Action::Update(node.into())));
+        let _ = draft.add(cluster_state::Step::unguarded(Action::Update(node.into())));
         let (_, commit, next) = draft.finish();
         state = next;
         path_event(scheduler, &state, &commit.changes, now);
@@ -179,7 +181,9 @@ fn cluster(nodes: u64, tasks: u64, shape: &str) -> Result<State, LoadError> {
     for n in 0..tasks {
         if has_word(shape, "each") || (!has_word(shape, "none") && shared.is_none()) {
             let made = Arc::new(service(ServiceId::random(&mut entropy), n, shape));
-            image.add(SnapshotItem::Object(store::Object::Service(made.clone())))?;
+            image.add(SnapshotItem::Object(cluster_state::Object::Service(
+                made.clone(),
+            )))?;
             shared = Some(made);
         }
         let task = task(TaskId::random(&mut entropy), n, shared.as_deref());

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster_state::State;
 use constraint::affinity::{Affinity, Key};
-use store::State;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 use crate::index::occupied;

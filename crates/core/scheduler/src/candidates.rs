@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::entropy::SeededEntropy;
 use types::options::Strategy;
 use types::{Entropy, GenericResource, NodeId, TaskId};

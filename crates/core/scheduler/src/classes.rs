@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::options::Strategy;
 use types::service::Endpoint;
 use types::{Service, ServiceId, ServiceSpec, Task, Timestamp};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use cluster_state::State;
 use constraint::{affinity, images};
-use store::State;
 use types::network_status;
 use types::node::NETWORK_PLUGIN;
 use types::options::Strategy;
@@ -193,7 +193,7 @@ pub fn task(view: &State, id: TaskId, now: Timestamp) -> Option<Explanation> {
 /// Why a node could not run a task even if it had the task's volumes.
 pub fn rejection_reason(view: &State, task: &Task, node: &Node) -> Option<String> {
     let mut explainer = Explainer::new(view, task, Timestamp::ZERO);
-    explainer.binding = Ok(volumes::Binding::default());
+    explainer.binding = Ok(volume_claims::Binding::default());
     explainer.evaluate(node);
     explainer.nearest.map(|(_, nearest)| nearest.example.detail)
 }
@@ -204,7 +204,7 @@ struct Explainer<'a> {
     task: &'a Task,
     reqs: Requirements,
     constraints: Constraints,
-    binding: Result<volumes::Binding, volumes::VolumeConflict>,
+    binding: Result<volume_claims::Binding, volume_claims::VolumeConflict>,
     failures: Failures,
     evaluated: usize,
     filtered: BTreeMap<Filter, Filtered>,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use store::{Change, State};
+use cluster_state::{Change, State};
 use types::{NodeId, ServiceId, Task, TaskReason, Timestamp};
 
 /// How long a failure counts (SwarmKit's monitor period).

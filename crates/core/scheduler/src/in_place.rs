@@ -12,8 +12,12 @@ pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
     let same_preferences = had.options.affinities == has.options.affinities
         && had.options.strategy == has.options.strategy
         && preferences(had) == preferences(has);
-    let mounts = |spec: &ServiceSpec| volumes::named_volumes(spec).cloned().collect::<Vec<_>>();
-    same_preferences && !volumes::has_claims(has) && mounts(had) == mounts(has)
+    let mounts = |spec: &ServiceSpec| {
+        volume_claims::named_volumes(spec)
+            .cloned()
+            .collect::<Vec<_>>()
+    };
+    same_preferences && !volume_claims::has_claims(has) && mounts(had) == mounts(has)
 }
 
 /// Whether a task of one spec is replaced by a standby of the other, at this feature level.

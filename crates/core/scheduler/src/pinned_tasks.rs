@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store::Change;
+use cluster_state::Change;
 use types::{NodeId, Task, TaskId, TaskState};
 
 /// The inputs of the latest pinning decision for a task.
@@ -13,7 +13,7 @@ pub(crate) struct Review {
     /// Volumes whose claims may change the result.
     pub(crate) volumes: Vec<String>,
     /// The volume for which the task must wait for its node, if any.
-    pub(crate) required: Option<volumes::RequiredNodes>,
+    pub(crate) required: Option<volume_claims::RequiredNodes>,
 }
 
 /// Waiting tasks with named volumes.
@@ -48,7 +48,8 @@ impl PinnedTasks {
             Change::Node(diff) => self.is_all_stale |= diff.old.is_none(),
             Change::Service(diff) => {
                 let mut specs = diff.old.iter().chain(&diff.new).map(|s| &s.spec);
-                self.is_all_stale |= specs.any(|s| volumes::named_volumes(s).next().is_some());
+                self.is_all_stale |=
+                    specs.any(|s| volume_claims::named_volumes(s).next().is_some());
             }
             _ => {}
         }
@@ -105,7 +106,7 @@ impl PinnedTasks {
     }
 
     /// The volume for which a task must wait for its node, if any.
-    pub(crate) fn required(&self, task: TaskId) -> Option<&volumes::RequiredNodes> {
+    pub(crate) fn required(&self, task: TaskId) -> Option<&volume_claims::RequiredNodes> {
         self.reviews.get(&task)?.required.as_ref()
     }
 
@@ -123,5 +124,5 @@ impl PinnedTasks {
 fn waits(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.desired_state < TaskState::Shutdown
-        && volumes::needs_review(task)
+        && volume_claims::needs_review(task)
 }

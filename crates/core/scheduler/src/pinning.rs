@@ -1,8 +1,8 @@
 //! The nodes that a task's volumes pin it to, and the related pending reasons.
 
-use store::State;
+use cluster_state::State;
 use types::{NodeId, Task};
-use volumes::{Binding, RequiredNodes, VolumeConflict};
+use volume_claims::{Binding, RequiredNodes, VolumeConflict};
 
 use crate::filter::Filter;
 
@@ -16,7 +16,7 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
         let node = view.nodes().get(id);
         placement.is_none_or(|p| node.is_some_and(|n| constraint::check_all(&p.constraints, n)))
     };
-    volumes::binding(view, task, &is_allowed)
+    volume_claims::binding(view, task, &is_allowed)
 }
 
 /// Formats the pending reason of a task whose volumes conflict.

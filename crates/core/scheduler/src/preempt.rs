@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{Action, Guard, State, Step};
+use cluster_state::{Action, Guard, State, Step};
 use types::task::{DISPLACED, Eviction};
 use types::{Node, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use constraint::affinity;
-use store::State;
 use types::options::Strategy;
 use types::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp};
 
@@ -213,7 +213,7 @@ fn skip(view: &State, service: &Service) -> Option<SkipReason> {
     let ServiceMode::Replicated { .. } = service.spec.mode else {
         return Some(SkipReason::Mode);
     };
-    if volumes::has_claims(&service.spec) {
+    if volume_claims::has_claims(&service.spec) {
         return Some(SkipReason::Volumes);
     }
     let of_cluster = || view.cluster().map(|c| c.spec.options.strategy);

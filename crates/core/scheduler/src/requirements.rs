@@ -173,7 +173,7 @@ pub(crate) fn preemptible(task: &Task) -> Option<u8> {
     let moves = task.service_id.is_some()
         && schedule.is_none_or(|s| s.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
-        && !volumes::has_claims(spec)
+        && !volume_claims::has_claims(spec)
         && policy.is_none_or(|p| p.condition != RestartCondition::None)
         && task.desired_state <= TaskState::Complete;
     moves.then_some(spec.options.priority)

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::State;
 use constraint::affinity::Affinity;
-use store::State;
 use types::{Service, ServiceId, Task};
 
 use crate::affinities;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, Change, Diff, Guard, Plan, State, Step};
 use constraint::images;
-use store::{Action, Change, Diff, Guard, Plan, State, Step};
 use types::ClusterOptions;
 use types::container::Mount;
 use types::task::message;
@@ -716,7 +716,7 @@ impl<'a> Cycle<'a> {
             generic,
             volumes: Vec::new(),
         };
-        if !volumes::needs_review(task) {
+        if !volume_claims::needs_review(task) {
             let (guards, actions) = (guards.into(), [assign].into());
             self.plan.push(Step { guards, actions });
         } else if let Some(mut step) = self.claims(task, node.id) {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::{Action, Draft, Key, NewTask, State};
+use cluster_state::{Action, Draft, Key, NewTask, State};
 use types::entropy::SeededEntropy;
 use types::node::Membership;
 use types::service::{Endpoint, UpdateOrder};
@@ -139,7 +139,7 @@ impl DryRun {
             },
         };
         let service = Arc::new(service);
-        let object = store::Object::Service(service.clone());
+        let object = cluster_state::Object::Service(service.clone());
         self.act(vec![match known {
             Some(_) => Action::Update(object),
             None => Action::Create(object),
@@ -285,11 +285,11 @@ impl DryRun {
     }
 
     fn act(&mut self, actions: Vec<Action>) {
-        self.apply(vec![store::Step::together(actions)]);
+        self.apply(vec![cluster_state::Step::together(actions)]);
     }
 
     /// Applies steps, and notifies the scheduler of the changes.
-    fn apply(&mut self, steps: Vec<store::Step>) {
+    fn apply(&mut self, steps: Vec<cluster_state::Step>) {
         let mut draft = Draft::new(&self.state, self.now);
         for step in steps {
             // A leader would also drop a step that fails.

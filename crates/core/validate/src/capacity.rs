@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::State;
 use constraint::Constraint;
-use store::State;
 use types::node::Membership;
 use types::resources::count_by_kind;
 use types::service::{Protocol, PublishMode, UpdateConfig, UpdateOrder};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use store::State;
+use cluster_state::State;
 use types::network::{NODE_NETWORKS, NetworkAttachmentConfig};
 use types::service::{PortConfig, Protocol, PublishMode};
 use types::{Service, ServiceId, ServiceSpec};

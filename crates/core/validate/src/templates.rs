@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use store::State;
+use cluster_state::State;
 use template::spec::{Lookup, TemplateContext, TemplateError, expand_payload, expand_text};
 use types::container::ConfigTarget;
 use types::{ContainerSpec, Driver, ServiceSpec};

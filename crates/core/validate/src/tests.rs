@@ -5,8 +5,8 @@ mod timing;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, Object, State, Transaction};
 use proptest::prelude::*;
-use store::{Action, Object, State, Transaction};
 use types::container::{
     ConfigReference, ConfigTarget, FileTarget, Healthcheck, Mount, MountKind, SecretReference,
     VolumeOptions,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use calendar::Calendar;
-use store::State;
+use cluster_state::State;
 use types::options::{Dependency, DependencyCondition, Schedule};
 use types::service::UpdateOrder;
 use types::{ServiceSpec, Timestamp, defaults};

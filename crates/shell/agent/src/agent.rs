@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use disk_storage::LocalDb;
 use executor::{ExecError, Executor};
-use storage::LocalDb;
+use task_lifecycle::Worker;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,6 @@ use tonic::transport::Channel;
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 use types::{NodeId, Task};
-use worker::Worker;
 
 use crate::clock::Clock;
 use crate::commands::CommandRunner;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use executor::{ExecError, Executor, Exit, ExitCause, NodeFacts, TaskObjects, TaskRun};
 use futures_util::FutureExt;
+use task_lifecycle::{Command, CommandOutcome, Ended, Failure, Run, Started};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
-use worker::{Command, CommandOutcome, Ended, Failure, Run, Started};
 
 use crate::drain;
 use crate::ingress::{self, Traffic};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use task_lifecycle::{Assignments, Change};
 use types::{ServiceId, ServiceSpec, Task, TaskId, TaskStatus};
 use wire::api::{
     self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     update_task_status_request::TaskStatusUpdate,
 };
 use wire::convert::ConvertError;
-use worker::{Assignments, Change};
 
 /// An invalid message from a manager.
 #[derive(Debug, thiserror::Error)]

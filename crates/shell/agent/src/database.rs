@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use disk_storage::{Batch, LocalDb, LocalDbError, Tree};
 use prost::Message;
-use storage::{Batch, LocalDb, LocalDbError, Tree};
+use task_lifecycle::{StoredTask, Write};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use types::{Runtime, Task, TaskId, TaskStatus};
 use wire::api;
-use worker::{StoredTask, Write};
 
 /// The tree of assigned tasks. A record is a byte of flags and the protobuf message.
 const TASKS: &str = "agent-tasks";
@@ -454,7 +454,7 @@ mod tests {
         writer.write(vec![write(late)]);
         writer.finish().await;
         let (db, outcome) = LocalDb::open(&path).unwrap();
-        assert_eq!(outcome, storage::OpenOutcome::Fresh);
+        assert_eq!(outcome, disk_storage::OpenOutcome::Fresh);
         assert_eq!(Database::open(db).unwrap().load().unwrap().len(), 0);
     }
 }

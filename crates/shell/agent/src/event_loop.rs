@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use executor::NodeFacts;
+use task_lifecycle::{Assignments, Attempt, Command, CommandOutcome, Effect, Input, Worker};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep_until;
 use tokio_util::sync::CancellationToken;
 use types::{Task, TaskId, TaskState, TaskStatus};
-use worker::{Assignments, Attempt, Command, CommandOutcome, Effect, Input, Worker};
 
 use crate::clock::Clock;
 use crate::commands::{CommandRunner, CommandSettings};

@@ -1,7 +1,7 @@
 //! Connects a node to its managers and runs what they assign.
 //!
 //! [`Agent::start`] takes an executor, a connector to the managers and an optional database. It
-//! spawns two tokio tasks: the event loop, which owns the [`worker::Worker`], and the session loop,
+//! spawns two tokio tasks: the event loop, which owns the [`task_lifecycle::Worker`], and the session loop,
 //! which maintains a session with a manager. The node's supervisor watches [`Agent::facts`] and
 //! [`Agent::state`].
 //!

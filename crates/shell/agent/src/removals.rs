@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use task_lifecycle::{Assignments, Change, Effect, Write};
 use types::{TaskId, TaskState};
-use worker::{Assignments, Change, Effect, Write};
 
 /// The tasks whose anonymous volumes may be deleted.
 #[derive(Debug, Default)]

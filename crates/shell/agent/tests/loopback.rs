@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent::{Agent, AgentState, Config, Connect, ConnectError, Fleet, Peer, SessionFacts};
+use disk_storage::LocalDb;
 use executor::{
     BoxFuture, ExecError, Executor, Exit, FoundState, FoundTask, LogOptions, LogStream, Started,
     TaskRun,
 };
 use executor_sim::{SimConfig, SimEngine, SimExecutor};
 use fake::{Manager, Plain, remove, update};
-use storage::LocalDb;
 use tonic::transport::Channel;
 use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription, OWN_AGENT_LABEL};
 use types::{NodeId, Task, TaskId, TaskState};

@@ -1,11 +1,11 @@
 //! Validates a change of the root CA or of the external CAs before it is written.
 
+use cluster_state::{ApplyError, Kind, State};
 use control::ControlError;
 use control::ca::rotation::{RootChange, affects_root, authorities, requested_change};
 use pki::files::NodeCredentials;
 use pki::rotation::{Signer, begin};
 use pki::{RootCa, Serial};
-use store::{ApplyError, Kind, State};
 use types::cluster::RootCa as Roots;
 use types::{Cluster, ClusterSpec, Entropy, NodeId, SecretBytes, Timestamp};
 
@@ -98,7 +98,7 @@ async fn rotate(
 
 #[cfg(test)]
 mod tests {
-    use store::{Action, Draft, Step, StepError};
+    use cluster_state::{Action, Draft, Step, StepError};
     use types::ClusterId;
     use types::entropy::SeededEntropy;
 

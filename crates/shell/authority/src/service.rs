@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Draft, State};
 use control::ControlError;
 use control::ca::certificate;
 use pki::Serial;
-use store::{Draft, State};
 use tonic::{Request, Response, Status};
 use transport::Credentials;
 use types::node::{Availability, Certificate, IssuanceState};

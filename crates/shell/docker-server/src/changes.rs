@@ -1,5 +1,6 @@
 //! Create, update and remove requests. Each maps to one control API call and responds like dockerd.
 
+use cluster_state::State;
 use docker_api::change::{self, Call, Input};
 use docker_api::route::Change;
 use docker_api::{ApiError, Result};
@@ -8,7 +9,6 @@ use http::{Method, StatusCode};
 use node::LocalChannel;
 use rpc::api::control_client::ControlClient;
 use serde_json::{Value, json};
-use store::State;
 
 use crate::body::{self, Request, Response};
 use crate::context::Context;

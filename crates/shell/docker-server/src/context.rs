@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use cluster_state::State;
 use docker_api::membership::Command;
 use docker_api::objects::View;
 use docker_api::route::{self, Route, Version};
@@ -13,7 +14,6 @@ use manager::control_api::access::Masks;
 use node::{Handle, LocalChannel, LocalManager, Reader};
 use policy::Reach;
 use rpc::api::control_client::ControlClient;
-use store::State;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
 use transport::PeerInfo;
 use types::NodeId;

@@ -8,6 +8,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
+use cluster_state::Change;
 use docker_api::events::EventFilter;
 use docker_api::route::{Kind, Route};
 use docker_api::{Result, containers};
@@ -18,7 +19,6 @@ use http_body_util::BodyExt;
 use manager::clock;
 use node::{Commits, Feed};
 use serde_json::Value;
-use store::Change;
 use types::{NodeId, Timestamp};
 
 use crate::authorization;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cluster_state::State;
 use control::service::progress::Progress;
-use store::State;
 use types::{ServiceId, TaskId};
 use wire::api::LogSelector;
 use wire::swarm::v1::service_progress::Phase;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::Record;
 use docker_api::networks::{self, Owner};
 use docker_api::{ApiError, Result};
 use executor_docker::LABEL_NETWORK_ID;
@@ -10,7 +11,6 @@ use http::{StatusCode, Uri};
 use node::Handle;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use store::Record;
 use types::Network;
 use types::network::ATTACHABLE_UNSUPPORTED_ERROR;
 use wire::api;

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_state::State;
 use manager::clock;
 use node::Handle;
 use pki::users::{self, Holder};
@@ -14,7 +15,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
-use store::State;
 use types::Timestamp;
 use types::access::UserAuthority;
 use types::id::AuthorityId;

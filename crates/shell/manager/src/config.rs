@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use control::recovery::ClusterAlive;
-use manager_store::clock::{self, WallClock};
-use replica::{SystemThreads, Threads};
+use raft_node::{SystemThreads, Threads};
+use replicated_store::clock::{self, WallClock};
 use transport::Credentials;
 use types::{ClusterId, NodeId};
 
@@ -50,7 +50,7 @@ pub struct ManagerConfig {
     /// Directory of the blobs of stored images.
     pub image_dir: PathBuf,
     /// The encryption keys of the log.
-    pub vault: storage::KeyStore,
+    pub vault: disk_storage::KeyStore,
     /// Where the log comes from.
     pub origin: Origin,
     /// The root certificate in PEM, for nodes that join before the cluster state is loaded.
@@ -86,7 +86,7 @@ impl Default for Environment {
 pub enum StartError {
     /// The raft node cannot start.
     #[error(transparent)]
-    Replica(#[from] replica::StartError),
+    Replica(#[from] raft_node::StartError),
     /// The file with the raft ID is damaged.
     #[error(
         "cannot start the manager: {path} does not name a raft member; remove this manager \

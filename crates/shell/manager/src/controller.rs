@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use manager_store::{Cursor, ReplicatedStore};
-use store::{Change, State};
+use cluster_state::{Change, State};
+use replicated_store::{Cursor, ReplicatedStore};
 use tokio::time::sleep;
 
 /// The delay after a failed pass. It doubles with each consecutive failure.

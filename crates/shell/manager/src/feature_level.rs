@@ -1,9 +1,9 @@
 //! The feature levels that managers support, and why the cluster's level has not risen.
 
+use cluster_state::State;
 use leadership::level::{GRACE, LevelStatus, MemberLevel, level_status};
-use manager_store::peer_status;
-use manager_store::quorum::Quorum;
-use store::State;
+use replicated_store::peer_status;
+use replicated_store::quorum::Quorum;
 use types::level::{NEWEST, OLDEST};
 
 /// The metadata key of a join request for the newest level that the caller supports.

@@ -9,9 +9,9 @@ use consensus::{LogPosition, RaftId};
 use control::recovery;
 pub use control::recovery::ClusterAlive;
 use futures_util::future::join_all;
-use manager_store::{former_managers, peer_status};
-use replica::Storage;
-use replica::net::Forks;
+use raft_node::Storage;
+use raft_node::net::Forks;
+use replicated_store::{former_managers, peer_status};
 use tonic::Code;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use transport::{DialError, Dialer};
@@ -106,7 +106,7 @@ pub(crate) async fn prepare(
     former_managers::save(&config.raft_dir, &addrs)?;
     let mut forks = forks(&config.raft_dir);
     forks.extend(membership.members.keys().map(|id| (*id, end)));
-    Ok(storage::write_atomic(
+    Ok(disk_storage::write_atomic(
         &config.raft_dir.join(FORKS_FILE),
         &encode(&forks),
     )?)
@@ -136,7 +136,7 @@ pub(crate) fn save_from_join_response(
         .get_bin(FORKS_METADATA)
         .and_then(|encoded| encoded.to_bytes().ok())
     {
-        Some(encoded) => storage::write_atomic(&raft_dir.join(FORKS_FILE), &encoded),
+        Some(encoded) => disk_storage::write_atomic(&raft_dir.join(FORKS_FILE), &encoded),
         None => Ok(()),
     }
 }
@@ -144,7 +144,7 @@ pub(crate) fn save_from_join_response(
 /// Loads the fork positions. Without the file, forcibly removed members are treated like any other
 /// removed member.
 pub(crate) fn forks(raft_dir: &Path) -> Forks {
-    let read = storage::read_small_file(&raft_dir.join(FORKS_FILE));
+    let read = disk_storage::read_small_file(&raft_dir.join(FORKS_FILE));
     let read =
         read.inspect_err(|error| tracing::warn!(%error, "a note of forced removals is lost"));
     let bytes = read.ok().flatten().unwrap_or_default();

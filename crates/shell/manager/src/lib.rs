@@ -29,12 +29,12 @@ pub mod voter_progress;
 pub use config::{Environment, ManagerConfig, Origin, StartError};
 pub use leader::pipeline;
 pub use manager::{ExitReason, Manager};
-pub use manager_store::offload::blocking;
-pub use manager_store::{
+pub use raft_node::{Failure, Handle as Replica, ThreadWork, Threads};
+pub use replicated_store::offload::blocking;
+pub use replicated_store::{
     Cursor, FeedItem, ReplicatedStore, clock, entropy, former_managers, health, peer_status,
     quorum, raft, report, state_machine,
 };
-pub use replica::{Failure, Handle as Replica, ThreadWork, Threads};
 pub use services::{
     alerts, ca, cluster_api, control_api, dispatch, exec, images, logs, membership, networks,
     scaling, usage, view, watch,

@@ -6,24 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authority::Authority;
+use cluster_state::State;
 use consensus::{Member, Membership, RaftId, Removal};
-use manager_store::ReplicatedStore;
-use manager_store::entropy::SystemEntropy;
-use manager_store::quorum::Quorum;
-use manager_store::raft::Raft;
-use manager_store::state_machine::StoreStateMachine;
-use manager_store::{former_managers, health, peer_status, raft};
 use overlay::Registry;
-use replica::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
-use replica::{Config, Failure, Handle, RaftNode, Status, Stopped, Storage};
-use store::State;
+use raft_node::net::{Addresses, Dial, DialError, GrpcPeers, Identity, RaftService};
+use raft_node::{Config, Failure, Handle, RaftNode, Status, Stopped, Storage};
+use replicated_store::ReplicatedStore;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::quorum::Quorum;
+use replicated_store::raft::Raft;
+use replicated_store::state_machine::StoreStateMachine;
+use replicated_store::{former_managers, health, peer_status, raft};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use transport::{Caller, Dialer, Leader as LeaderAt, Routes};
 use types::Entropy;
-use wire::{api, swarm::v1 as pb};
+use wire::api;
 
 use crate::config::{ManagerConfig, Origin, StartError};
 use crate::feature_level;
@@ -167,7 +167,7 @@ fn saved_raft_id(config: &ManagerConfig) -> Result<Option<RaftId>, StartError> {
     let damaged = || StartError::MemberFile {
         path: path.display().to_string(),
     };
-    let read = storage::read_small_file(&path).map_err(replica::StartError::from)?;
+    let read = disk_storage::read_small_file(&path).map_err(raft_node::StartError::from)?;
     let Some(bytes) = read else { return Ok(None) };
     let id = bytes
         .try_into()
@@ -223,7 +223,7 @@ async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
         (_, Some(id)) => Ok(id),
         (Origin::Init(_) | Origin::Resume(Some(_)), None) => Ok(raft::random_raft_id()),
         (Origin::Join(addrs), None) => {
-            let free_bytes = storage::available_bytes(&config.raft_dir);
+            let free_bytes = disk_storage::available_bytes(&config.raft_dir);
             require_free_space(&config.raft_dir, free_bytes.unwrap_or(u64::MAX))?;
             join(config, addrs).await
         }
@@ -236,7 +236,7 @@ async fn obtain_raft_id(config: &ManagerConfig) -> Result<RaftId, StartError> {
 /// Checks the free disk space before joining. Otherwise each failed attempt would leave a raft
 /// member behind that has to be removed.
 fn require_free_space(dir: &Path, free_bytes: u64) -> Result<(), StartError> {
-    let needed_bytes = storage::DiskBudget::default().reserve_bytes;
+    let needed_bytes = disk_storage::DiskBudget::default().reserve_bytes;
     match needed_bytes.saturating_sub(free_bytes).div_ceil(1 << 20) {
         0 => Ok(()),
         missing_mib => Err(StartError::InsufficientSpace {
@@ -329,7 +329,7 @@ impl Manager {
         manager.spawn(survey);
         manager.spawn(former_managers);
         let (store, replica) = (manager.store.clone(), manager.handle.clone());
-        manager.spawn(manager_store::compaction::evict_mass_removals(
+        manager.spawn(replicated_store::compaction::evict_mass_removals(
             store,
             move || replica.shrunk(),
         ));

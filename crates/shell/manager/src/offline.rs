@@ -4,13 +4,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use cluster_state::State;
 use consensus::{Membership, RaftId};
-use manager_store::ReplicatedStore;
-use manager_store::raft::Raft;
-use manager_store::state_machine::StoreStateMachine;
-use replica::Storage;
-use storage::{OpenLogError, StateDir};
-use store::State;
+use disk_storage::{OpenLogError, StateDir};
+use raft_node::Storage;
+use replicated_store::ReplicatedStore;
+use replicated_store::raft::Raft;
+use replicated_store::state_machine::StoreStateMachine;
 use types::NodeId;
 
 use crate::config::StartError;
@@ -27,7 +27,7 @@ pub struct ReplayedLog {
 
 /// Returns the raft ID in a raft directory, if it is readable.
 pub fn member_of(raft_dir: &Path) -> Option<RaftId> {
-    let bytes = storage::read_small_file(&raft_dir.join(MEMBER_FILE)).ok()??;
+    let bytes = disk_storage::read_small_file(&raft_dir.join(MEMBER_FILE)).ok()??;
     RaftId::new(u64::from_be_bytes(bytes.try_into().ok()?))
 }
 
@@ -83,7 +83,7 @@ impl ReplayedLog {
         let Some(member) = self.membership.member_of_node(&node.to_string()) else {
             return Ok(false);
         };
-        storage::write_atomic(
+        disk_storage::write_atomic(
             &raft_dir.join(MEMBER_FILE),
             &member.raft_id.get().to_be_bytes(),
         )?;
@@ -108,7 +108,7 @@ impl StartError {
     /// Returns the file that an operator can delete to accept a truncated log.
     pub fn end_mark(&self) -> Option<&Path> {
         match self {
-            Self::Replica(replica::StartError::Log(OpenLogError::CutShort { mark, .. })) => {
+            Self::Replica(raft_node::StartError::Log(OpenLogError::CutShort { mark, .. })) => {
                 Some(mark)
             }
             _ => None,

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use manager_store::ReplicatedStore;
-use replica::{Handle, Retention};
-use store::{Change, State};
+use cluster_state::{Change, State};
+use raft_node::{Handle, Retention};
+use replicated_store::ReplicatedStore;
 use tokio_util::sync::CancellationToken;
 use types::cluster::RaftConfig;
 use types::defaults;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use manager_store::ReplicatedStore;
-use manager_store::entropy::SystemEntropy;
-use store::{Action, Draft, State};
+use cluster_state::{Action, Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::entropy::SystemEntropy;
 use types::cluster::{CLUSTER_NAME, RootCa};
 use types::node::Availability;
 use types::{

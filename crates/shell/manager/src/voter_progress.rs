@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use replica::Status;
+use raft_node::Status;
 use tokio::sync::watch;
 
 /// A manager's progress toward becoming a voter. A new manager first replicates the log, and cannot
@@ -23,8 +23,8 @@ impl VoterProgress {
     }
 
     /// Returns the manager's health problems.
-    pub fn problems(&self) -> Vec<manager_store::health::Problem> {
-        manager_store::health::problems(&self.status.borrow())
+    pub fn problems(&self) -> Vec<replicated_store::health::Problem> {
+        replicated_store::health::problems(&self.status.borrow())
     }
 
     /// Waits until the manager is a voter. Never returns if the manager stops first.
@@ -68,7 +68,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use consensus::{Member, Membership, RaftId, Removal, Role};
-    use replica::Disk;
+    use raft_node::Disk;
 
     use super::*;
 

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
+use cluster_state::{Change, State};
+use disk_storage::KeyStore;
 use manager::Manager;
 use manager::ReplicatedStore;
 use seal::KeyProtection;
-use storage::KeyStore;
-use store::{Change, State};
 use tokio::sync::watch;
 use transport::Leader;
 use types::level::NEWEST;
 
 use crate::identity::key_files;
 
-const _: () = assert!(storage::FORMAT_VERSION == NEWEST);
+const _: () = assert!(disk_storage::FORMAT_VERSION == NEWEST);
 
 /// The delay after a failed write, most likely on a full disk. It backs off, because each attempt
 /// may copy much data.
@@ -91,7 +91,7 @@ impl EncryptionReconciler {
             // Delete retired logs only with autolock. Without it, anyone with the disk can read
             // everything anyway.
             let retired = match vault.unlock_key() {
-                Some(_) => storage::retired_logs(vault.root())?,
+                Some(_) => disk_storage::retired_logs(vault.root())?,
                 None => Vec::new(),
             };
             for log in retired {
@@ -109,7 +109,7 @@ impl EncryptionReconciler {
 /// Raises the format version, adds the new key to the vault, and re-encrypts the node's private
 /// key.
 fn apply_settings(vault: &KeyStore, state: &State, leads: bool) -> io::Result<()> {
-    storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
+    disk_storage::raise_format(vault.root(), state.feature_level()).map_err(io::Error::other)?;
     let before = vault.unlock_key();
     if let Some(wanted) = state.cluster().and_then(|c| KeyProtection::of(c)) {
         vault.reconcile(&wanted, leads)?;

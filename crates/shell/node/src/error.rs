@@ -1,7 +1,7 @@
 //! The errors of a node. Each message states the operation, the cause and the remedy.
 
+use disk_storage::StateDirError;
 use pki::files::CredentialsError;
-use storage::StateDirError;
 use transport::{BindError, DialError, ReplaceError};
 
 /// The remedy for a lost log that deletes nothing.
@@ -124,7 +124,7 @@ pub enum NodeError {
     },
     /// The unlock key is wrong.
     #[error(transparent)]
-    WrongKey(#[from] storage::WrongKey),
+    WrongKey(#[from] disk_storage::WrongKey),
     /// A locked manager has lost its data keys, so its private key cannot be decrypted either.
     #[error(
         "cannot start: {file} is missing or damaged, and no unlock key opens this manager without \

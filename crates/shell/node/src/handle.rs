@@ -103,7 +103,8 @@ impl LocalManager {
     pub async fn revoked(&self, login: Login, period: Duration) {
         let (_, mut cursor) = self.store.subscribe();
         while self.authenticate(login).is_some() {
-            let changed = cursor.next_where(|change| matches!(change, store::Change::User(_)));
+            let changed =
+                cursor.next_where(|change| matches!(change, cluster_state::Change::User(_)));
             if let Ok(None) = tokio::time::timeout(period, changed).await {
                 return;
             }
@@ -120,7 +121,8 @@ impl LocalManager {
     pub async fn console_published(&self) {
         let (_, mut cursor) = self.store.subscribe();
         while self.console_host().is_none() {
-            let changed = cursor.next_where(|change| matches!(change, store::Change::Ingress(_)));
+            let changed =
+                cursor.next_where(|change| matches!(change, cluster_state::Change::Ingress(_)));
             if changed.await.is_none() {
                 return std::future::pending().await;
             }
@@ -208,7 +210,7 @@ impl Handle {
     /// # Errors
     /// If the socket cannot be created.
     pub fn listen_for_console(&self) -> std::io::Result<tokio::net::UnixListener> {
-        proxy::console::listen(&self.proxy_dir)
+        ingress_proxy::console::listen(&self.proxy_dir)
     }
 
     /// Returns the proxy to the node's Docker Engine, if it is connected to one.

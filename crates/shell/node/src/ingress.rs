@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use proxy::{Addresses, ProxyConfig, Supervisor};
-use routes::Table;
+use ingress_proxy::{Addresses, ProxyConfig, Supervisor};
+use ingress_routes::Table;
 use rpc::v1::ingress_client::IngressClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

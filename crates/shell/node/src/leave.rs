@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use disk_storage::StateDir;
 use executor::Executor;
 use pki::files::{CHAIN_FILE, KEY_FILE, ROOT_FILE};
-use storage::StateDir;
 use transport::Credentials;
 use types::{NodeId, NodeRole, TaskId};
 
@@ -73,7 +73,7 @@ pub async fn leave(
     if let (Some(credentials), Some(machine)) = (credentials(&dir), connect::machine(dir.root())) {
         departure::announce_leave(credentials, &others, machine).await;
     }
-    proxy::retire_all(&crate::ingress::dir(&dir.worker()));
+    ingress_proxy::retire_all(&crate::ingress::dir(&dir.worker()));
     files::remove_logs(&dir)?;
     forget(&dir, tasks_left.is_none())?;
     Ok(Left {

@@ -36,7 +36,6 @@ mod volumes;
 
 pub use addresses::Addresses;
 pub use audit::AUDIT_TARGET;
-pub use backup_runner::GUARD_COMMAND;
 pub use config::{
     AddressPool, DataPathOptions, ExecutorSettings, NodeConfig, RestoreOptions, Start,
 };
@@ -54,3 +53,4 @@ pub use recovery::locked::Locked;
 pub use recovery::restore::{Restored, StateBackup, describe_survivor};
 pub use saved_state::SavedState;
 pub use unlocker::{LOCKED, Unlocker};
+pub use volume_runner::GUARD_COMMAND;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::{Agent, AgentState, Peer};
+use disk_storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
 use manager::Origin;
 use manager::force_new_cluster::ForceOptions;
 use pki::files::NodeCredentials;
 use seal::KeyProtection;
-use storage::{LocalDb, LocalDbError, OpenOutcome, StateDir};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ pub struct Node {
     store_watch: watch::Receiver<Option<Arc<manager::ReplicatedStore>>>,
     credentials: Arc<Credentials>,
     addresses: Addresses,
-    vault: storage::KeyStore,
+    vault: disk_storage::KeyStore,
     executor: Arc<dyn executor::Executor>,
     plane: Arc<dataplane::LazyPlane>,
     processes: agent::Processes,
@@ -296,7 +296,8 @@ fn database(dir: &StateDir) -> Result<Option<LocalDb>, NodeError> {
         Err(error) => error,
     };
     tracing::error!(%error, "the node's tasks are kept in no database until it is started again");
-    let removed = std::fs::remove_dir_all(&path).and_then(|()| storage::sync_dir(&dir.worker()));
+    let removed =
+        std::fs::remove_dir_all(&path).and_then(|()| disk_storage::sync_dir(&dir.worker()));
     if let Err(error) = removed
         && path.exists()
     {
@@ -577,7 +578,7 @@ impl Node {
     }
 
     /// Returns the state directory's keys, with which this process can restart the node.
-    pub fn vault(&self) -> &storage::KeyStore {
+    pub fn vault(&self) -> &disk_storage::KeyStore {
         &self.vault
     }
 

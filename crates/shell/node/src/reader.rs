@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Commit, Resume, State};
 use control::ControlError;
 use control::access::{Principal, masked_commit};
 use manager::clock;
 use manager::control_api::access::Masks;
 use manager::{Cursor, FeedItem, ReplicatedStore};
-use store::{Commit, Resume, State};
 use types::access::Login;
 
 type Result<T> = std::result::Result<T, ControlError>;

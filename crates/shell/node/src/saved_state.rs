@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use agent::Peer;
+use disk_storage::{StateDir, StateDirError};
 use serde::{Deserialize, Serialize};
-use storage::{StateDir, StateDirError};
 use types::NodeId;
 
 use crate::config::{AddressPool, ExecutorSettings};
@@ -72,7 +72,7 @@ impl SavedState {
     /// Reads the saved executor settings without locking the directory. The executor is chosen
     /// before the lock is taken.
     pub fn executor_settings(root: &Path) -> Option<ExecutorSettings> {
-        let bytes = storage::read_small_file(&root.join(STATE_FILE)).ok()??;
+        let bytes = disk_storage::read_small_file(&root.join(STATE_FILE)).ok()??;
         let saved: Self = serde_json::from_slice(&bytes).ok()?;
         Some(saved.runner).filter(|runner| !runner.executor.is_empty())
     }

@@ -108,7 +108,7 @@ pub(crate) async fn control(
     credentials: Arc<Credentials>,
     path: &Path,
     images: Images,
-    vault: storage::KeyStore,
+    vault: disk_storage::KeyStore,
     doctor: Doctor,
 ) -> Result<ServerHandle, NodeError> {
     let listener = LocalListener::bind(path).await?;

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::{Agent, AgentState, SessionFacts};
+use disk_storage::StateDir;
 use manager::{ExitReason, Manager, ManagerConfig, Origin};
 use pki::RootBundle;
 use pki::files::NodeCredentials;
-use storage::StateDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

@@ -1,7 +1,7 @@
 //! Accepts the unlock key from an operator, and returns it on request while the manager runs.
 
+use disk_storage::{KeyStore, WrongKey};
 use seal::Key;
-use storage::{KeyStore, WrongKey};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;

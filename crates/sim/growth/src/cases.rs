@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use cluster_state::State;
 use control::service;
 use control::task::TaskFilter;
-use store::State;
 use test_cluster::status_report;
 use types::network::NetworkAttachmentConfig;
 use types::service::{EndpointSpec, PortConfig, UpdateConfig};

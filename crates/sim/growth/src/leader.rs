@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use cluster_state::{Action, Commit, CommittedState, Draft, State};
 use control::network;
 use leadership::{LeaderState, Leadership, Limits, Pipeline, stages};
 use overlay::Registry;
-use store::{Action, Commit, CommittedState, Draft, State};
 use test_cluster::{Leader, TestCluster, cluster_object, overlay_engine, ready_node};
 use types::network::{IpamConfig, IpamOptions};
 use types::node::NodeDescription;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_state::{Action, Diff, Plan, State};
 use policy::{Call, CallerKind, Decision, Forwarded, Peer, Route, Serve, Subject};
-use store::{Action, Diff, Plan, State};
 use types::{Node, NodeId, NodeRole, TaskId, TaskStatus, Timestamp};
 
 use crate::{Verdict, Violation, must};

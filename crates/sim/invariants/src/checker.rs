@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use store::{Change, Commit, Diff, State};
+use cluster_state::{Change, Commit, Diff, State};
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
 use types::{Service, ServiceId, SlotKey, Task, TaskId, TaskState, Timestamp};
 

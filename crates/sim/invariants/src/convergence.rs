@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use store::State;
+use cluster_state::State;
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
 use types::service::{FailureAction, PortConfig, Protocol, PublishMode, UpdateState};
 use types::task::RestartCondition;

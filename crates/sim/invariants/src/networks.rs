@@ -1,6 +1,6 @@
 //! Invariants of addresses (W1) and networks (W3).
 
-use store::{Change, State};
+use cluster_state::{Change, State};
 use types::network::NetworkAttachment;
 use types::{Network, NetworkId, SlotKey, Subnet, Task, TaskState};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{Diff, State};
+use cluster_state::{Diff, State};
 use types::service::{PortConfig, PublishMode, UpdateState};
 use types::{Service, ServiceSpec};
 

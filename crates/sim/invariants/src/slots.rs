@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{Commit, Diff, State};
+use cluster_state::{Commit, Diff, State};
 use types::defaults::{OLD_TASK_WAIT_MAX, STOP_GRACE_PERIOD, STOP_WAIT_SLACK};
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::task::RestartCondition;

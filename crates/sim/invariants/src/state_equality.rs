@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use store::{Object, SnapshotItem, State};
+use cluster_state::{Object, SnapshotItem, State};
 
 /// FNV-1a over what is written to it; no allocation.
 struct Hasher(u64);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use store::{Diff, State};
+use cluster_state::{Diff, State};
 use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
 use types::{Availability, Node, NodeState, Service, ServiceMode, SlotKey, Task, TaskState};
@@ -164,7 +164,7 @@ fn belongs(node: &Node, service: &Service) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use store::{Action, Change, NewTask, Object};
+    use cluster_state::{Action, Change, NewTask, Object};
     use types::{NodeId, NodeSpec, ServiceSpec, Timestamp};
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Invariants of a single task (O1, O2, O3) and of the node that it is assigned to (O4).
 
-use store::{Diff, State};
+use cluster_state::{Diff, State};
 use types::{Actor, Availability, GenericResource, Node, NodeState, Task, TaskState};
 
 use crate::convergence::{clash, constraints, host_ports, reserved};
@@ -198,7 +198,7 @@ fn capacity(after: &State, node: &Node) -> Verdict {
 mod tests {
     use std::sync::Arc;
 
-    use store::{Action, Transaction};
+    use cluster_state::{Action, Transaction};
     use types::node::NodeDescription;
     use types::{NodeId, NodeSpec, Resources, ServiceSpec, TaskId, Timestamp};
 

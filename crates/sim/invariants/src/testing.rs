@@ -1,6 +1,6 @@
 //! Helpers for this crate's tests.
 
-use store::{Action, Commit, Draft, State, Step};
+use cluster_state::{Action, Commit, Draft, State, Step};
 use types::task::TaskStatus;
 use types::{ServiceId, TaskId, TaskState, Timestamp};
 

@@ -2,7 +2,7 @@
 //!
 //! These rules know the volume names that the simulator uses: plain ones, and ones with the slot.
 
-use store::{Diff, State};
+use cluster_state::{Diff, State};
 use types::container::MountKind;
 use types::level::VOLUME_CLAIMS;
 use types::operation::Phase;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_state::{Action, Draft, Key};
 use control::ControlError;
 use control::service::{self, ServiceUpdate};
 use scheduler::rebalance as planner;
-use store::{Action, Draft, Key};
 use test_cluster::{Behaviour, overlay_engine, ready_node, status_report};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, Platform};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, Commit, Resume, State, Step};
 use leadership::{Pipeline, stages};
-use store::{Action, Commit, Resume, State, Step};
 use test_cluster::{Leader, TestCluster, cluster_object};
 use types::entropy::SeededEntropy;
 use types::{ClusterId, ServiceId, TaskState, Timestamp};

@@ -106,5 +106,5 @@ fn list(world: &World) -> String {
 /// Prints the volumes that a task's node must not create.
 pub(crate) fn must_exist(world: &World, task: &str) -> Outcome {
     let task = show::task(world, task)?;
-    Ok(volumes::must_exist(&world.state, task).join(" "))
+    Ok(volume_claims::must_exist(&world.state, task).join(" "))
 }

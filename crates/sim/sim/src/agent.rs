@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
+use task_lifecycle::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 use types::node::{EngineDescription, NodeDescription, Platform, PluginDescription};
 use types::{Node, NodeId, Resources, TaskId, TaskState, TaskStatus};
-use worker::{Attempt, Change, Command, Effect, Input, StoredTask, Worker, Write};
 
 use crate::agent::engine::Container;
 use crate::bugs::Bug;
@@ -460,10 +460,10 @@ impl World {
 
     /// Plants a bug: an empty complete set.
     pub(crate) fn forget_everything(&mut self, at: usize) {
-        let message = worker::Assignments {
+        let message = task_lifecycle::Assignments {
             complete: true,
             results_in: "1".into(),
-            ..worker::Assignments::default()
+            ..task_lifecycle::Assignments::default()
         };
         self.feed_worker(at, Input::Assignments(message));
     }
@@ -663,7 +663,7 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
 }
 
 /// Converts a dispatcher message for the task lifecycle.
-fn assignments(message: Assignments) -> worker::Assignments {
+fn assignments(message: Assignments) -> task_lifecycle::Assignments {
     let changes = message.changes.into_iter().map(|change| match change {
         AssignmentChange::Update(Item::Task(t)) => Change::UpdateTask(t),
         AssignmentChange::Update(Item::Secret(s)) => Change::UpdateSecret(s),
@@ -676,7 +676,7 @@ fn assignments(message: Assignments) -> worker::Assignments {
         0 => String::new(),
         n => n.to_string(),
     };
-    worker::Assignments {
+    task_lifecycle::Assignments {
         complete: message.kind == AssignmentKind::Complete,
         applies_to: name(message.applies_to),
         results_in: name(message.results_in),

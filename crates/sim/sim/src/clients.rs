@@ -3,9 +3,9 @@
 //! Every read and write has a version, so checking linearizability needs no search: a read must see
 //! at least the latest version that any client had received when it started.
 
+use cluster_state::Resume;
 use consensus::{Input, ReadId};
 use leadership::FeedReader;
-use store::Resume;
 
 use crate::bugs::Bug;
 use crate::script::params::{MS, SEC};

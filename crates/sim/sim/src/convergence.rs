@@ -371,7 +371,7 @@ impl World {
 }
 
 /// Whether a task that has not run yet is kept on a lost node.
-fn keeps_unstarted_task(state: &store::State) -> bool {
+fn keeps_unstarted_task(state: &cluster_state::State) -> bool {
     state.tasks().iter().any(|task| {
         (TaskState::Assigned..TaskState::Running).contains(&task.status.state)
             && task.is_runnable()

@@ -1,6 +1,6 @@
 //! Records coverage marks for committed changes.
 
-use store::Change;
+use cluster_state::Change;
 use types::service::UpdateState;
 use types::task::DISPLACED;
 use types::{NodeState, Task, TaskState};

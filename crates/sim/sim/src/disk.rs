@@ -5,9 +5,9 @@ mod log_files;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use cluster_state::State;
 use consensus::{Entry, EntryKind, HardState, Persist, Restored, SnapshotMeta};
-use storage::{LoadedLog, SnapshotMark};
-use store::State;
+use disk_storage::{LoadedLog, SnapshotMark};
 
 /// The raft log and the snapshots. Log writes are atomic; [`log_files`] checks that the real log
 /// keeps this guarantee.

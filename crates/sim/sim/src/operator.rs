@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Action, Draft, Object, State, Step as StoreStep};
 use control::crud;
 use control::service::rebalance::RebalanceOptions;
-use store::{Action, Draft, Object, State, Step as StoreStep};
 use types::node::Membership;
 use types::{Availability, Cluster, Node, NodeId, NodeRole, NodeSpec, Service};
 use wire::swarm::v1::RebalanceRequest;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_state::{Change, Commit, State};
 use invariants::{Checker, Replication, Verdict, Violation, first_difference};
-use store::{Change, Commit, State};
 use types::{Task, TaskId, TaskState, Timestamp};
 
 use crate::script::rng::{fold, mix};

@@ -1,7 +1,7 @@
 //! Short descriptions of actions and messages for `--show`.
 
+use cluster_state::{Action, Object};
 use dispatcher::{AssignmentChange, Assignments, Item, ItemId};
-use store::{Action, Object};
 
 /// The last characters of an id: the first ones of random ids are much alike.
 pub(crate) fn short(id: impl std::fmt::Display) -> String {

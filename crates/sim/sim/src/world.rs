@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_state::State;
 use invariants::{Verdict, Violation};
-use store::State;
 use types::{ClusterId, NodeId, NodeRole, Timestamp, defaults};
 
 use crate::agent::volume_work::Operations;
@@ -113,7 +113,7 @@ pub(crate) enum AgentEvent {
     Heartbeat(u64),
     /// A call of a link was not answered in time.
     Timeout(u64, u64),
-    Done(types::TaskId, worker::Attempt),
+    Done(types::TaskId, task_lifecycle::Attempt),
     /// The agent checks whether to renew its certificate.
     Certificate,
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use store::{Change, State, Step};
+use cluster_state::{Change, State, Step};
 use types::{NodeState, Task, TaskId, TaskState, Timestamp};
 
 use crate::objects::status_report;

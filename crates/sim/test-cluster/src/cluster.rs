@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Commit, CommittedState, Draft, Object, State, Step, StepError};
+use cluster_state::{Action, Commit, CommittedState, Draft, Object, State, Step, StepError};
 use types::entropy::SeededEntropy;
 use types::{Service, Timestamp};
 

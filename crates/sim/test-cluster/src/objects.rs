@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::Action;
+use cluster_state::Action;
 use types::node::{EngineDescription, NodeDescription, PluginDescription};
 use types::{
     Annotations, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeSpec, NodeState, Task,

@@ -2401,12 +2401,12 @@ pub mod cluster_client {
         pub async fn stream_configs(
             &mut self,
             request: impl tonic::IntoRequest<
-                super::super::super::docker::swarmkit::v1::ListConfigsRequest,
+                wire::docker::swarmkit::v1::ListConfigsRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<
-                    super::super::super::docker::swarmkit::v1::Config,
+                    wire::docker::swarmkit::v1::Config,
                 >,
             >,
             tonic::Status,
@@ -2432,12 +2432,12 @@ pub mod cluster_client {
         pub async fn stream_services(
             &mut self,
             request: impl tonic::IntoRequest<
-                super::super::super::docker::swarmkit::v1::ListServicesRequest,
+                wire::docker::swarmkit::v1::ListServicesRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<
-                    super::super::super::docker::swarmkit::v1::Service,
+                    wire::docker::swarmkit::v1::Service,
                 >,
             >,
             tonic::Status,
@@ -2680,7 +2680,7 @@ pub mod cluster_server {
         /// Server streaming response type for the StreamConfigs method.
         type StreamConfigsStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    super::super::super::docker::swarmkit::v1::Config,
+                    wire::docker::swarmkit::v1::Config,
                     tonic::Status,
                 >,
             >
@@ -2690,7 +2690,7 @@ pub mod cluster_server {
         async fn stream_configs(
             &self,
             request: tonic::Request<
-                super::super::super::docker::swarmkit::v1::ListConfigsRequest,
+                wire::docker::swarmkit::v1::ListConfigsRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<Self::StreamConfigsStream>,
@@ -2699,7 +2699,7 @@ pub mod cluster_server {
         /// Server streaming response type for the StreamServices method.
         type StreamServicesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    super::super::super::docker::swarmkit::v1::Service,
+                    wire::docker::swarmkit::v1::Service,
                     tonic::Status,
                 >,
             >
@@ -2709,7 +2709,7 @@ pub mod cluster_server {
         async fn stream_services(
             &self,
             request: tonic::Request<
-                super::super::super::docker::swarmkit::v1::ListServicesRequest,
+                wire::docker::swarmkit::v1::ListServicesRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<Self::StreamServicesStream>,
@@ -3255,9 +3255,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::ServerStreamingService<
-                        super::super::super::docker::swarmkit::v1::ListConfigsRequest,
+                        wire::docker::swarmkit::v1::ListConfigsRequest,
                     > for StreamConfigsSvc<T> {
-                        type Response = super::super::super::docker::swarmkit::v1::Config;
+                        type Response = wire::docker::swarmkit::v1::Config;
                         type ResponseStream = T::StreamConfigsStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -3266,7 +3266,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                super::super::super::docker::swarmkit::v1::ListConfigsRequest,
+                                wire::docker::swarmkit::v1::ListConfigsRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3304,9 +3304,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::ServerStreamingService<
-                        super::super::super::docker::swarmkit::v1::ListServicesRequest,
+                        wire::docker::swarmkit::v1::ListServicesRequest,
                     > for StreamServicesSvc<T> {
-                        type Response = super::super::super::docker::swarmkit::v1::Service;
+                        type Response = wire::docker::swarmkit::v1::Service;
                         type ResponseStream = T::StreamServicesStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -3315,7 +3315,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                super::super::super::docker::swarmkit::v1::ListServicesRequest,
+                                wire::docker::swarmkit::v1::ListServicesRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);

@@ -1,7 +1,7 @@
 //! Encodes an object or a key of any kind, and the extra fields of clusters, nodes and services.
 
 use bytes::Bytes;
-use store::{Key, Object};
+use cluster_state::{Key, Object};
 use types::service::CanaryPhase;
 use types::{Cluster, NodeId, Task, TaskId};
 

@@ -1,9 +1,9 @@
 //! Round trips and sizes of log entries, and rejection of unknown content.
 
 use bytes::Bytes;
+use cluster_state::{Action, Digest, Key, NewTask, Object, Transaction};
 use proptest::prelude::*;
 use prost::Message;
-use store::{Action, Digest, Key, NewTask, Object, Transaction};
 use types::claim::VolumePolicy;
 use types::data_path::TrafficEncryption::{Off, On, Preparing};
 use types::data_path::{DataPath, PublicKey, Tunnel};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_state::{Object, SnapshotItem, State, StateBuilder};
 use proptest::prelude::*;
-use store::{Object, SnapshotItem, State, StateBuilder};
 use types::{Annotations, Service, ServiceId, ServiceSpec, Task, TaskId};
 
 use crate::snapshot::{FRAME_BYTES, Reader, SnapshotError, Writer};

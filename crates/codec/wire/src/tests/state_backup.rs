@@ -6,7 +6,7 @@ use types::Timestamp;
 use super::snapshot::state;
 use crate::state_backup::{BackupError, Header, read, write};
 
-fn file(header: &Header, state: &store::State) -> Vec<u8> {
+fn file(header: &Header, state: &cluster_state::State) -> Vec<u8> {
     let mut bytes = Vec::new();
     write(header, state, |chunk| {
         std::io::Write::write_all(&mut bytes, &chunk)
@@ -75,9 +75,11 @@ fn an_encrypted_backup_needs_its_key_and_detects_tampering() {
     let mut cluster = types::Cluster::new(types::ClusterId::MIN, Default::default());
     cluster.root_ca.ca_cert_hash = "canary".into();
     seal::set_unlock_key(&mut cluster, Some(&key));
-    let mut draft = store::Draft::new(&store::State::default(), Timestamp::ZERO);
-    let create = store::Action::Create(cluster.into());
-    draft.add(store::Step::together(vec![create])).unwrap();
+    let mut draft = cluster_state::Draft::new(&cluster_state::State::default(), Timestamp::ZERO);
+    let create = cluster_state::Action::Create(cluster.into());
+    draft
+        .add(cluster_state::Step::together(vec![create]))
+        .unwrap();
     let cluster_state = draft.finish().2;
     let whole = file(&header(), &cluster_state);
     assert!(!whole.windows(6).any(|bytes| bytes == b"canary"));

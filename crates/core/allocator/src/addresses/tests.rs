@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_state::{Action, Key, Object, State, Transaction};
 use proptest::prelude::*;
-use store::{Action, Key, Object, State, Transaction};
 use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, NetworkAttachment};
 use types::service::{Endpoint, VirtualIp};

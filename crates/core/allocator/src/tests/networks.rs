@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{Action, Key, Object};
+use cluster_state::{Action, Key, Object};
 use types::network::{IpamConfig, IpamOptions, NetworkAttachmentConfig};
 use types::node::{EngineDescription, NodeDescription, PluginDescription};
 use types::service::ResolutionMode;

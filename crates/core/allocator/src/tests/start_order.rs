@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::{Action, Key, NewTask, Object};
+use cluster_state::{Action, Key, NewTask, Object};
 use types::options::Schedule;
 use types::task::TaskStatus;
 use types::{

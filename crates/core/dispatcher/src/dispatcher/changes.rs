@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{Change, Commit};
+use cluster_state::{Change, Commit};
 use types::{Cluster, Node, NodeId, NodeState, Task, defaults};
 
 use super::reports::can_be_orphaned;

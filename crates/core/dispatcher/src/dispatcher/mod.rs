@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::State;
+use cluster_state::State;
 use types::{Entropy, NodeId, NodeState, Timers, Timestamp, defaults};
 
 use crate::batch::Batcher;

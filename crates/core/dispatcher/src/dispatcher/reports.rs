@@ -1,6 +1,6 @@
 //! Validates status reports and proposes them in batches.
 
-use store::{Action, Guard, Plan, Step};
+use cluster_state::{Action, Guard, Plan, Step};
 use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
 
 use super::{Context, Dispatcher};
@@ -148,7 +148,7 @@ impl Dispatcher {
 fn filter_updates(
     node: NodeId,
     updates: Vec<(TaskId, TaskStatus)>,
-    view: &store::State,
+    view: &cluster_state::State,
 ) -> Result<Vec<(TaskId, TaskStatus)>, CallError> {
     let mut changed = Vec::new();
     for (id, status) in updates {

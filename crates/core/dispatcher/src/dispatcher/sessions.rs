@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::State;
+use cluster_state::State;
 use types::node::{EXECUTOR_PROBLEM_LABEL, NodeDescription};
 use types::{Entropy, NodeId, NodeRole, Timestamp};
 
@@ -366,7 +366,7 @@ fn executor_problem(open: &OpenSession) -> Option<String> {
 
 /// Whether a node would be the first to run host processes where deployers may have written specs.
 /// While there is such a node they can write none, so further ones are harmless.
-fn would_expose_host(open: &OpenSession, view: &store::State) -> bool {
+fn would_expose_host(open: &OpenSession, view: &cluster_state::State) -> bool {
     let has_deployers = || view.users().iter().any(|user| !user.stacks.is_empty());
     let mut owned = view.stacks().iter().flat_map(|stack| &stack.owned.services);
     let mut known = view.nodes().iter().flat_map(|node| &node.description);

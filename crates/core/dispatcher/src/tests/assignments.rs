@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use cluster_state::Action;
 use proptest::prelude::*;
-use store::Action;
 use types::{NodeState, TaskState};
 
 use super::rig::*;

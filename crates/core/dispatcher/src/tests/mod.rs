@@ -6,7 +6,7 @@ mod labels;
 mod rig;
 mod sessions;
 
-use store::{Action, Object};
+use cluster_state::{Action, Object};
 use types::node::NodeDescription;
 use types::{NodeState, TaskState, defaults};
 
@@ -245,7 +245,7 @@ fn a_session_reopened_under_its_id_only_refreshes_the_description() {
 fn removed_node_is_disconnected() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open(node_id(0), "");
-    rig.act(Action::Remove(store::Key::Node(node_id(0))));
+    rig.act(Action::Remove(cluster_state::Key::Node(node_id(0))));
     assert_eq!(rig.closed(stream), Some(CallError::NoSuchNode(node_id(0))));
     assert_eq!(rig.dispatcher.sessions(), 0);
     let stream = rig.open(node_id(0), "");
@@ -464,11 +464,11 @@ fn resync_recovers_missed_commits() {
     // Commit without notifying the dispatcher.
     let mut state = rig.state.clone();
     for action in [
-        Action::Remove(store::Key::Task(task_id(1))),
-        Action::Remove(store::Key::Node(node_id(1))),
+        Action::Remove(cluster_state::Key::Task(task_id(1))),
+        Action::Remove(cluster_state::Key::Node(node_id(1))),
     ] {
-        let mut draft = store::Draft::new(&state, rig.now);
-        draft.add(store::Step::unguarded(action)).unwrap();
+        let mut draft = cluster_state::Draft::new(&state, rig.now);
+        draft.add(cluster_state::Step::unguarded(action)).unwrap();
         state = draft.finish().2;
     }
     rig.state = state;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Draft, Key, Object, Plan, State, Step};
+use cluster_state::{Action, Draft, Key, Object, Plan, State, Step};
 use types::container::{FileTarget, SecretReference};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, NodeStatus};

@@ -6,7 +6,7 @@ use super::*;
 
 fn set_period(rig: &mut Rig, period: u64) {
     if let Some(cluster) = rig.state.cluster() {
-        rig.act(Action::Remove(store::Key::Cluster(cluster.id)));
+        rig.act(Action::Remove(cluster_state::Key::Cluster(cluster.id)));
     }
     let spec = ClusterSpec {
         heartbeat_period: Some(secs(period)),

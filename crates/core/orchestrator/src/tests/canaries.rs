@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::Action;
+use cluster_state::Action;
 use types::level::SCALING;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Service, ServiceMode};

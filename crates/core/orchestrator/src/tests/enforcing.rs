@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::Action;
+use cluster_state::Action;
 use types::node::NodeDescription;
 use types::resources::ResourceRequirements;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};

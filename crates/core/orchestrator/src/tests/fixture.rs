@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Action, Object, Plan, Step};
+use cluster_state::{Action, Object, Plan, Step};
 use test_cluster::{TestCluster, cluster_object, ready_node, status_report};
 use types::node::NodeDescription;
 use types::service::{JobStatus, UpdateConfig, UpdateState, UpdateStatus};
@@ -146,7 +146,9 @@ impl Cluster {
     }
 
     pub(super) fn remove_service(&mut self) {
-        self.act(Action::Remove(store::Key::Service(self.leader.service)));
+        self.act(Action::Remove(cluster_state::Key::Service(
+            self.leader.service,
+        )));
     }
 
     pub(super) fn edit_node(&mut self, at: usize, edit: impl FnOnce(&mut Node)) {
@@ -177,7 +179,7 @@ impl Cluster {
             .iter()
             .map(|t| self.report(t, TaskState::Orphaned))
             .collect();
-        actions.push(Action::Remove(store::Key::Node(id)));
+        actions.push(Action::Remove(cluster_state::Key::Node(id)));
         self.apply(vec![Step::together(actions)]);
     }
 

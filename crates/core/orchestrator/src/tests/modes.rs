@@ -111,11 +111,11 @@ fn history_of_removed_service_is_deleted_directly() {
     c.remove_service();
     let plan = c.plan();
     let actions: Vec<_> = plan.steps.iter().flat_map(|step| &step.actions).collect();
-    let stop = store::Action::Desire {
+    let stop = cluster_state::Action::Desire {
         task: present,
         state: TaskState::Remove,
     };
-    let delete = store::Action::Remove(store::Key::Task(past));
+    let delete = cluster_state::Action::Remove(cluster_state::Key::Task(past));
     assert!(actions.len() == 2 && actions.contains(&&stop) && actions.contains(&&delete));
 }
 
@@ -351,7 +351,9 @@ fn a_rollback_of_a_job_ends_at_once_and_runs_it_again() {
         state: UpdateState::RollbackStarted,
         ..types::service::UpdateStatus::default()
     });
-    c.act(store::Action::Update(store::Object::from(service)));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(
+        service,
+    )));
     c.run(10 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     assert_eq!(c.created().len(), created + 2);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::{Action, Object};
+use cluster_state::{Action, Object};
 use types::options::Schedule;
 use types::service::UpdateOrder;
 use types::task::RestartCondition;

@@ -30,7 +30,9 @@ fn cluster(spec: ServiceSpec, behaviour: Behaviour) -> Cluster {
     c.now = Timestamp::from_secs(1_020);
     let mut service = types::Service::clone(c.get());
     service.job_status.as_mut().unwrap().last_execution = c.now;
-    c.act(store::Action::Update(store::Object::from(service)));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(
+        service,
+    )));
     c.agents.set_behaviour("v1", behaviour);
     c.settle();
     c

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::Action;
+use cluster_state::Action;
 use types::container::PullOptions;
 use types::service::{FailureAction, UpdateState};
 use types::task::{DISPLACED, Placement, RestartCondition, TaskStatus};
@@ -209,7 +209,7 @@ fn deferred_slots_count_towards_the_failure_ratio() {
     let steps = old.iter().take(2).map(|id| {
         let mut node = types::Node::clone(c.state.nodes().get(*id).unwrap());
         node.spec.availability = Availability::Drain;
-        store::Step::unguarded(Action::Update(node.into()))
+        cluster_state::Step::unguarded(Action::Update(node.into()))
     });
     let steps = steps.collect();
     assert_eq!(c.apply(steps), 0);

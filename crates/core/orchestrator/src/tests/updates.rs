@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use store::{Action, Key, Object};
+use cluster_state::{Action, Key, Object};
 use types::container::{ConfigReference, ConfigTarget, FileTarget};
 use types::options::{ServiceOptions, Strategy};
 use types::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
@@ -157,7 +157,9 @@ fn without_a_previous_spec_a_rollback_becomes_a_pause_that_says_so() {
     let mut service = types::Service::clone(c.get());
     service.previous_spec = None;
     service.previous_spec_version = None;
-    c.act(store::Action::Update(store::Object::from(service)));
+    c.act(cluster_state::Action::Update(cluster_state::Object::from(
+        service,
+    )));
     c.run(5 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
     assert!(c.update_message().contains("no previous spec"));
@@ -871,7 +873,7 @@ fn a_rollback_to_a_spec_whose_config_was_removed_meanwhile_replaces_nothing() {
         let rollback = loop {
             c.now = c.now.plus(Duration::from_millis(1));
             let plan = c.plan();
-            let back = |s: &store::Step| format!("{s:?}").contains("RollbackStarted");
+            let back = |s: &cluster_state::Step| format!("{s:?}").contains("RollbackStarted");
             if plan.steps.iter().any(back) {
                 break plan;
             }

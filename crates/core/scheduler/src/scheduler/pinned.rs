@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::{Guard, Step};
+use cluster_state::{Guard, Step};
 use types::level::VOLUME_CLAIMS;
 use types::{NodeId, NodeState, ServiceId, Task};
-use volumes::{Binding, RequiredNodes};
+use volume_claims::{Binding, RequiredNodes};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
@@ -42,7 +42,7 @@ impl Scheduler {
         turns: &mut Turns,
         cycle: &mut Cycle,
     ) -> (Option<VolumePin>, Review) {
-        let volumes = volumes::uses(cycle.view, task).into_iter();
+        let volumes = volume_claims::uses(cycle.view, task).into_iter();
         let mut review = Review {
             volumes: volumes.map(|one| one.volume).collect(),
             ..Review::default()
@@ -63,7 +63,7 @@ impl Scheduler {
                 let holders = review
                     .volumes
                     .iter()
-                    .map(|v| volumes::holders(cycle.view, v));
+                    .map(|v| volume_claims::holders(cycle.view, v));
                 review.nodes = holders.flatten().collect();
                 (Some(VolumePin::Blocked), review)
             }
@@ -166,7 +166,7 @@ impl Cycle<'_> {
     /// Returns the claim changes and guards for an assignment. Returns `None` if this plan already
     /// changes one of the claims; the next plan then reviews the task again.
     pub(super) fn claims(&mut self, task: &Task, node: NodeId) -> Option<Step> {
-        let all = volumes::uses(self.view, task);
+        let all = volume_claims::uses(self.view, task);
         if all.is_empty() {
             return Some(self.without_claims());
         }
@@ -178,7 +178,7 @@ impl Cycle<'_> {
             self.full = true;
             return None;
         }
-        let step = volumes::claim_step(self.view, task, &all, node, self.entropy);
+        let step = volume_claims::claim_step(self.view, task, &all, node, self.entropy);
         if !step.actions.is_empty() {
             self.claimed.extend(keys());
         }

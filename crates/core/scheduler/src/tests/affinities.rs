@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::Action;
+use cluster_state::Action;
 use types::container::{Mount, MountKind};
 use types::node::IMAGES_LABEL;
 use types::options::Strategy;
@@ -343,7 +343,7 @@ fn standalone_containers_need_plugin_and_obey_label_anti_affinity() {
         id: task_id(4),
         ..world.task(tasks[2]).clone()
     };
-    let gone = Action::Remove(store::Key::Task(tasks[2]));
+    let gone = Action::Remove(cluster_state::Key::Task(tasks[2]));
     world.act([
         gone,
         Action::Update(old.into()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::{Action, Draft, NewTask, Object, Plan, State, Transaction};
+use cluster_state::{Action, Draft, NewTask, Object, Plan, State, Transaction};
 use types::entropy::SeededEntropy;
 use types::node::{NodeDescription, NodeStatus, Platform};
 use types::service::{Endpoint, PortConfig, PublishMode};

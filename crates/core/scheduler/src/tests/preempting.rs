@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Action, Draft};
 use proptest::prelude::*;
-use store::{Action, Draft};
 use types::options::{Concurrency, MissedRuns, Schedule};
 use types::task::{RestartCondition, RestartPolicy};
 use types::{Availability, ClusterSpec, Service, ServiceMode, ServiceSpec, TaskId, TaskState};

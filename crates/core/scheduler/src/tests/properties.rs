@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use cluster_state::{Action, Key};
 use proptest::prelude::*;
-use store::{Action, Key};
 use types::{Availability, NodeState, Task, TaskId, TaskState};
 
 use crate::index::{Entry, NodeIndex};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::{Action, Key, NewTask};
 use proptest::prelude::*;
-use store::{Action, Key, NewTask};
 use types::options::Strategy;
 use types::service::{UpdateState, UpdateStatus};
 use types::task::PlacementPreference;

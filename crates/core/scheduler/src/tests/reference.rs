@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_state::State;
 use constraint::affinity;
 use proptest::prelude::*;
-use store::State;
 use types::node::IMAGES_LABEL;
 use types::options::Strategy as Ranking;
 use types::task::PlacementPreference;

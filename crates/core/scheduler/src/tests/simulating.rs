@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::Action;
+use cluster_state::Action;
 use types::service::{UpdateConfig, UpdateOrder};
 use types::{Availability, NodeState, Service, ServiceMode, ServiceSpec, TaskState};
 

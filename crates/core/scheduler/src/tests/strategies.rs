@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use store::Action;
+use cluster_state::Action;
 use types::cluster::{Cluster, ClusterSpec};
 use types::options::Strategy;
 use types::task::PlacementPreference;

@@ -1,6 +1,6 @@
 //! Plans that are made while the feature level rises.
 
-use store::{Action, Draft};
+use cluster_state::{Action, Draft};
 use types::container::{Mount, MountKind};
 use types::level::VOLUME_CLAIMS;
 

@@ -1,6 +1,6 @@
 //! Tests of unschedulable tasks, preassigned tasks and plan limits.
 
-use store::{Action, Draft, Key};
+use cluster_state::{Action, Draft, Key};
 use types::{Availability, NodeState, Service, TaskState};
 
 use crate::tests::fixtures::*;

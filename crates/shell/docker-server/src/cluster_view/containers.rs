@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use docker_api::containers::{self, Listing};
 use docker_api::route::Kind;
 use docker_api::{ApiError, Result};
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use store::State;
 use tokio::time::timeout;
 use types::Task;
 

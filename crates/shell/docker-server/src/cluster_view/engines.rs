@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use docker_api::{ApiError, Result, standalone};
 use futures_util::{StreamExt, stream};
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use store::State;
 use tokio::time::timeout;
 use types::{NodeId, NodeRole};
 

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_state::State;
 use docker_api::{ApiError, Result, containers};
 use executor::{CHUNK_BYTES_MAX, INPUT_CHUNKS_MAX};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -18,7 +19,6 @@ use hyper::body::{Body as _, Frame};
 use hyper::upgrade::{self, OnUpgrade};
 use hyper_util::rt::TokioIo;
 use rpc::v1::exec_client::ExecClient;
-use store::State;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Record, State};
 use docker_api::standalone::{self, PlacementRequest};
 use docker_api::{ApiError, Result, containers, images};
 use docker_json::read::Json;
 use http::{Method, StatusCode};
 use rpc::v1::cluster_client::ClusterClient;
 use serde_json::Value;
-use store::{Record, State};
 use tokio::time::timeout;
 use types::{NodeId, Task, TaskId};
 use wire::api::RemoveTaskRequest;

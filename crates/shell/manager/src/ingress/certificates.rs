@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acme::local::Root;
-use acme::{Account, Error, Order};
+use cluster_state::{Action, Change, Draft, State};
 use control::ingress::certificates::{self as rules, Step};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use manager_store::ReplicatedStore;
-use manager_store::clock;
-use manager_store::entropy::SystemEntropy;
-use routes::certificate::{PRIVATE_DOMAINS, inspect};
-use store::{Action, Change, Draft, State};
+use ingress_acme::local::Root;
+use ingress_acme::{Account, Error, Order};
+use ingress_routes::certificate::{PRIVATE_DOMAINS, inspect};
+use replicated_store::ReplicatedStore;
+use replicated_store::clock;
+use replicated_store::entropy::SystemEntropy;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use types::ingress::{HostCertificate, Ingress, IssuedCertificate};
@@ -107,7 +107,11 @@ fn affects_routes(change: &Change) -> bool {
 }
 
 /// Removes obsolete rows and creates the local CA. Returns whether all of that is done.
-async fn maintain(store: &ReplicatedStore, ingress: &Ingress, obsolete: Vec<store::Key>) -> bool {
+async fn maintain(
+    store: &ReplicatedStore,
+    ingress: &Ingress,
+    obsolete: Vec<cluster_state::Key>,
+) -> bool {
     let mut is_done = true;
     for key in obsolete {
         let remove = |draft: &mut Draft| control::crud::run(draft, Action::Remove(key));

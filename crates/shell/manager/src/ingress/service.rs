@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Change, State};
 use control::ingress::{self, status, table};
-use manager_store::clock;
-use manager_store::entropy::SystemEntropy;
-use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, ReplicatedStore};
-use store::{Change, State};
+use replicated_store::clock;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::offload::blocking_if_large;
+use replicated_store::{Cursor, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;
@@ -112,7 +112,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
         request: Request<pb::EnableIngressRequest>,
     ) -> Reply<pb::EnableIngressResponse> {
         let settings = IngressSettings::from(request.into_inner().settings.unwrap_or_default());
-        if !settings.acme_roots.is_empty() && !acme::check_roots(&settings.acme_roots) {
+        if !settings.acme_roots.is_empty() && !ingress_acme::check_roots(&settings.acme_roots) {
             let why = "the file for the ACME CA holds no PEM certificate";
             return Err(Status::invalid_argument(why));
         }

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use consensus::{Member, RaftId};
-use manager_store::ReplicatedStore;
-use replica::Handle;
-use replica::net::Addresses;
-use store::State;
+use raft_node::Handle;
+use raft_node::net::Addresses;
+use replicated_store::ReplicatedStore;
 use tokio::sync::watch;
 
 use crate::controller::{Controller, Next};

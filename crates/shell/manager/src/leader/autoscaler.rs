@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use autoscale::{ChangeKind, PERIOD, ServiceChange, is_watched};
-use manager_store::ReplicatedStore;
-use manager_store::offload::blocking_if_large;
-use store::{Draft, State};
+use cluster_state::{Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::offload::blocking_if_large;
 use types::Task;
 
 use crate::controller::{Controller, Next};
@@ -81,6 +81,6 @@ impl Controller for Autoscaler {
     }
 }
 
-fn is_of_watched_service(change: &store::Change) -> bool {
-    matches!(change, store::Change::Service(diff) if is_watched(diff.latest()))
+fn is_of_watched_service(change: &cluster_state::Change) -> bool {
+    matches!(change, cluster_state::Change::Service(diff) if is_watched(diff.latest()))
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Change, Draft, State};
 use control::ca::certificate::{self, LifetimeSweep};
-use manager_store::ReplicatedStore;
-use store::{Change, Draft, State};
+use replicated_store::ReplicatedStore;
 use types::NodeId;
 
 use crate::controller::{Controller, Next};

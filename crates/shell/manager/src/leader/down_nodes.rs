@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Change, Draft, State};
 use control::node::down_nodes::{self, DownNodes};
-use manager_store::ReplicatedStore;
-use manager_store::quorum::Quorum;
-use store::{Change, Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::quorum::Quorum;
 use tokio::time::Instant;
 
 use crate::controller::{Controller, Next};
@@ -37,7 +37,7 @@ impl Controller for DownNodeRemoval {
         if down_nodes::limit(&state).is_none() {
             return Next::IDLE.or_change(|change| matches!(change, Change::Cluster(_)));
         }
-        let now = manager_store::clock::now();
+        let now = replicated_store::clock::now();
         for id in self.nodes.due(&state, now, self.began.elapsed()) {
             let remove = |draft: &mut Draft| down_nodes::remove(draft, id, &self.quorum.members());
             // The next pass retries a failed write.

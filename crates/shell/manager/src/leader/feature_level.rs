@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use control::{ControlError, crud};
 use leadership::level::{GRACE, LevelRaiser};
-use manager_store::ReplicatedStore;
-use manager_store::quorum::Quorum;
-use store::{Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::quorum::Quorum;
 use types::level::NEWEST;
 
 use crate::controller::{Controller, Next};

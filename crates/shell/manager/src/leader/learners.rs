@@ -4,9 +4,9 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_store::ReplicatedStore;
-use replica::{Handle, Status};
-use store::State;
+use cluster_state::State;
+use raft_node::{Handle, Status};
+use replicated_store::ReplicatedStore;
 use tokio::sync::watch;
 
 use crate::controller::{Controller, Next};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use manager_store::ReplicatedStore;
-use store::{Change, State};
+use cluster_state::{Change, State};
+use replicated_store::ReplicatedStore;
 
 use crate::controller::{Controller, Next};
 use crate::services::logs::LogBroker;

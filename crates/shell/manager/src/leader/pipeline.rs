@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use leadership::Pipeline;
 use leadership::stages::StageFactory;
-use manager_store::clock::{MonotonicClock, sleep_until};
-use manager_store::entropy::SystemEntropy;
-use manager_store::{Head, Leadership, Proposal, ReplicatedStore};
+use replicated_store::clock::{MonotonicClock, sleep_until};
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::{Head, Leadership, Proposal, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -108,12 +108,12 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use bytes::Bytes;
+    use cluster_state::{Change, Plan, State};
     use leadership::stages::{Stage, StageKind};
-    use store::{Change, Plan, State};
     use types::{Annotations, Entropy, Extension, ExtensionId, Meta, Timestamp};
 
     use super::*;
-    use manager_store::Log;
+    use replicated_store::Log;
 
     const LEADERSHIP: Leadership = Leadership { term: 1, epoch: 0 };
     /// The delay after which the test stage requests a second pass.
@@ -181,8 +181,8 @@ mod tests {
         assert_eq!(after(LATER * 60).await, 2);
         let written = store.propose_plan(LEADERSHIP, {
             let mut plan = Plan::default();
-            let create = store::Action::Create(extension().into());
-            plan.push(store::Step::unguarded(create));
+            let create = cluster_state::Action::Create(extension().into());
+            plan.push(cluster_state::Step::unguarded(create));
             plan
         });
         assert!(written.is_some());

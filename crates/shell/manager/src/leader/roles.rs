@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use leadership::member::Member;
 use leadership::roles::{RoleChange, pending_changes};
-use manager_store::ReplicatedStore;
-use manager_store::quorum::Quorum;
-use store::{Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::quorum::Quorum;
 use types::{NodeId, NodeRole};
 
 use crate::controller::{Controller, Next};
@@ -39,7 +39,7 @@ impl Controller for RoleManager {
         match has_progressed {
             // Another step may be due now, and removing a raft member triggers no node change.
             true => Next::NOW,
-            false => next.or_change(|change| change.kind() == store::Kind::Node),
+            false => next.or_change(|change| change.kind() == cluster_state::Kind::Node),
         }
     }
 }
@@ -73,10 +73,10 @@ mod tests {
     use super::*;
     use crate::controller::drive;
     use bytes::Bytes;
+    use cluster_state::{Action, Transaction};
     use control::ca::certificate::new_node;
-    use manager_store::quorum::{BoxFuture, RaftStatus};
-    use manager_store::{Leadership, Log, Proposal};
-    use store::{Action, Transaction};
+    use replicated_store::quorum::{BoxFuture, RaftStatus};
+    use replicated_store::{Leadership, Log, Proposal};
     use types::node::{Availability, Certificate, IssuanceState};
 
     fn id(n: u128) -> NodeId {
@@ -184,8 +184,8 @@ mod tests {
             Box::pin(async { Err("nobody takes it".into()) })
         }
 
-        fn reports(&self) -> manager_store::report::ManagerReports {
-            manager_store::report::ManagerReports::new()
+        fn reports(&self) -> replicated_store::report::ManagerReports {
+            replicated_store::report::ManagerReports::new()
         }
     }
 

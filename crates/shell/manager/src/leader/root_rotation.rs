@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Change, Draft, State};
 use control::ca::rotation::{advance, request_renewal};
-use manager_store::ReplicatedStore;
-use manager_store::entropy::SystemEntropy;
 use pki::rotation::{Rotator, Step};
-use store::{Change, Draft, State};
+use replicated_store::ReplicatedStore;
+use replicated_store::entropy::SystemEntropy;
 use tokio::time::Instant;
 use types::Timestamp;
 

@@ -5,19 +5,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
+use cluster_state::{Action, Change, Plan, State, Step, Transaction};
 use consensus::{Member, Message, RaftId, Removal};
+use disk_storage::SnapshotFile;
 use futures_util::FutureExt;
 use leadership::stages::{Stage, StageKind};
-use manager_store::clock::MonotonicClock;
-use manager_store::entropy::SystemEntropy;
-use manager_store::raft::{Raft, random_raft_id};
-use manager_store::state_machine::StoreStateMachine;
-use replica::{
+use raft_node::{
     Applied, Config, PeerReports, Peers, RaftNode, RestoreError, SnapshotSource, StateMachine,
     Storage, SystemThreads, ThreadWork,
 };
-use storage::SnapshotFile;
-use store::{Action, Change, Plan, State, Step, Transaction};
+use replicated_store::clock::MonotonicClock;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::raft::{Raft, random_raft_id};
+use replicated_store::state_machine::StoreStateMachine;
 use types::node::{Availability, Certificate};
 use types::{Annotations, Entropy, Extension, ExtensionId, Meta, NodeRole, Timestamp};
 

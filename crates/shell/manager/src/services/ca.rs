@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use authority::{Authority, Host};
-use manager_store::ReplicatedStore;
-use manager_store::clock;
-use manager_store::entropy::SystemEntropy;
-use storage::KeyStore;
-use store::{Draft, State};
+use cluster_state::{Draft, State};
+use disk_storage::KeyStore;
+use replicated_store::ReplicatedStore;
+use replicated_store::clock;
+use replicated_store::entropy::SystemEntropy;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 use transport::Caller;
@@ -151,7 +151,7 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
                 }));
             }
             let gone = || Status::unavailable("this manager is stopping; try another one");
-            let next = cursor.next_where(|c| c.kind() == store::Kind::Node);
+            let next = cursor.next_where(|c| c.kind() == cluster_state::Kind::Node);
             state = next.await.ok_or_else(gone)?;
         }
     }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_store::entropy::SystemEntropy;
-use manager_store::health::Problem;
-use manager_store::offload::blocking_if_large;
-use manager_store::quorum::Quorum;
-use manager_store::report::ManagerReport;
-use manager_store::{Cursor, FeedItem, ReplicatedStore};
-use store::{Draft, State};
+use cluster_state::{Draft, State};
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::health::Problem;
+use replicated_store::offload::blocking_if_large;
+use replicated_store::quorum::Quorum;
+use replicated_store::report::ManagerReport;
+use replicated_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
@@ -269,7 +269,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         request: Request<pb::RotateCertificateRequest>,
     ) -> Result<Response<pb::RotateCertificateResponse>, Status> {
         let id = request.into_inner().node_id;
-        let edit = |draft: &mut store::Draft| control::node::rotate_certificate(draft, &id);
+        let edit = |draft: &mut cluster_state::Draft| control::node::rotate_certificate(draft, &id);
         let node = self.store.write(edit).await.map_err(write_status)?;
         tracing::info!(node = %node.id, "asked for a new certificate");
         let node = control::node::to_api(&node, &self.quorum.members());
@@ -283,7 +283,8 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         request: Request<pb::SetNodeRemovalRequest>,
     ) -> Result<Response<pb::SetNodeRemovalResponse>, Status> {
         let limit = Duration::from_secs(request.get_ref().after_secs);
-        let edit = |draft: &mut store::Draft| control::node::down_nodes::set_limit(draft, limit);
+        let edit =
+            |draft: &mut cluster_state::Draft| control::node::down_nodes::set_limit(draft, limit);
         let changed = self.store.write(edit).await.map_err(write_status)?;
         Ok(Response::new(pb::SetNodeRemovalResponse { changed }))
     }
@@ -332,7 +333,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
             &state,
             task,
             request.examples_max as usize,
-            manager_store::clock::now(),
+            replicated_store::clock::now(),
         )))
     }
 
@@ -363,7 +364,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
             control::service::plan::PlannedChange::read(request.into_inner()).or_status()?;
         let state = self.control.read().await?;
         let dry_run =
-            move || control::service::plan::of(&state, change, manager_store::clock::now());
+            move || control::service::plan::of(&state, change, replicated_store::clock::now());
         let reply = tokio::task::spawn_blocking(dry_run).await;
         let reply = reply.map_err(|e| Status::internal(format!("the dry run ended: {e}")))?;
         Ok(Response::new(reply.or_status()?))
@@ -414,7 +415,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
         let request = request.into_inner();
         let state = self.control.read().await?;
         let asked = RebalanceOptions::read(&state, &request).or_status()?;
-        let now = manager_store::clock::now();
+        let now = replicated_store::clock::now();
         if request.stop {
             self.control.edit(rebalance::stop).await?;
             let state = self.control.read().await?;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::Resume;
 use control::monitoring::events::EventLog;
-use manager_store::ReplicatedStore;
-use manager_store::offload::blocking_if_large;
-use store::Resume;
+use replicated_store::ReplicatedStore;
+use replicated_store::offload::blocking_if_large;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -54,7 +54,7 @@ impl EventsApi {
 }
 
 /// Returns the lowest version, at least `seen`, after which the feed has all commits.
-fn oldest_kept(feed: &store::History, seen: u64) -> u64 {
+fn oldest_kept(feed: &cluster_state::History, seen: u64) -> u64 {
     let (mut low, mut high) = (seen, feed.version());
     while low < high {
         let middle = low.midpoint(high);

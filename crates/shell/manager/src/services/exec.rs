@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use manager_store::ReplicatedStore;
-use manager_store::entropy::random_id;
-use store::State;
+use cluster_state::State;
+use replicated_store::ReplicatedStore;
+use replicated_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;

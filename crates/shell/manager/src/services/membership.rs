@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use cluster_state::State;
 use leadership::roles::{JoinRejection, may_join};
-use manager_store::ReplicatedStore;
-use manager_store::quorum::Quorum;
-use replica::net::Forks;
-use store::State;
+use raft_node::net::Forks;
+use replicated_store::ReplicatedStore;
+use replicated_store::quorum::Quorum;
 use tonic::{Request, Response, Status};
 use transport::Caller;
 use types::NodeId;
@@ -40,7 +40,8 @@ impl MembershipApi {
         if known >= types::level::NEWEST {
             return Ok(());
         }
-        let admit = |draft: &mut store::Draft| leadership::level::admit(draft.state(), known);
+        let admit =
+            |draft: &mut cluster_state::Draft| leadership::level::admit(draft.state(), known);
         let admitted = self.store.write(admit).await;
         admitted.map_err(|why| Status::failed_precondition(why.to_string()))
     }

@@ -8,14 +8,14 @@ mod drain;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::Change;
 use control::ControlError;
 use control::network::attachment;
 use control::network::data_path;
-use manager_store::entropy::SystemEntropy;
-use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, FeedItem, ReplicatedStore};
 use overlay::{Confirmations, NodeSubscription, Registry};
-use store::Change;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::offload::blocking_if_large;
+use replicated_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -285,8 +285,9 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
         let node = Caller::of(&request)?.node_id()?;
         let reported = types::data_path::DataPathReport::try_from(request.into_inner());
         let reported = reported.map_err(|e| error_status(e.into()))?;
-        let report =
-            |draft: &mut _| data_path::report(draft, node, &reported, manager_store::clock::now());
+        let report = |draft: &mut _| {
+            data_path::report(draft, node, &reported, replicated_store::clock::now())
+        };
         self.control.edit(report).await?;
         Ok(Response::new(pb::ReportDataPathResponse {}))
     }
@@ -319,10 +320,10 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
 
 #[cfg(test)]
 mod tests {
-    use store::State;
+    use cluster_state::State;
 
     use super::*;
-    use manager_store::{Leadership, Log, Proposal};
+    use replicated_store::{Leadership, Log, Proposal};
 
     struct Unused;
 

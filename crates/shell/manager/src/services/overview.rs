@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use manager_store::ReplicatedStore;
-use manager_store::offload::blocking_if_large;
+use replicated_store::ReplicatedStore;
+use replicated_store::offload::blocking_if_large;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

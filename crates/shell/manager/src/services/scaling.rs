@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use autoscale::{Controller, ResponseCounts, ServiceChange};
-use manager_store::ReplicatedStore;
-use manager_store::clock::{self, MonotonicClock};
-use manager_store::offload::blocking_if_large;
-use store::State;
+use cluster_state::State;
+use replicated_store::ReplicatedStore;
+use replicated_store::clock::{self, MonotonicClock};
+use replicated_store::offload::blocking_if_large;
 use tokio::sync::Notify;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};

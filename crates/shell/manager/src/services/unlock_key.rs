@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use cluster_state::State;
 use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use disk_storage::KeyStore;
 use seal::{Key, KeyProtection};
-use storage::KeyStore;
-use store::State;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 use wire::api;

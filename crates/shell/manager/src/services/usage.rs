@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use control::monitoring::usage::{Reading, Usage};
-use manager_store::ReplicatedStore;
-use manager_store::offload::blocking_if_large;
+use replicated_store::ReplicatedStore;
+use replicated_store::offload::blocking_if_large;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use transport::Caller;

@@ -1,8 +1,8 @@
 //! Serves `swarm.v1.Users`. The rules are in `control::access::users`.
 
 use control::access::{logins, users};
-use manager_store::clock;
-use manager_store::entropy::SystemEntropy;
+use replicated_store::clock;
+use replicated_store::entropy::SystemEntropy;
 use tonic::{Request, Response, Status};
 use wire::swarm::v1 as pb;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use authority::UnknownNodes;
+use cluster_state::Change;
 use consensus::Role;
-use manager_store::ReplicatedStore;
-use replica::{Disk, Status};
-use store::Change;
+use raft_node::{Disk, Status};
+use replicated_store::ReplicatedStore;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::{ClusterView, Leader, LeaderAddress, NodeMembership};
@@ -56,7 +56,7 @@ impl ClusterView for View {
 
     fn role(&self, login: Login) -> Option<types::access::Role> {
         let state = self.store.state();
-        Some(state.user_of(login, manager_store::clock::now())?.role)
+        Some(state.user_of(login, replicated_store::clock::now())?.role)
     }
 
     fn access_changes(&self) -> watch::Receiver<u64> {

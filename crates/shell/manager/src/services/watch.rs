@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Commit, Resume};
 use control::watch::WatchFilter;
-use manager_store::{Cursor, FeedItem, ReplicatedStore};
-use store::{Commit, Resume};
+use replicated_store::{Cursor, FeedItem, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};

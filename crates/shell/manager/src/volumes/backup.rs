@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Change, State};
 use control::volume::backup;
-use manager_store::clock;
-use manager_store::entropy::SystemEntropy;
-use manager_store::offload::blocking_if_large;
-use manager_store::{Cursor, ReplicatedStore};
-use store::{Change, State};
+use replicated_store::clock;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::offload::blocking_if_large;
+use replicated_store::{Cursor, ReplicatedStore};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::BoxStream;

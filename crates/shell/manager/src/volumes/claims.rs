@@ -1,8 +1,8 @@
 //! Serves `swarm.v1.Volumes`. The rules are in `control::volume`.
 
 use control::volume;
-use manager_store::entropy::SystemEntropy;
-use manager_store::offload::blocking_if_large;
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::offload::blocking_if_large;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;

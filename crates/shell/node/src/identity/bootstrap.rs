@@ -1,6 +1,7 @@
 //! Creates the identity of a new cluster: its root CA, its seed and the first node's certificate.
 
 use authority::Signing;
+use disk_storage::StateDir;
 use manager::clock;
 use manager::entropy::SystemEntropy;
 use manager::seed::Seed;
@@ -8,7 +9,6 @@ use pki::csr::CheckedCsr;
 use pki::files::NodeCredentials;
 use pki::rotation::Signer;
 use pki::{CertificateOrder, Csr, PrivateKeyPem, RootCa, Serial};
-use storage::StateDir;
 use types::node::Availability;
 use types::{Cluster, ClusterId, NodeId, NodeRole, SecretBytes, defaults};
 
@@ -99,7 +99,7 @@ pub(crate) fn certificate(
 /// # Errors
 /// If the state has no cluster object, or signing fails.
 pub(crate) async fn self_issue(
-    state: &store::State,
+    state: &cluster_state::State,
     node: NodeId,
 ) -> Result<NodeCredentials, NodeError> {
     let cluster = state

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use disk_storage::StateDir;
 use manager::clock;
 use manager::offline::ReplayedLog;
 use pki::files::NodeCredentials;
 use rpc::v1::authority_client::AuthorityClient;
-use storage::StateDir;
 use tokio::task::JoinSet;
 use tonic::Code;
 use transport::Dialer;

@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use disk_storage::StateDir;
 use manager::offline::MEMBER_FILE;
 use pki::files::{
     CERTIFICATE_MODE, CHAIN_FILE, CredentialsError, KEY_FILE, NodeCredentials, ROOT_FILE,
 };
 use pki::{ChainError, Identity, NodeChain, PrivateKeyPem};
-use storage::StateDir;
 use types::Timestamp;
 
 use crate::error::NodeError;
@@ -72,7 +72,7 @@ pub(crate) fn write(path: &Path, mode: u32, content: &[u8]) -> Result<(), NodeEr
 /// Renames a file durably.
 fn rename(from: &Path, to: &Path) -> Result<(), NodeError> {
     let dir = to.parent().unwrap_or(Path::new("."));
-    let renamed = fs::rename(from, to).and_then(|()| storage::sync_dir(dir));
+    let renamed = fs::rename(from, to).and_then(|()| disk_storage::sync_dir(dir));
     renamed.map_err(|source| NodeError::File {
         file: to.display().to_string(),
         source,
@@ -149,7 +149,7 @@ pub(crate) fn remove_retired_logs(dir: &StateDir) -> Result<(), NodeError> {
         source,
     };
     let root = dir.root();
-    for path in storage::retired_logs(root).map_err(|e| failed(root, e))? {
+    for path in disk_storage::retired_logs(root).map_err(|e| failed(root, e))? {
         fs::remove_dir_all(&path).map_err(|e| failed(&path, e))?;
     }
     Ok(())

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
+use disk_storage::{KEYS_FILE, KeyStore};
 use pki::files::{DIRECTORY, KEY_FILE, KEY_MODE};
 use seal::{Key, Opener, Sealer};
-use storage::{KEYS_FILE, KeyStore};
 
 use crate::error::NodeError;
 use crate::identity::files::{self, ROOT_KEY_FILE};

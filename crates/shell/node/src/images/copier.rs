@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
+use cluster_state::Change;
 use executor::Executor;
 use futures_util::future::try_join;
 use manager::Manager;
 use manager::ReplicatedStore;
 use manager::images::ImageStore;
-use store::Change;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::ContainerSpec;

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use proxy::metrics::BUCKET_MILLIS;
+use ingress_proxy::metrics::BUCKET_MILLIS;
 
 use super::traffic::{Total, Traffic};
 use crate::prometheus::head;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use executor::{BoxFuture, Executor};
-use routes::Table;
+use ingress_routes::Table;
 use tokio::time::sleep;
 use types::task::ContainerStatus;
 use types::{Task, TaskId};
@@ -70,7 +70,7 @@ impl Tasks {
             let inner = self.inner().addresses.get(id).copied();
             let address = match inner {
                 // The proxy reaches it without an address.
-                _ if routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
+                _ if ingress_routes::console::is_task(id) => Some(Ipv4Addr::LOCALHOST.into()),
                 _ if !self.runs(&task.container, task.pid) => None,
                 Some(address) => Some(address),
                 None => self.find(task.pid).await,
@@ -109,7 +109,7 @@ impl agent::Traffic for Tasks {
             while self.dir.exists() {
                 self.inner().draining.insert(task.to_string());
                 let dir = self.dir.clone();
-                let count = move || proxy::drain_task(&dir, &task.to_string());
+                let count = move || ingress_proxy::drain_task(&dir, &task.to_string());
                 if tokio::task::spawn_blocking(count).await.unwrap_or(0) == 0 {
                     return;
                 }

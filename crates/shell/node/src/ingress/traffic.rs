@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use proxy::metrics::{ProxyMetrics, RequestCounts};
-use routes::Entry;
+use ingress_proxy::metrics::{ProxyMetrics, RequestCounts};
+use ingress_routes::Entry;
 use rpc::v1::scaling_client::ScalingClient;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -117,7 +117,7 @@ impl Inner {
         }
     }
 
-    fn has_requests(&self, route: &routes::Route) -> bool {
+    fn has_requests(&self, route: &ingress_routes::Route) -> bool {
         let key = (route.address(), route.owner.id.clone());
         let unsent = self.unsent.as_ref().and_then(|all| all.routes.get(&key));
         unsent.is_some_and(|(counts, _)| counts.begun > 0)
@@ -150,7 +150,7 @@ impl From<Unsent> for pb::TrafficReport {
 
 /// Collects and resets the proxies' statistics, and writes their access log lines.
 fn take(dir: &Path) -> Vec<ProxyMetrics> {
-    let mut all = proxy::take_metrics(dir);
+    let mut all = ingress_proxy::take_metrics(dir);
     for figures in all.iter_mut().filter(|figures| !figures.log.is_empty()) {
         if access_log::append(dir, &figures.log).is_err() {
             figures.log_dropped += figures.log.lines().count() as u64;

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::service::service_fn;
@@ -15,7 +16,6 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use manager::ReplicatedStore;
 use manager::health::Problem;
-use store::State;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

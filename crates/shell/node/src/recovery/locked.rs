@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
+use disk_storage::{KeyStore, StateDir};
 use seal::Key;
-use storage::{KeyStore, StateDir};
 
 use crate::error::NodeError;
 use crate::recovery::repair;

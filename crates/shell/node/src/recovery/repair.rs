@@ -9,9 +9,9 @@
 
 use std::net::SocketAddr;
 
+use disk_storage::{StateDir, StateDirError};
 use manager::offline::{MEMBER_FILE, ReplayedLog, member_of};
 use pki::files::{KEY_FILE, NodeCredentials};
-use storage::{StateDir, StateDirError};
 use types::NodeId;
 
 use crate::error::{LEAVE_WARNING, NodeError, RESTORE_HINT};
@@ -163,11 +163,11 @@ pub(crate) fn with_remedy(error: NodeError, dir: &StateDir, has_peers: bool) -> 
     };
     let (mut damage, mut remedy) = (source.to_string(), String::new());
     if source.lacks_key() {
-        let file = dir.root().join(storage::KEYS_FILE);
+        let file = dir.root().join(disk_storage::KEYS_FILE);
         damage += &format!(": {} is lost, damaged or of another time", file.display());
     }
     if has_peers {
-        let aside = storage::unused_name(&dir.raft(), "retired");
+        let aside = disk_storage::unused_name(&dir.raft(), "retired");
         remedy = format!(
             "while a majority of the managers runs, `mv {} {}` and `swarmd run` make this one \
              join again, with its tasks; where no other manager is left, ",

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use cluster_state::State;
+use disk_storage::StateDir;
 use manager::entropy::SystemEntropy;
 use manager::force_new_cluster;
 use manager::offline::{ReplayedLog, last_entry};
 use manager::peer_status;
 use pki::files::NodeCredentials;
 use seal::{Key, KeyProtection};
-use storage::StateDir;
-use store::State;
 use transport::{Credentials, Dialer};
 use types::{Availability, NodeId, NodeRole};
 use wire::state_backup::Header;

@@ -1,6 +1,6 @@
 //! The metrics of volume backups.
 
-use store::State;
+use cluster_state::State;
 
 use crate::prometheus::gauge;
 

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use agent::{Agent, AgentState, Connect, Peer};
-use backup_runner::Dial;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use volume_runner::Dial;
 
 use crate::config::NodeConfig;
 
@@ -24,7 +24,7 @@ impl VolumeRunner {
         (agent, connect): (&Agent, Arc<dyn Connect>),
         stop: &CancellationToken,
     ) -> Self {
-        let config = backup_runner::Config {
+        let config = volume_runner::Config {
             executor: config.executor.clone(),
             docker_host: config.runner.docker_host.clone(),
             dir: worker_dir.join("operations"),
@@ -33,7 +33,7 @@ impl VolumeRunner {
         };
         let stop = stop.child_token();
         Self {
-            task: tokio::spawn(backup_runner::run(config, stop.clone())),
+            task: tokio::spawn(volume_runner::run(config, stop.clone())),
             stop: stop.drop_guard(),
         }
     }

@@ -198,7 +198,7 @@ async fn node_runs_while_saving_fails_and_retries() {
     std::fs::remove_dir(&obstacle).unwrap();
     let new_addr = worker.listen.to_string();
     eventually("it is stored", async || {
-        let stored = storage::read_small_file(&worker.state_dir().join("state.json"));
+        let stored = disk_storage::read_small_file(&worker.state_dir().join("state.json"));
         let text = String::from_utf8(stored.ok()??).ok()?;
         text.contains(&new_addr).then_some(())
     })

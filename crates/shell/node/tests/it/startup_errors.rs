@@ -153,7 +153,7 @@ async fn a_node_that_stopped_right_after_it_had_joined_finds_the_managers_again(
     let (mut second, _) = cluster.join("m2", NodeRole::Manager).await;
     cluster.voters(&cluster.first, 2).await;
     second.stop().await;
-    let dir = storage::StateDir::open(&second.state_dir()).unwrap();
+    let dir = disk_storage::StateDir::open(&second.state_dir()).unwrap();
     let saved = SavedState::load(&dir).unwrap();
     assert_eq!(saved.joined_through, cluster.first.listen.to_string());
     let early = SavedState {
@@ -169,7 +169,7 @@ async fn a_node_that_stopped_right_after_it_had_joined_finds_the_managers_again(
 async fn interrupted_join_leaves_no_cluster_and_no_root_key() {
     let cluster = Cluster::init().await;
     let mut machine = Machine::new("w1");
-    let dir = storage::StateDir::open(&machine.state_dir()).unwrap();
+    let dir = disk_storage::StateDir::open(&machine.state_dir()).unwrap();
     // Simulate the leftovers of an interrupted `init`.
     let root_key = dir.certificates().join("swarm-root-ca.key");
     fs::write(&root_key, "key").unwrap();
@@ -179,7 +179,7 @@ async fn interrupted_join_leaves_no_cluster_and_no_root_key() {
     fs::create_dir(&obstacle).unwrap();
     let start = join(&cluster.worker_token, &cluster.first);
     machine.fails(start.clone()).await;
-    let dir = storage::StateDir::open(&machine.state_dir()).unwrap();
+    let dir = disk_storage::StateDir::open(&machine.state_dir()).unwrap();
     assert_eq!(dir.cluster_id().unwrap(), None);
     assert!(!root_key.exists());
     drop(dir);

@@ -1,7 +1,7 @@
 //! Shows that each access invariant can fail.
 
+use cluster_state::{Draft, Object, Step};
 use policy::{Caller, NodeMembership, row};
-use store::{Draft, Object, Step};
 use types::{Cluster, ClusterId, ClusterSpec, NodeSpec, TaskState};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Tests of what counts as an update step or a restart attempt.
 
-use store::{Action, NewTask, Object};
+use cluster_state::{Action, NewTask, Object};
 use types::service::UpdateStatus;
 use types::task::RestartPolicy;
 use types::{ContainerSpec, Node, NodeId, NodeSpec, Runtime, Timestamp};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster_state::{Action, Object, Plan, State};
 use dispatcher::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId};
-use store::{Action, Object, Plan, State};
 use types::{NodeId, NodeState, Task, TaskState};
 
 use crate::bugs::Bug;

@@ -1,8 +1,8 @@
 //! A simulated container engine. A container's behaviour depends on its image and on chance.
 
+use task_lifecycle::{Attempt, Command, CommandOutcome, Ended, Failure, Input, Run, Started};
 use types::task::ContainerStatus;
 use types::{ServiceId, SlotKey, Task, TaskId};
-use worker::{Attempt, Command, CommandOutcome, Ended, Failure, Input, Run, Started};
 
 use crate::agent::PendingCommand;
 use crate::script::params::{MS, SEC};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use cluster_state::{Action, Diff, Draft, Key, State};
 use invariants::{Verdict, Violation};
-use store::{Action, Diff, Draft, Key, State};
 use types::operation::{Move, Phase};
 use types::{Annotations, Meta, NodeId, Operation, OperationId, Target, TargetId, TaskId};
 use wire::swarm::v1::start_operation_request::Kind;
@@ -184,7 +184,7 @@ impl World {
             let all = state
                 .tasks()
                 .get(*id)
-                .map(|task| volumes::uses(state, task));
+                .map(|task| volume_claims::uses(state, task));
             all.iter().flatten().any(|one| names.contains(&*one.volume))
         };
         let source = self.agents.iter().filter(|agent| agent.node == moved.from);

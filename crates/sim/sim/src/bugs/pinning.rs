@@ -1,6 +1,6 @@
 //! Bugs that separate a task from its data, or give the data a second writer.
 
-use store::{Action, Guard, Plan, State};
+use cluster_state::{Action, Guard, Plan, State};
 use types::{Task, TaskState};
 
 /// Assigns tasks that depend on a claim to some other node that accepts tasks.
@@ -41,7 +41,8 @@ pub(super) fn second_writer(plan: &mut Plan, head: &State) {
             continue;
         };
         let mut slot = head.tasks().of_slot(new.service, new.slot);
-        let writes = |task: &Task| task.is_active() && volumes::pinned_volume(head, task).is_some();
+        let writes =
+            |task: &Task| task.is_active() && volume_claims::pinned_volume(head, task).is_some();
         let is_away = |task: &Task| task.node_id.is_some_and(|node| head.is_node_lost(node));
         if new.job_iteration.is_none() && slot.any(|task| writes(task) && is_away(task)) {
             new.desired_state = TaskState::Running;

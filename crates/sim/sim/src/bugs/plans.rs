@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use cluster_state::{Action, Key, NewTask, Object, Plan, State, Step};
 use leadership::stages::StageKind;
-use store::{Action, Key, NewTask, Object, Plan, State, Step};
 use types::service::{PortConfig, PublishMode, UpdateState};
 use types::task::RestartCondition;
 use types::{Entropy, NetworkId, NodeId, Service, ServiceMode, Task, TaskId, TaskState};

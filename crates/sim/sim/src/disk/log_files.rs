@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use consensus::{Entry, Persist};
-use storage::{
+use disk_storage::{
     DiskBudget, EngineLog, EngineLogConfig, LoadedLog, LogBatch, LogStore, OpenLogError,
     SnapshotMark,
 };

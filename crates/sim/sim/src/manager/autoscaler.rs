@@ -1,7 +1,7 @@
 //! Drives the autoscaler as the manager's shell does, with the load that a scenario has set.
 
 use autoscale::{ChangeKind, PERIOD};
-use store::State;
+use cluster_state::State;
 use types::entropy::SeededEntropy;
 use types::{Entropy, Task, TaskState, Timestamp};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_state::{Resume, State};
 use dispatcher::{
     Answer, Assignments, BatchId, BatchOutcome, CallError, CallId, Dispatcher, Effect, Input,
     LeaderInfo, Manager, OpenSession, StreamId,
 };
 use leadership::FeedReader;
-use store::{Resume, State};
 use types::{NodeId, Timestamp};
 
 use crate::agent::{ToAgent, ToManager};

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_state::{Commit, History, State, Transaction};
 use consensus::{
     Apply, Chains, Committed, Config, Consensus, Effects, Input, Member, MessageRefused, Payload,
     Persist, ProposalId, RaftId, ReadId, Rejected, Removal, RequestId, Role, SnapshotMeta,
@@ -14,7 +15,6 @@ use consensus::{
 };
 use invariants::Position;
 use leadership::HISTORY_CHANGES_MAX;
-use store::{Commit, History, State, Transaction};
 use types::NodeId;
 
 use crate::bugs::Bug;
@@ -749,7 +749,7 @@ impl World {
         self.mark("commit");
         for change in &commit.changes {
             self.mark_change(change);
-            if let store::Change::Node(diff) = change
+            if let cluster_state::Change::Node(diff) = change
                 && diff.new.is_none()
             {
                 self.machine_leaves(diff.latest().id);

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_state::Draft;
 use control::ControlError;
 use control::ingress::certificates::{self as rules, Step};
 use invariants::Violation;
-use store::Draft;
 use types::ingress::{Ingress, IssuedCertificate};
 use types::{SecretBytes, Timestamp};
 

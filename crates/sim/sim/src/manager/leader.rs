@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster_state::{Draft, Plan, State};
 use consensus::{Chains, ProposalId, Role};
 use leadership::member::announced;
 use leadership::stages::{self, StageKind};
 use pki::rotation::Rotator;
-use store::{Draft, Plan, State};
 use types::{Entropy, Timestamp};
 
 use crate::bugs::planted::level::LevelRaiser;

@@ -153,7 +153,12 @@ impl World {
     }
 
     /// Returns the changes for the machines that want to join and are allowed to.
-    fn joiners(&self, at: usize, state: &store::State, members: &Membership) -> Vec<MemberAction> {
+    fn joiners(
+        &self,
+        at: usize,
+        state: &cluster_state::State,
+        members: &Membership,
+    ) -> Vec<MemberAction> {
         let asks = |h: &&Host| {
             let id = raft_id(h.at);
             let known = members.members.contains_key(&id) || members.removed.contains(&id);

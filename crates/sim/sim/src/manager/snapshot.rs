@@ -1,7 +1,7 @@
 //! Creates and loads snapshots of a manager's cluster state.
 
+use cluster_state::{Object, SnapshotItem, State, StateBuilder};
 use consensus::{Input, SnapshotMeta};
-use store::{Object, SnapshotItem, State, StateBuilder};
 
 use crate::bugs::Bug;
 use crate::manager::host::raft_id;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use store::Step;
+use cluster_state::Step;
 use types::level::{NEWEST, OLDEST};
 
 use crate::bugs::planted::level::{self, MemberLevel};

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
+use cluster_state::{Draft, Key, State};
 use control::recovery::{self, ClusterAlive, has_quorum};
 use invariants::{Checker, Violation};
-use store::{Draft, Key, State};
 use types::{Node, NodeId, NodeRole, Timestamp};
 use wire::state_backup::{self, Header};
 use wire::swarm::v1 as pb;

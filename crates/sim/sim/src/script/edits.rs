@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use control::service::{self, ServiceUpdate};
 use control::{ControlError, cluster as settings, config, network, secret};
-use store::{Draft, State};
 use types::claim::VolumePolicy;
 use types::cluster::{CLUSTER_NAME, CaConfig};
 use types::container::{

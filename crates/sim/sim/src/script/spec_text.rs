@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use store::{Draft, State};
+use cluster_state::{Draft, State};
 use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::ingress::IngressSettings;

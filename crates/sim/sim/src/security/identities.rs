@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_state::State;
 use invariants::{Certificate, Certificates, ForeignReports};
 use policy::Subject;
-use store::State;
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
 use crate::security::trust::Trust;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use control::ca::certificate;
 use invariants::{Proof, admitted};
 use policy::{Call, ClusterFacts, Decision, Forwarded, NodeMembership, Peer, Subject};
-use store::{Draft, State};
 use types::node::IssuanceState;
 use types::{ClusterId, Entropy, Node, NodeId, NodeRole, defaults};
 

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use control::ControlError;
 use control::ca::rotation::{self as steps, RootChange};
 use invariants::{Verdict, Violation};
@@ -19,7 +20,6 @@ use pki::csr::CheckedCsr;
 use pki::rotation::{self, Goal, Phase, Rotator, Signer, Step};
 use pki::{CertificateOrder, NodeChain, RootBundle, Serial, Usage};
 use policy::Subject;
-use store::{Draft, State};
 use types::cluster::{JoinTokens, RootCa};
 use types::node::TlsInfo;
 use types::{Cluster, Entropy, Node, NodeId, NodeState, SecretBytes, Timestamp};

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use cluster_state::{Draft, State};
 use control::ControlError;
 use control::access::{self, EditOutcome, Masked, Principal, Replay};
-use manager_store::clock;
-use manager_store::offload::blocking_if_large;
-use store::{Draft, State};
+use replicated_store::clock;
+use replicated_store::offload::blocking_if_large;
 use tonic::Status;
 use types::access::Login;
 
@@ -29,7 +29,7 @@ pub(super) fn authorized_edit<R, F: FnOnce(&mut Draft) -> Result<R, ControlError
 ) -> Result<R, ControlError> {
     let principal = Principal::of(draft.state(), login, clock::now())?;
     match access::attempt(draft, principal, edit) {
-        Outcome::Visible(answer) => answer,
+        EditOutcome::Visible(answer) => answer,
         EditOutcome::Withheld(withheld) => {
             *replay = Some(withheld);
             Err(ControlError::Forbidden("the change is refused".to_owned()))

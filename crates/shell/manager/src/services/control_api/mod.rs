@@ -13,13 +13,13 @@ mod streams;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{Draft, State};
 use control::{ControlError, RESPONSE_BYTES_MAX};
-use manager_store::entropy::SystemEntropy;
-use manager_store::offload::blocking_if_large;
-use manager_store::quorum::Quorum;
-use manager_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
 use prost::Message;
-use store::{Draft, State};
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::offload::blocking_if_large;
+use replicated_store::quorum::Quorum;
+use replicated_store::{Leadership, ProposeFailure, ReplicatedStore, WriteError};
 use tonic::{Response, Status};
 use types::cluster::{ClusterSpec, RootCa};
 
@@ -142,7 +142,7 @@ impl ControlApi {
 
     /// Returns the root CA that results from a new cluster spec, if the spec affects it.
     async fn roots(&self, change: (u64, &mut ClusterSpec)) -> Result<Option<RootCa>, Status> {
-        let (state, now) = (self.store.state(), manager_store::clock::now());
+        let (state, now) = (self.store.state(), replicated_store::clock::now());
         let own = self.credentials.as_ref().map(|own| own.current());
         let client_credentials = own.as_ref().map(|own| own.node());
         let roots = Box::pin(authority::prepare_root_change(
@@ -167,7 +167,7 @@ impl ControlApi {
         loop {
             tokio::time::sleep(STALL_TIMEOUT).await;
             if let Some(problems) =
-                manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
+                replicated_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }
@@ -187,7 +187,7 @@ impl ControlApi {
             }
             if waited >= STALL_TIMEOUT
                 && let Some(problems) =
-                    manager_store::peer_status::problems(&self.store.state(), &*self.quorum)
+                    replicated_store::peer_status::problems(&self.store.state(), &*self.quorum)
             {
                 return problems;
             }

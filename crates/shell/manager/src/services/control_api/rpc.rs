@@ -3,9 +3,9 @@
 //! Writes take their timestamps from the draft. The pipeline compares them with the leadership's
 //! clock, which may differ from the wall clock.
 
-use manager_store::entropy::SystemEntropy;
+use cluster_state::Draft;
+use replicated_store::entropy::SystemEntropy;
 use rpc::api::control_server::Control;
-use store::Draft;
 use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
 use wire::api;

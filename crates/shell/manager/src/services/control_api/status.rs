@@ -1,9 +1,9 @@
 //! Converts errors of the control API to gRPC statuses.
 
+use cluster_state::{ApplyError, StepError};
 use control::ControlError;
-use manager_store::{ProposeFailure, WriteError};
+use replicated_store::{ProposeFailure, WriteError};
 use rpc::Refusal;
-use store::{ApplyError, StepError};
 use tonic::{Code, Status};
 
 /// Converts an error to a gRPC status.

@@ -21,7 +21,8 @@ impl ControlApi {
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
         let state = self.read().await?;
         let principal = super::access::principal(&self.store.state())?;
-        let mut checker = Checker::new(&state, manager_store::clock::now()).on_behalf_of(principal);
+        let mut checker =
+            Checker::new(&state, replicated_store::clock::now()).on_behalf_of(principal);
         while let Some(change) = changes.message().await? {
             checker.check(change).or_status()?;
             // Thousands may have arrived at once, and heartbeats share this runtime.

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, RwLock};
 
+use cluster_state::{Change, State};
 use consensus::Membership;
 use control::member::{Member, member_of};
 use dispatcher::{
@@ -20,11 +21,10 @@ use dispatcher::{
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leadership::member::announced;
-use manager_store::clock::{MonotonicClock, sleep_until};
-use manager_store::entropy::SystemEntropy;
-use manager_store::quorum::{BoxFuture, Quorum};
-use manager_store::{Cursor, FeedItem, Leadership, Proposal, ReplicatedStore};
-use store::{Change, State};
+use replicated_store::clock::{MonotonicClock, sleep_until};
+use replicated_store::entropy::SystemEntropy;
+use replicated_store::quorum::{BoxFuture, Quorum};
+use replicated_store::{Cursor, FeedItem, Leadership, Proposal, ReplicatedStore};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::Status;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dispatcher::StreamId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use manager_store::quorum::BoxFuture;
+use replicated_store::quorum::BoxFuture;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 use tonic::Status;
 use wire::api;

@@ -130,7 +130,7 @@ impl Files {
     fn require_free_space(&self, needed_bytes: u64) -> Result<(), Status> {
         let created = DirBuilder::new().mode(0o700).create(&self.dir);
         if let (Ok(()), Some(parent)) = (created, self.dir.parent()) {
-            storage::sync_dir(parent).map_err(disk_error)?;
+            disk_storage::sync_dir(parent).map_err(disk_error)?;
         }
         let disk = nix::sys::statvfs::statvfs(&self.dir).map_err(|e| disk_error(e.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
@@ -229,7 +229,7 @@ impl Writer<'_> {
         } = &self.partial;
         file.sync_all().map_err(disk_error)?;
         fs::rename(path, files.path(self.blob)).map_err(disk_error)?;
-        storage::sync_dir(&files.dir).map_err(disk_error)
+        disk_storage::sync_dir(&files.dir).map_err(disk_error)
     }
 
     fn wrong(&self, what: &str) -> Status {
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn rejects_blobs_that_would_fill_the_disk() {
         let dir = tempfile::tempdir().unwrap();
-        let size_bytes = storage::available_bytes(dir.path()).unwrap();
+        let size_bytes = disk_storage::available_bytes(dir.path()).unwrap();
         let large = [Blob {
             size_bytes,
             ..blob()

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cluster_state::State;
 use control::Member;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use manager_store::offload::blocking;
-use manager_store::quorum::Quorum;
+use replicated_store::offload::blocking;
+use replicated_store::quorum::Quorum;
 use rpc::v1::image_store_client::ImageStoreClient;
-use store::State;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use manager_store::offload::blocking;
-use store::{Change, State};
+use cluster_state::{Change, State};
+use replicated_store::offload::blocking;
 use tonic::Status;
 use types::image::Blob;
 

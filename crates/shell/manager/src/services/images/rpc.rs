@@ -1,7 +1,7 @@
 //! The calls of `swarm.v1.ImageStore`. The rules are in `control::image`.
 
 use control::image;
-use manager_store::offload::{blocking, blocking_if_large};
+use replicated_store::offload::{blocking, blocking_if_large};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Caller;

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use leadership::logs::{Selector, Source, StreamEnd};
-use manager_store::ReplicatedStore;
-use manager_store::entropy::random_id;
+use replicated_store::ReplicatedStore;
+use replicated_store::entropy::random_id;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -240,13 +240,13 @@ fn selector(named: &pb::LogSelector) -> Selector {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use store::{Action, State, Transaction};
+    use cluster_state::{Action, State, Transaction};
     use types::NodeRole;
     use types::node::{Availability, Certificate};
 
     use super::*;
     use control::ca::certificate::new_node;
-    use manager_store::{Leadership, Log, Proposal, ProposeFailure};
+    use replicated_store::{Leadership, Log, Proposal, ProposeFailure};
 
     struct NoLog;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster_state::State;
 use leadership::logs::Relay;
-use manager_store::Cursor;
-use store::State;
+use replicated_store::Cursor;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Status;
@@ -130,7 +130,7 @@ impl Forwarder {
     /// Sends lines to the reader, except the duplicates from a reconnected node.
     async fn forward(&mut self, node: NodeId, mut messages: Vec<pb::LogMessage>) -> bool {
         if self.follow {
-            let began = manager_store::clock::now();
+            let began = replicated_store::clock::now();
             let seen = self.seen.entry(node).or_insert(LogCursor::new(began, true));
             messages.retain(|message| seen.is_new(message));
         }

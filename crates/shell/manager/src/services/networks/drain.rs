@@ -1,7 +1,7 @@
 //! Connection draining: lets a node wait until all nodes have taken a task out of load balancing.
 
+use cluster_state::State;
 use overlay::{Confirmations, Registry};
-use store::State;
 use tokio::sync::watch;
 use types::TaskId;
 

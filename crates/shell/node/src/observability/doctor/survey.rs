@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
+use cluster_state::State;
 use pki::NodeChain;
-use store::State;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
 use types::{Node, NodeState, Task, network_status};

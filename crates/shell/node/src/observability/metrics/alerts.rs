@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
+use cluster_state::State;
 use control::service::TaskCounts;
 use manager::alerts::Alerts;
-use store::State;
 use types::Timestamp;
 
 use crate::prometheus::{gauge, head};

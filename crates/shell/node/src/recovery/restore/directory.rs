@@ -3,9 +3,9 @@
 
 use std::path::PathBuf;
 
+use disk_storage::StateDir;
 use manager::offline::ReplayedLog;
 use seal::Key;
-use storage::StateDir;
 use types::{ClusterId, NodeId};
 
 use crate::error::NodeError;

@@ -3,8 +3,8 @@
 //! A former node of the cluster keeps its ID. With a new ID, its containers would keep running
 //! unmanaged while the cluster starts their tasks again on the same volumes.
 
+use cluster_state::State;
 use executor::TaskContainer;
-use store::State;
 use types::{NodeId, NodeState};
 
 use crate::config::NodeConfig;
@@ -68,7 +68,7 @@ fn choose(
 
 #[cfg(test)]
 mod tests {
-    use store::{Action, Draft};
+    use cluster_state::{Action, Draft};
     use types::node::NodeDescription;
     use types::{
         Annotations, Cluster, ClusterId, Node, Service, ServiceId, ServiceSpec, Timestamp,

@@ -1,0 +1,220 @@
+//! What viewers and deployers may see and change, beyond what the policy table says.
+//!
+//! - [`authorize`] authorizes every change of a draft, and records what stacks own.
+//!   Deployers are denied any kind of change that it does not know.
+//! - [`attempt`] runs an edit, and keeps its error from leaking what the user may not read.
+//! - [`masked`] returns the cluster state as a viewer or a deployer may read it.
+//! - [`Principal`] authorizes the calls that neither write nor read the state, such as `exec`.
+//! - [`users`] manages users and grants, and [`logins`] their sessions in the published console.
+
+mod attempt;
+mod escalation;
+mod files;
+mod images;
+pub mod logins;
+mod mask;
+mod objects;
+mod ownership;
+mod push;
+mod spec;
+#[cfg(test)]
+mod tests;
+pub mod users;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::{Record, State};
+use types::access::{Login, Owned, Role, Stack};
+use types::image::Manifest;
+use types::{Service, Task, Timestamp};
+use wire::swarm::v1::exec_input::Input;
+use wire::{api, swarm::v1 as pb};
+
+pub use self::attempt::{EditOutcome, Replay, attempt};
+pub use self::mask::{Masked, mask_event, masked, masked_commit};
+pub use self::ownership::authorize;
+use crate::error::ControlError;
+use crate::{crud, task};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+fn forbid<T>(text: String) -> Result<T> {
+    Err(ControlError::Forbidden(text))
+}
+
+fn not_yours<T>(kind: &str, name: &str) -> Result<T> {
+    forbid(format!(
+        "{kind} {name:?} does not belong to any of your stacks"
+    ))
+}
+
+/// On whose behalf the cluster state is read or changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Principal {
+    /// An admin, the control socket or a node. The policy table is their only limit.
+    Unrestricted,
+    /// A deployer with these stacks. A viewer has none.
+    Confined(BTreeSet<String>),
+}
+
+impl Principal {
+    /// Returns the principal for a credential. A call without one is unrestricted.
+    ///
+    /// # Errors
+    /// If the credential is no longer valid.
+    pub fn of(state: &State, login: Option<Login>, now: Timestamp) -> Result<Self> {
+        let Some(login) = login else {
+            return Ok(Self::Unrestricted);
+        };
+        match state.user_of(login, now).map(|user| (user.role, user)) {
+            Some((Role::Admin, _)) => Ok(Self::Unrestricted),
+            Some((Role::Deployer, user)) => Ok(Self::Confined(user.stacks.clone())),
+            Some((Role::Viewer, _)) => Ok(Self::Confined(BTreeSet::new())),
+            None => forbid(policy::Denied::UnknownUser.to_string()),
+        }
+    }
+
+    fn is_confined(&self) -> bool {
+        *self != Self::Unrestricted
+    }
+
+    fn has(&self, stack: &Stack) -> bool {
+        match self {
+            Self::Unrestricted => true,
+            Self::Confined(stacks) => stacks.contains(&stack.annotations.name),
+        }
+    }
+
+    /// Refuses an object that none of a deployer's stacks owns.
+    fn require(
+        &self,
+        state: &State,
+        (kind, name): (&str, &str),
+        is_in: impl Fn(&Owned) -> bool,
+    ) -> Result<()> {
+        match !self.is_confined() || owner(state, is_in).is_some_and(|stack| self.has(stack)) {
+            true => Ok(()),
+            false => not_yours(kind, name),
+        }
+    }
+
+    /// Refuses a service of another stack.
+    ///
+    /// # Errors
+    /// If none of a confined principal's stacks owns the service.
+    pub fn require_service(&self, state: &State, service: &Service) -> Result<()> {
+        let what = ("service", service.spec.annotations.name.as_str());
+        self.require(state, what, |owned| owned.services.contains(&service.id))
+    }
+
+    fn require_task(&self, state: &State, task: &Task) -> Result<()> {
+        let name = types::naming::task_name(task);
+        self.require(state, ("task", &name), |owned| has_task(owned, task))
+    }
+
+    fn require_volume(&self, state: &State, name: &str) -> Result<()> {
+        self.require(state, ("volume", name), |owned| {
+            owned.volumes.contains(name)
+        })
+    }
+
+    /// Refuses to show the logs of other stacks.
+    ///
+    /// # Errors
+    /// If the selector may match a task of one.
+    pub fn may_read_logs(&self, state: &State, selector: &api::LogSelector) -> Result<()> {
+        if !self.is_confined() {
+            return Ok(());
+        }
+        let api::LogSelector {
+            service_ids,
+            node_ids,
+            task_ids,
+        } = selector;
+        if !node_ids.is_empty() {
+            return forbid("only an admin may select logs by node".to_owned());
+        }
+        for id in service_ids {
+            self.require_service(state, crud::find(state.services(), id)?)?;
+        }
+        let mut tasks = task_ids.iter();
+        tasks.try_for_each(|id| self.require_task(state, task::find(state, id)?))
+    }
+
+    /// Authorizes the first message of `Exec/Run`.
+    ///
+    /// # Errors
+    /// Unless it is a command in a confined task of the deployer, or deletes one of their volumes.
+    pub fn may_run(&self, state: &State, first: &pb::ExecInput) -> Result<()> {
+        match &first.input {
+            _ if !self.is_confined() => Ok(()),
+            Some(Input::Command(command)) => {
+                let task = task::find(state, &command.task_id)?;
+                self.require_task(state, task)?;
+                let node = task.node_id.and_then(|id| state.nodes().get(id));
+                if node.is_some_and(|node| runs_host_processes(node)) {
+                    return forbid("only an admin may run commands as host processes".to_owned());
+                }
+                let stack = owner(state, |owned| has_task(owned, task));
+                let mut checked = stack.iter();
+                checked.try_for_each(|stack| ownership::confined(state, stack, &task.service_spec))
+            }
+            Some(Input::Request(request)) => match deleted_volume(request) {
+                Some(name) => self.require_volume(state, name),
+                None => forbid("only an admin may send requests to an engine".to_owned()),
+            },
+            _ => forbid("only an admin may examine a node".to_owned()),
+        }
+    }
+
+    /// Refuses a push before its blobs are sent.
+    ///
+    /// # Errors
+    /// If the deployer could not record the image.
+    pub fn may_push(&self, state: &State, manifest: &Manifest) -> Result<()> {
+        match self.is_confined() {
+            true => push::authorize(state, self, manifest).map(drop),
+            false => Ok(()),
+        }
+    }
+}
+
+fn runs_host_processes(node: &types::Node) -> bool {
+    node.description.iter().any(|d| d.runs_host_processes())
+}
+
+fn has_task(owned: &Owned, task: &Task) -> bool {
+    task.service_id
+        .is_some_and(|id| owned.services.contains(&id))
+}
+
+/// Returns whether a stack may give this name to a new object.
+fn is_within(stack: &str, name: &str) -> bool {
+    let rest = name.strip_prefix(stack);
+    rest.is_some_and(|rest| rest.starts_with('_'))
+}
+
+fn label_of<T: Record>(row: &T) -> Option<&str> {
+    Some(row.annotations()?.labels.get(types::naming::STACK_LABEL)?)
+}
+
+fn owner(state: &State, is_in: impl Fn(&Owned) -> bool) -> Option<&Arc<Stack>> {
+    state.stacks().iter().find(|stack| is_in(&stack.owned))
+}
+
+/// The volume that a request deletes, if it does nothing else.
+fn deleted_volume(request: &pb::EngineRequest) -> Option<&str> {
+    let pb::EngineRequest {
+        task_id,
+        method,
+        operation,
+        query,
+        headers,
+        api_minor: _,
+        node_id: _,
+    } = request;
+    let is_plain = task_id.is_empty() && query.is_empty() && headers.is_empty();
+    let name = operation.strip_prefix("volumes/")?;
+    (is_plain && method == "DELETE" && types::claim::is_volume_name(name)).then_some(name)
+}

@@ -1,0 +1,75 @@
+//! Which stack may run and replace the stored images of a repository.
+//!
+//! A deployer's push records the repository for their stack, so one without a record has only the
+//! images of admins. Such a repository is *shared* with a stack while it is named after the stack
+//! and a service of the stack runs it.
+
+use std::sync::Arc;
+
+use cluster_state::{Record, State};
+use types::access::Stack;
+use types::image::{self, ImageKind, Manifest};
+use types::{ServiceSpec, StoredImage};
+
+use super::owner;
+
+/// Returns the image reference of a spec, which is empty if its tasks are not containers.
+pub(super) fn image_of(spec: &ServiceSpec) -> &str {
+    spec.task.container().map_or("", |c| &c.image)
+}
+
+pub(super) fn repository_of(manifest: &Manifest) -> String {
+    image::repository(&image::qualified(&manifest.name)).to_owned()
+}
+
+/// Returns whether a spec uses a repository, or will when it is next deployed: a stored image takes
+/// the place of the registry image of the same name.
+pub(super) fn refers_to(spec: &ServiceSpec, repository: &str) -> bool {
+    image::repository(&image::qualified(image_of(spec))) == repository
+}
+
+/// Returns the pushed images of a repository.
+pub(super) fn pushed_to<'a>(
+    state: &'a State,
+    repository: &'a str,
+) -> impl Iterator<Item = &'a Arc<StoredImage>> {
+    let images = state.stored_images().iter();
+    images.filter(move |i| i.kind != ImageKind::Copy && repository_of(&i.manifest) == repository)
+}
+
+/// Returns the stack whose deployers may have pushed to a repository.
+pub(super) fn recorded_in<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
+    owner(state, |owned| owned.images.contains(repository))
+}
+
+/// Returns the stack that may give this name to a new repository. Compose joins with a hyphen.
+pub(super) fn named_after<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
+    let name = repository.strip_prefix(image::PREFIX)?;
+    let stacks = state.stacks().iter().filter(|stack| {
+        let rest = name.strip_prefix(stack.name());
+        rest.is_some_and(|rest| rest.starts_with(['_', '-'])) && !name.contains(['/', '.'])
+    });
+    stacks.max_by_key(|stack| stack.name().len())
+}
+
+/// Returns the stack whose deployers may run the images of a repository.
+pub(super) fn stack_of<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
+    let runs_it = |stack: &&Arc<Stack>| {
+        let ids = stack.owned.services.iter();
+        let services = ids.filter_map(|id| state.services().get(*id));
+        let mut specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+        specs.any(|spec| image::repository(image_of(spec)) == repository)
+    };
+    recorded_in(state, repository).or_else(|| named_after(state, repository).filter(runs_it))
+}
+
+/// Returns whether the deployers of a stack may run the images of a repository.
+pub(super) fn belongs_to(state: &State, stack: &Stack, repository: &str) -> bool {
+    stack_of(state, repository).is_some_and(|owner| owner.id == stack.id)
+}
+
+/// Returns whether a service outside the stack refers to a repository.
+pub(super) fn is_used_outside(state: &State, stack: &Stack, repository: &str) -> bool {
+    let mut services = state.services().iter();
+    services.any(|s| !stack.owned.services.contains(&s.id) && refers_to(&s.spec, repository))
+}

@@ -1,0 +1,309 @@
+//! A copy of the cluster state without sensitive values.
+//!
+//! Viewers and deployers read only this copy, so no response can leak what it omits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_state::{Change, Commit, Diff, Object, SnapshotItem, State, StateBuilder, TaskTable};
+use types::access::Stack;
+use types::{Config, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
+
+use super::Principal;
+use super::files::{self, File};
+use crate::image::registry_login;
+
+/// Stands for a value that the reader may not see.
+const HIDDEN: &str = "<hidden>";
+
+/// What follows these words in a status is the output of the health check.
+const HEALTH_OUTPUT: &str = "its health check failed";
+
+/// Masked specs by the address of the original, which all tasks of one version share, and by
+/// whether the reader owns it. The original is kept too, so that no other spec gets its address.
+type Specs = BTreeMap<(usize, bool), (Arc<ServiceSpec>, Arc<ServiceSpec>)>;
+
+/// A masked state, with what is needed to mask another version of the state at less cost.
+#[derive(Default)]
+pub struct Masked {
+    state: Arc<State>,
+    /// The tasks that it was made from.
+    source: TaskTable,
+    /// The principal's services, of which only the registry logins are hidden.
+    own_services: BTreeSet<ServiceId>,
+    specs: Specs,
+}
+
+impl Masked {
+    /// The state as a principal may read it.
+    pub fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
+    /// Masks another version of the state. Only the tasks that differ are masked again, unless the
+    /// set of the principal's services has changed.
+    #[must_use]
+    pub fn follow(&self, state: &State, principal: &Principal) -> Self {
+        let mut mask = Mask::new(state, principal);
+        mask.earlier_specs = Some(&self.specs);
+        let image = mask.image_without_tasks(state);
+        let empty = TaskTable::default();
+        let earlier = match mask.own_services == self.own_services {
+            true => (&self.source, self.state.tasks()),
+            false => (&empty, &empty),
+        };
+        let tasks = state.tasks().map(earlier, |task| mask.task(task));
+        Self {
+            state: Arc::new(image.finish_as(state, tasks)),
+            source: state.tasks().clone(),
+            own_services: mask.own_services,
+            specs: mask.specs,
+        }
+    }
+}
+
+/// The state as a principal may read it. It costs a pass over all objects.
+pub fn masked(state: &State, principal: &Principal) -> State {
+    Arc::unwrap_or_clone(Masked::default().follow(state, principal).state)
+}
+
+/// The changes of nodes, networks, services, secrets and configs as a principal may read them.
+/// `state` tells what the stacks own.
+pub fn masked_commit(commit: &Commit, state: &State, principal: &Principal) -> Commit {
+    fn both<T>(diff: &Diff<T>, mut mask: impl FnMut(&Arc<T>) -> Arc<T>) -> Diff<T> {
+        let (old, new) = (diff.old.as_ref(), diff.new.as_ref());
+        let (old, new) = (old.map(&mut mask), new.map(&mut mask));
+        Diff { old, new }
+    }
+    let mut mask = Mask::new(state, principal);
+    let changes = commit.changes.iter().filter_map(|change| {
+        Some(match change {
+            Change::Node(_) | Change::Network(_) => change.clone(),
+            Change::Service(diff) => Change::Service(both(diff, |row| mask.service(row))),
+            Change::Secret(diff) => Change::Secret(both(diff, |row| mask.secret(row))),
+            Change::Config(diff) => Change::Config(both(diff, |row| mask.config(row))),
+            _ => return None,
+        })
+    });
+    Commit {
+        changes: changes.collect(),
+        ..*commit
+    }
+}
+
+struct Mask<'a> {
+    state: &'a State,
+    own: Vec<&'a Arc<Stack>>,
+    own_services: BTreeSet<ServiceId>,
+    specs: Specs,
+    /// Those of an earlier mask: tasks that are masked at different times still share their spec.
+    earlier_specs: Option<&'a Specs>,
+}
+
+impl<'a> Mask<'a> {
+    fn new(state: &'a State, principal: &Principal) -> Self {
+        let stacks = state.stacks().iter().filter(|stack| principal.has(stack));
+        let own: Vec<_> = stacks.collect();
+        Self {
+            own_services: own
+                .iter()
+                .flat_map(|s| &s.owned.services)
+                .copied()
+                .collect(),
+            state,
+            own,
+            specs: Specs::new(),
+            earlier_specs: None,
+        }
+    }
+
+    fn is_own(&self, service: Option<ServiceId>) -> bool {
+        service.is_some_and(|id| self.own_services.contains(&id))
+    }
+
+    fn is_own_file(&self, file: &impl File) -> bool {
+        self.own
+            .iter()
+            .any(|stack| files::belongs_to(self.state, stack, file))
+    }
+
+    fn image_without_tasks(&mut self, state: &State) -> StateBuilder {
+        let mut image = StateBuilder::new();
+        for item in state.snapshot_items_without_tasks() {
+            let item = match item {
+                SnapshotItem::Revision {
+                    service,
+                    version,
+                    spec,
+                } => Some(SnapshotItem::Revision {
+                    service,
+                    version,
+                    spec: self.spec(Some(service), &spec),
+                }),
+                SnapshotItem::Object(object) => self.object(object).map(SnapshotItem::Object),
+            };
+            // A state holds no object twice.
+            let _added = item.map(|item| image.add(item));
+        }
+        image
+    }
+
+    fn spec(&mut self, service: Option<ServiceId>, spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
+        let is_own = self.is_own(service);
+        if is_own && registry_login::of(spec).is_none() {
+            return spec.clone();
+        }
+        let key = (Arc::as_ptr(spec).addr(), is_own);
+        let (_, masked) = self.specs.entry(key).or_insert_with(|| {
+            let known = self.earlier_specs.and_then(|specs| specs.get(&key));
+            let fresh = || match is_own {
+                true => (spec.clone(), registry_login::hidden(spec)),
+                false => (spec.clone(), Arc::new(without_values(spec))),
+            };
+            known.cloned().unwrap_or_else(fresh)
+        });
+        masked.clone()
+    }
+
+    fn task(&mut self, row: &Arc<Task>) -> Arc<Task> {
+        if self.is_own(row.service_id) {
+            let mut task = row.clone();
+            if registry_login::of(&row.service_spec).is_some() {
+                Arc::make_mut(&mut task).service_spec =
+                    self.spec(row.service_id, &row.service_spec);
+            }
+            return task;
+        }
+        let mut task = Task::clone(row);
+        (task.service_spec, task.log_driver) = (self.spec(None, &row.service_spec), None);
+        task.status.err = without_output(&row.status.err).into();
+        task.status.message = without_output(&row.status.message).to_owned().into();
+        Arc::new(task)
+    }
+
+    fn service(&mut self, row: &Arc<Service>) -> Arc<Service> {
+        let (id, mut service) = (Some(row.id), Service::clone(row));
+        service.spec = self.spec(id, &row.spec);
+        service.previous_spec = row.previous_spec.as_ref().map(|s| self.spec(id, s));
+        if let Some(status) = &mut service.update_status
+            && !self.is_own(id)
+        {
+            status.message = without_output(&status.message).to_owned();
+        }
+        Arc::new(service)
+    }
+
+    fn secret(&self, row: &Arc<Secret>) -> Arc<Secret> {
+        if self.is_own_file(&**row) {
+            return row.clone();
+        }
+        let mut secret = Secret::clone(row);
+        (secret.spec.data, secret.spec.driver) = (SecretBytes::default(), None);
+        Arc::new(secret)
+    }
+
+    fn config(&self, row: &Arc<Config>) -> Arc<Config> {
+        if self.is_own_file(&**row) {
+            return row.clone();
+        }
+        let mut config = Config::clone(row);
+        config.spec.data = Arc::default();
+        Arc::new(config)
+    }
+
+    /// Masks an object. Kinds that are not listed here are omitted.
+    fn object(&mut self, object: Object) -> Option<Object> {
+        Some(match object {
+            Object::Service(row) => Object::Service(self.service(&row)),
+            Object::Secret(row) => Object::Secret(self.secret(&row)),
+            Object::Config(row) => Object::Config(self.config(&row)),
+            Object::Operation(row)
+                if !self
+                    .own
+                    .iter()
+                    .any(|s| s.owned.volumes.contains(&row.volume)) =>
+            {
+                let mut operation = types::Operation::clone(&row);
+                // It may quote a dump command, or the location of a target.
+                if !operation.outcome.message.is_empty() {
+                    HIDDEN.clone_into(&mut operation.outcome.message);
+                }
+                operation.into()
+            }
+            Object::Cluster(row) => {
+                let mut cluster = types::Cluster::clone(&row);
+                (cluster.root_ca, cluster.spec.ca) = <_>::default();
+                cluster.spec.default_log_driver = None;
+                cluster.unlock_keys.clear();
+                cluster.network_bootstrap_keys.clear();
+                cluster.into()
+            }
+            Object::Target(row) => {
+                let mut target = types::Target::clone(&row);
+                (target.location, target.credentials, target.password) = <_>::default();
+                target.into()
+            }
+            Object::Ingress(row) => {
+                let mut ingress = types::ingress::Ingress::clone(&row);
+                (ingress.account, ingress.local_ca_key) = <_>::default();
+                ingress.into()
+            }
+            Object::Node(_)
+            | Object::Network(_)
+            | Object::Claim(_)
+            | Object::Inventory(_)
+            | Object::Proxy(_)
+            | Object::StoredImage(_)
+            | Object::Operation(_)
+            | Object::Stack(_) => object,
+            _ => return None,
+        })
+    }
+}
+
+/// Removes the output of a health check or a backup from an event.
+pub fn mask_event(event: &mut wire::swarm::v1::Event) {
+    let quotes = event.action == "failed" && event.kind != "task";
+    let end = event.message.find(": ").filter(|_| quotes);
+    event
+        .message
+        .truncate(end.unwrap_or(without_output(&event.message).len()));
+}
+
+fn without_output(text: &str) -> &str {
+    let end = text.find(HEALTH_OUTPUT).map(|at| at + HEALTH_OUTPUT.len());
+    &text[..end.unwrap_or(text.len())]
+}
+
+/// Hides the fields of a spec that commonly contain passwords.
+fn without_values(spec: &ServiceSpec) -> ServiceSpec {
+    let hide = |value: &mut String| HIDDEN.clone_into(value);
+    let mut spec = spec.clone();
+    let drivers = spec.task.log_driver.iter_mut();
+    drivers.flat_map(|d| d.options.values_mut()).for_each(hide);
+    let Some(container) = spec.task.container_mut() else {
+        if let types::Runtime::Generic { payload, .. } = &mut spec.task.runtime {
+            payload.clear();
+        }
+        return spec;
+    };
+    container.pull_options = None;
+    for variable in &mut container.env {
+        if let Some((name, _)) = variable.split_once('=') {
+            *variable = format!("{name}={HIDDEN}");
+        }
+    }
+    let checks = container.healthcheck.iter_mut();
+    let checks = checks.flat_map(|check| check.test.iter_mut().skip(1));
+    let words = container.command.iter_mut().chain(&mut container.args);
+    words.chain(checks).for_each(hide);
+    for volume in container.mounts.iter_mut().flat_map(|m| &mut m.volume) {
+        let options = volume
+            .driver
+            .iter_mut()
+            .flat_map(|d| d.options.values_mut());
+        let command = volume.labels.get_mut(types::backup::label::COMMAND);
+        options.chain(command).for_each(hide);
+    }
+    spec
+}

@@ -1,0 +1,410 @@
+//! Authorizes the changes of a draft, and records what stacks own.
+//!
+//! The stack label of a new object selects its owner, and changing the label later moves nothing.
+//! The names of a deployer's new objects must begin with the stack's name, so that they cannot take
+//! another stack's names. A name alone never gives access.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::{Action, Change, Diff, Draft, Record, State};
+use types::access::{Owned, Stack};
+use types::claim::INVENTORY_NAMES_MAX;
+use types::image::{self, ImageKind};
+use types::operation::OperationKind;
+use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
+
+use super::files::{self, File};
+use super::images::{self, image_of, repository_of};
+use super::spec::{self, Verdict};
+use super::{
+    Principal, Result, escalation, forbid, is_within, label_of, not_yours, objects, owner, push,
+    runs_host_processes,
+};
+use crate::crud;
+use crate::error::ControlError;
+
+/// Maximum number of objects in one stack. Each new one rewrites the whole record.
+const OBJECTS_MAX: usize = 5_000;
+
+/// Authorizes the changes of a draft, starting at index `from`, and records the owners of new
+/// objects. `before` is the state without these changes.
+///
+/// # Errors
+/// If the principal may not make one of them. The draft must then be dropped.
+pub fn authorize(
+    draft: &mut Draft,
+    before: &State,
+    from: usize,
+    principal: &Principal,
+) -> Result<()> {
+    if !principal.is_confined() && before.stacks().is_empty() {
+        return Ok(());
+    }
+    let changes = draft.changes()[from..].to_vec();
+    let mut authorizer = Authorizer {
+        draft,
+        before,
+        principal,
+    };
+    changes
+        .iter()
+        .try_for_each(|change| authorizer.change(change))
+}
+
+/// Rejects a spec that has admin-only settings.
+pub(super) fn confined(state: &State, stack: &Stack, spec: &ServiceSpec) -> Result<()> {
+    spec::service(state, stack, spec).or_else(|why| {
+        let name = &spec.annotations.name;
+        forbid(format!(
+            "service {name:?} has settings that are for admins: {why}"
+        ))
+    })
+}
+
+/// The volumes of a spec that a stack can own.
+pub(super) fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
+    let mounts = volume_claims::named_volumes(spec);
+    let plain = mounts.filter(|mount| !mount.volume.as_ref().is_some_and(spec::has_driver));
+    let names = plain.map(|mount| &mount.source);
+    names.filter(|name| types::claim::is_volume_name(name))
+}
+
+/// Whether nothing in the cluster knows a volume of this name.
+fn is_new_volume(state: &State, name: &str) -> bool {
+    let mounts_it =
+        |s: &Arc<Service>| volume_claims::named_volumes(&s.spec).any(|m| m.source == name);
+    owner(state, |owned| owned.volumes.contains(name)).is_none()
+        && state.claims_of(name).next().is_none()
+        && !state.inventories().iter().any(|i| i.contains(name))
+        && !state.operations().iter().any(|o| o.volume == name)
+        && !state.services().iter().any(mounts_it)
+}
+
+/// Changes what a stack owns, and forgets its objects that are gone.
+pub(super) fn record(draft: &mut Draft, stack: &str, edit: impl FnOnce(&mut Owned)) -> Result<()> {
+    let state = draft.state();
+    let missing = || ControlError::not_found(cluster_state::Kind::Stack, stack);
+    let old = state.stack(stack).ok_or_else(missing)?;
+    let mut new = Stack::clone(old);
+    edit(&mut new.owned);
+    if new == **old {
+        return Ok(());
+    }
+    let Owned {
+        services,
+        networks,
+        secrets,
+        configs,
+        volumes,
+        images,
+    } = &mut new.owned;
+    services.retain(|id| state.services().contains(*id));
+    networks.retain(|id| state.networks().contains(*id));
+    secrets.retain(|id| state.secrets().contains(*id));
+    configs.retain(|id| state.configs().contains(*id));
+    let named = volumes.len() + images.len();
+    if services.len() + networks.len() + secrets.len() + configs.len() + named > OBJECTS_MAX {
+        let text = format!("stack {stack} has {OBJECTS_MAX} objects, which is the limit");
+        return Err(ControlError::Precondition(text));
+    }
+    crud::run(draft, Action::Update(new.into()))
+}
+
+struct Authorizer<'a> {
+    draft: &'a mut Draft,
+    before: &'a State,
+    principal: &'a Principal,
+}
+
+impl Authorizer<'_> {
+    fn change(&mut self, change: &Change) -> Result<()> {
+        let (before, principal) = (self.before, self.principal);
+        match change {
+            Change::Service(diff) => self.service(diff),
+            Change::Network(diff) => {
+                let stack = self.assign_stack(diff, |o| &o.networks, |o| &mut o.networks)?;
+                self.check(stack, diff, |stack, new| objects::network(stack, &new.spec))
+            }
+            Change::Secret(diff) => {
+                let stack = self.assign_file_stack(diff)?;
+                self.check(stack, diff, |stack, new| objects::secret(stack, &new.spec))
+            }
+            Change::Config(diff) => {
+                let stack = self.assign_file_stack(diff)?;
+                self.check(stack, diff, |stack, new| objects::config(stack, &new.spec))
+            }
+            Change::StoredImage(diff) => self.image(diff),
+            _ if !principal.is_confined() => Ok(()),
+            Change::Operation(diff) => self.operation(diff),
+            Change::Claim(diff) => principal.require_volume(before, &diff.latest().volume),
+            Change::Inventory(diff) => self.inventory(diff),
+            Change::Task(diff) => principal.require_task(before, diff.latest()),
+            other => forbid(format!("only an admin may change a {}", other.kind())),
+        }
+    }
+
+    /// Authorizes a change to an object, and returns its stack. A new object is recorded there.
+    fn assign_stack<T: Record>(
+        &mut self,
+        diff: &Diff<T>,
+        ids: fn(&Owned) -> &BTreeSet<T::Id>,
+        ids_mut: fn(&mut Owned) -> &mut BTreeSet<T::Id>,
+    ) -> Result<Option<String>> {
+        let (row, principal) = (diff.latest(), self.principal);
+        let (kind, name, id) = (T::KIND.name(), row.name(), row.id());
+        if diff.old.is_some() {
+            principal.require(self.before, (kind, name), |o| ids(o).contains(&id))?;
+            let stack = owner(self.before, |o| ids(o).contains(&id));
+            return Ok(stack.map(|stack| stack.name().to_owned()));
+        }
+        // Without a label, the name of a deployer's object selects its stack.
+        let mut stacks = self.before.stacks().iter().filter(|s| principal.has(s));
+        let stack = match label_of(&**row) {
+            Some(label) => stacks.find(|stack| stack.name() == label),
+            None => stacks.find(|s| principal.is_confined() && is_within(s.name(), name)),
+        };
+        let stack = stack.filter(|s| !principal.is_confined() || is_within(s.name(), name));
+        match stack.map(|stack| stack.name()) {
+            Some(stack) => {
+                record(self.draft, stack, |owned| _ = ids_mut(owned).insert(id))?;
+                Ok(Some(stack.to_owned()))
+            }
+            None if principal.is_confined() => forbid(format!(
+                "{kind} {name:?} is not in any of your stacks; name it STACK_NAME"
+            )),
+            None => Ok(None),
+        }
+    }
+
+    /// Like [`Self::place`], but leaves the files that admins share out of the record.
+    fn assign_file_stack<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
+        let (before, file) = (self.before, diff.latest());
+        let shared = |file: &Option<Arc<T>>| files::shared_with(before, file.as_deref()?);
+        let stack = match (shared(&diff.old), shared(&diff.new)) {
+            (Some(stack), _) if !self.principal.has(stack) => {
+                return not_yours(T::KIND.name(), file.name());
+            }
+            // The file loses its label, and must not lose its stack.
+            (Some(stack), None) if diff.new.is_some() => {
+                record(self.draft, stack.name(), |o| {
+                    _ = T::ids_mut(o).insert(file.id())
+                })?;
+                stack
+            }
+            (Some(stack), _) => stack,
+            (None, Some(stack)) if !self.principal.is_confined() => {
+                if diff.old.is_some() {
+                    return Err(ControlError::Precondition(format!(
+                        "the new label would give {} {:?} to the deployers of stack {}\nhint: \
+                         remove it and create it with the label, or use a different name",
+                        T::KIND,
+                        file.name(),
+                        stack.name()
+                    )));
+                }
+                stack
+            }
+            (None, _) => return self.assign_stack(diff, T::ids, T::ids_mut),
+        };
+        Ok(Some(stack.name().to_owned()))
+    }
+
+    /// Checks a deployer's new or updated object against a rule.
+    fn check<T: Record>(
+        &self,
+        stack: Option<String>,
+        diff: &Diff<T>,
+        rule: impl FnOnce(&Stack, &T) -> Verdict,
+    ) -> Result<()> {
+        let Some(new) = diff.new.as_ref().filter(|_| self.principal.is_confined()) else {
+            return Ok(());
+        };
+        match stack.and_then(|name| self.draft.state().stack(&name)) {
+            Some(stack) => rule(stack, new).or_else(forbid),
+            None => not_yours(T::KIND.name(), new.name()),
+        }
+    }
+
+    fn service(&mut self, diff: &Diff<Service>) -> Result<()> {
+        let before = self.before;
+        let stack = self.assign_stack(diff, |o| &o.services, |o| &mut o.services)?;
+        self.keep_repository(diff)?;
+        let Some(new) = &diff.new else { return Ok(()) };
+        if let Some(stack) = &stack {
+            let is_claimed = |name: &&String| is_within(stack, name) && is_new_volume(before, name);
+            for name in plain_volumes(&new.spec).filter(is_claimed) {
+                self.claim(stack, name)?;
+            }
+        }
+        let state = self.draft.state();
+        if !self.principal.is_confined() {
+            if diff.old.is_none() {
+                check_label(state, new)?;
+            }
+            check_foreign_image(state, stack.as_deref(), diff)?;
+            return escalation::check(state, diff.old.as_deref(), new);
+        }
+        if let Some(node) = state.nodes().iter().find(|node| runs_host_processes(node)) {
+            return forbid(format!(
+                "node {} runs tasks as host processes, so only an admin may deploy",
+                state.node_name(node.id)
+            ));
+        }
+        // Otherwise the deployer could trigger a rollback to the admin's spec, with their own data.
+        if let Some((old, stack)) = diff
+            .old
+            .as_ref()
+            .zip(stack.as_ref().and_then(|s| state.stack(s)))
+        {
+            confined(before, stack, &old.spec)?;
+        }
+        self.check(stack, diff, |stack, new| {
+            // In the new state, the service itself would make its image count as shared.
+            spec::service(before, stack, &new.spec)?;
+            let image = image_of(&new.spec);
+            match diff
+                .old
+                .as_ref()
+                .is_some_and(|old| image_of(&old.spec) == image)
+            {
+                true => Ok(()),
+                false => spec::local_tag(before, stack, image),
+            }
+        })
+    }
+
+    /// Gives an unknown volume to a stack. If a node may have it unreported, only an admin can.
+    fn claim(&mut self, stack: &str, volume: &str) -> Result<()> {
+        let before = self.before;
+        let mut nodes = before.nodes().iter();
+        match nodes.find(|node| self.principal.is_confined() && hides_volumes(before, node)) {
+            Some(node) => forbid(format!(
+                "node {} has not reported all its volumes, so volume {volume:?} may exist \
+                 there\nhint: ask an admin to deploy the new volume once",
+                before.node_name(node.id)
+            )),
+            None => record(self.draft, stack, |o| _ = o.volumes.insert(volume.into())),
+        }
+    }
+
+    fn image(&mut self, diff: &Diff<StoredImage>) -> Result<()> {
+        let (image, principal) = (diff.latest(), self.principal);
+        let repository = repository_of(&image.manifest);
+        match (&diff.new, image.kind) {
+            // Every push deletes the images that have no name and that no service needs.
+            (None, ImageKind::Untagged | ImageKind::Copy) => Ok(()),
+            (Some(_), ImageKind::Tagged) if principal.is_confined() => {
+                let stack = push::authorize(self.before, principal, &image.manifest)?;
+                record(self.draft, stack.name(), |o| {
+                    _ = o.images.insert(repository)
+                })
+            }
+            (Some(_), ImageKind::Tagged) => {
+                match push::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
+                    Some(stack) => record(self.draft, stack.name(), |o| {
+                        _ = o.images.remove(&repository)
+                    }),
+                    None => Ok(()),
+                }
+            }
+            _ if !principal.is_confined() => Ok(()),
+            _ if images::stack_of(self.before, &repository).is_some_and(|s| principal.has(s)) => {
+                push::require_writable(self.before, principal, &repository).map(drop)
+            }
+            _ => not_yours("image", &image.manifest.name),
+        }
+    }
+
+    /// Records a shared repository that a deployer's service stops using, so the stack keeps it.
+    fn keep_repository(&mut self, diff: &Diff<Service>) -> Result<()> {
+        let [old, new] = [&diff.old, &diff.new].map(|service| {
+            service
+                .as_ref()
+                .map_or("", |s| image::repository(image_of(&s.spec)))
+        });
+        if self.principal.is_confined()
+            && old != new
+            && image::is_stored(old)
+            && let Ok(stack) = push::require_writable(self.before, self.principal, old)
+        {
+            record(self.draft, stack.name(), |o| {
+                _ = o.images.insert(old.into())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn operation(&mut self, diff: &Diff<Operation>) -> Result<()> {
+        let (before, operation) = (self.before, diff.latest());
+        let volume = &operation.volume;
+        // Other work may involve more volumes than the one that it names.
+        let work = &operation.work;
+        if !matches!(
+            work,
+            OperationKind::List | OperationKind::Backup { .. } | OperationKind::Restore(_)
+        ) {
+            return forbid(format!("only an admin may start a {}", work.name()));
+        }
+        if let OperationKind::Restore(restore) = &operation.work {
+            self.principal.require_volume(before, &restore.source)?;
+            let stack = owner(before, |owned| owned.volumes.contains(&restore.source));
+            if let Some(stack) =
+                stack.filter(|s| is_within(s.name(), volume) && is_new_volume(before, volume))
+            {
+                return self.claim(stack.name(), volume);
+            }
+        }
+        // A backup of the cluster state has an empty volume name, which no stack owns.
+        self.principal.require_volume(before, volume)
+    }
+
+    fn inventory(&self, diff: &Diff<Inventory>) -> Result<()> {
+        let names = |row: &Option<Arc<Inventory>>| -> BTreeSet<String> {
+            let all = row.iter().flat_map(|i| i.local.iter().chain(&i.shared));
+            all.cloned().collect()
+        };
+        let (old, new) = (names(&diff.old), names(&diff.new));
+        let mut changed = old.symmetric_difference(&new);
+        changed.try_for_each(|name| self.principal.require_volume(self.before, name))
+    }
+}
+
+/// Whether a node may have volumes that the cluster does not know. Only a Docker Engine has
+/// volumes, and only its version is a number.
+fn hides_volumes(state: &State, node: &types::Node) -> bool {
+    let mut versions = node.description.iter().map(|d| &d.engine.version);
+    let is_complete = |i: &Arc<Inventory>| i.local.len() + i.shared.len() < INVENTORY_NAMES_MAX;
+    versions.any(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+        && !state.inventories().get(node.id).is_some_and(is_complete)
+}
+
+/// Refuses a stack whose objects the deployers of another could have created in advance.
+fn check_label(state: &State, service: &Service) -> Result<()> {
+    let label = label_of(service).unwrap_or_default();
+    match state.stacks().iter().find(|s| is_within(s.name(), label)) {
+        Some(other) => Err(ControlError::Precondition(format!(
+            "the names of stack {label} are reserved for the deployers of stack {}; choose \
+             another name",
+            other.name()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Keeps an admin from running an image that the deployers of another stack can replace.
+fn check_foreign_image(state: &State, stack: Option<&str>, diff: &Diff<Service>) -> Result<()> {
+    let image_of = |service: &Option<Arc<Service>>| {
+        Some(service.as_ref()?.spec.task.container()?.image.clone())
+    };
+    let new = image_of(&diff.new).filter(|new| Some(new) != image_of(&diff.old).as_ref());
+    let repository = image::repository(new.as_deref().unwrap_or_default());
+    match owner(state, |owned| owned.images.contains(repository)) {
+        Some(other) if Some(other.name()) != stack => Err(ControlError::Precondition(format!(
+            "image {repository} belongs to stack {}, whose deployers can replace it; push it \
+             under another name",
+            other.name()
+        ))),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,84 @@
+//! Who may push to a repository of the image store, and what a push does to its ownership.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::{Record, State};
+use types::access::Stack;
+use types::image::{self, Manifest};
+
+use super::escalation::privileged_users;
+use super::images::{self, image_of, repository_of};
+use super::{Principal, Result, forbid};
+
+/// Returns the stack that owns the repository after a deployer's push.
+pub(super) fn authorize<'a>(
+    state: &'a State,
+    principal: &Principal,
+    manifest: &Manifest,
+) -> Result<&'a Arc<Stack>> {
+    let stack = require_writable(state, principal, &repository_of(manifest))?;
+    // An engine that has an image does not read its layers again, so its ID would be enough.
+    let stored = state.stored_images().iter().map(|image| &image.manifest);
+    let mut copies = stored.filter(|other| other.config.digest == manifest.config.digest);
+    if copies
+        .all(|copy| images::stack_of(state, &repository_of(copy)).is_some_and(|s| principal.has(s)))
+    {
+        return Ok(stack);
+    }
+    let repository = repository_of(manifest);
+    let name = repository.trim_start_matches(image::PREFIX);
+    forbid(format!(
+        "image {name:?} is an image of another stack under a new name"
+    ))
+}
+
+/// Returns the deployer's stack if they may change what the tags of a repository mean.
+pub(super) fn require_writable<'a>(
+    state: &'a State,
+    principal: &Principal,
+    repository: &str,
+) -> Result<&'a Arc<Stack>> {
+    let name = repository.trim_start_matches(image::PREFIX);
+    let stack = images::recorded_in(state, repository).or_else(|| claimant(state, repository));
+    let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
+        return forbid(format!(
+            "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
+             hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK \
+             --adopt"
+        ));
+    };
+    match privileged_users(state, stack, repository).next() {
+        Some(service) => forbid(format!(
+            "only an admin may change image {name:?}: service {:?} uses it with settings that are \
+             for admins",
+            service.name()
+        )),
+        None => Ok(stack),
+    }
+}
+
+/// Returns the stack that may take a repository that has no owner: a new one, or a shared one.
+fn claimant<'a>(state: &'a State, repository: &str) -> Option<&'a Arc<Stack>> {
+    let mut stored = state.stored_images().iter();
+    let stack = match stored.any(|image| repository_of(&image.manifest) == repository) {
+        true => images::stack_of(state, repository),
+        false => images::named_after(state, repository),
+    };
+    stack.filter(|stack| !images::is_used_outside(state, stack, repository))
+}
+
+/// Returns the stack that loses a repository through an admin's push, given the state after it.
+///
+/// Release 0.3.0 recorded the repositories of privileged services too. Admins take such a one back
+/// as soon as it has no image but the pushed one and those that these services already have.
+pub(super) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<&'a Arc<Stack>> {
+    let repository = repository_of(pushed);
+    let stack = images::recorded_in(state, &repository)?;
+    let services = privileged_users(state, stack, &repository);
+    let specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+    let in_use: BTreeSet<_> = specs.map(|spec| image_of(spec)).collect();
+    let mut references = images::pushed_to(state, &repository).map(|image| image.reference());
+    let is_clean = references.all(|r| r == pushed.reference() || in_use.contains(r.as_str()));
+    (is_clean && !in_use.is_empty()).then_some(stack)
+}

@@ -1,0 +1,272 @@
+//! Node certificates: authorizes signing requests, and stores the results.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{Draft, State};
+use pki::expired_renewal::{self, Proof};
+use pki::rotation::{Signer, has_same_signer};
+use pki::{JoinTokens, NodeChain, RootBundle};
+use types::level::PREVIOUS_KEYS;
+use types::node::{Availability, Certificate, IssuanceState, Membership};
+use types::{Annotations, Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp, defaults};
+
+use crate::ca::rotation::authorities;
+use crate::crud;
+use crate::error::ControlError;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// The role that a join token gives to a new node.
+pub fn first_role(cluster: &Cluster, token: &str) -> Result<NodeRole> {
+    let known = &cluster.root_ca.join_tokens;
+    let parse = |token: &str| {
+        token.parse().map_err(|_| {
+            let text = "the join tokens of the cluster cannot be read; rotate them";
+            ControlError::Precondition(text.into())
+        })
+    };
+    let tokens = JoinTokens {
+        worker: parse(&known.worker)?,
+        manager: parse(&known.manager)?,
+    };
+    pki::token_role(token, &tokens)
+        .map_err(|e| ControlError::Argument(format!("a valid join token is necessary: {e}")))
+}
+
+/// The role that the next certificate of a node names.
+pub fn next_role(state: &State, id: NodeId) -> Result<NodeRole> {
+    let node = state.nodes().get(id);
+    pki::renewal_role(node.map(AsRef::as_ref), crate::node::is_removed(state, id))
+        .map_err(|e| ControlError::Forbidden(e.to_string()))
+}
+
+/// Authenticates a node by its expired certificate. Returns its ID and its current role.
+pub fn authenticate_expired(
+    state: &State,
+    cluster: &Cluster,
+    chain: &str,
+    csr: &str,
+    now: Timestamp,
+) -> Result<(NodeId, NodeRole)> {
+    fn refused(why: impl ToString) -> ControlError {
+        ControlError::Forbidden(why.to_string())
+    }
+    let roots = RootBundle::parse(&cluster.root_ca.ca_cert).map_err(refused)?;
+    let chain = NodeChain::parse(chain).map_err(refused)?;
+    let proof = Proof::check(&roots, &chain, csr.as_bytes()).map_err(refused)?;
+    if proof.identity.cluster_id != cluster.id {
+        return Err(refused("the certificate is of another cluster"));
+    }
+    let id = proof.identity.node_id;
+    let role = next_role(state, id)?;
+    let node = crud::find(state.nodes(), &id.to_string())?;
+    let grace = expired_renewal::grace(&cluster.spec.annotations.labels).unwrap_or_default();
+    match proof.admits(node, grace, now) {
+        Ok(()) => Ok((id, role)),
+        Err(why @ expired_renewal::ExpiredRenewalError::Undecided) => {
+            Err(ControlError::Unavailable(why.to_string()))
+        }
+        Err(why) => Err(refused(why)),
+    }
+}
+
+/// Rejects a certificate that was signed before the latest step of a root rotation.
+pub fn check_signer(state: &State, signed_in: &Cluster) -> Result<()> {
+    let then = &signed_in.root_ca;
+    match state.cluster().map(|cluster| &cluster.root_ca) {
+        Some(now) if has_same_signer(then, now) => Ok(()),
+        _ => Err(ControlError::Unavailable(
+            "the cluster's root changed while the certificate was signed; try again".into(),
+        )),
+    }
+}
+
+/// A node object for a machine that joins.
+pub fn new_node(
+    id: NodeId,
+    role: NodeRole,
+    availability: Availability,
+    certificate: Certificate,
+    vxlan_udp_port: u32,
+) -> Node {
+    let spec = NodeSpec {
+        annotations: Annotations::default(),
+        desired_role: role,
+        membership: Membership::Accepted,
+        availability,
+    };
+    Node {
+        certificate,
+        vxlan_udp_port,
+        ..Node::new(id, spec)
+    }
+}
+
+/// Adds unknown nodes as workers, both the `named` and the `waiting` ones. Each is asked to renew
+/// its certificate, so that the cluster state has it.
+pub fn admit(draft: &mut Draft, named: &[String], waiting: &[NodeId]) -> Result<Vec<NodeId>> {
+    let mut ids = waiting.to_vec();
+    ids.retain(|id| !crate::node::is_removed(draft.state(), *id));
+    for name in named {
+        let refused = |why| ControlError::Argument(format!("{name:?} {why}"));
+        let id = name
+            .parse()
+            .map_err(|_| refused("is not the whole id of a node"))?;
+        if crate::node::is_removed(draft.state(), id) {
+            return Err(refused(
+                "was removed from the cluster; it has to join again with a token",
+            ));
+        }
+        ids.push(id);
+    }
+    let port = draft.state().cluster().map_or(0, |c| c.vxlan_udp_port);
+    let mut admitted = Vec::new();
+    for id in ids {
+        if draft.state().nodes().get(id).is_none() {
+            let wanted = Certificate {
+                state: IssuanceState::Rotate,
+                ..issued(id, NodeRole::Worker, Vec::new(), Vec::new())
+            };
+            let mut node = new_node(id, NodeRole::Worker, Availability::Active, wanted, port);
+            node.data_path.must_encrypt = crate::network::data_path::must_encrypt(draft.state());
+            admitted.push(crud::create(draft, node, State::nodes)?.id);
+        }
+    }
+    Ok(admitted)
+}
+
+/// Rejects a stock Docker Engine that joins as a manager. Its managers use a different protocol, so
+/// it would become a raft member that never responds.
+pub fn check_role_supported(role: NodeRole, is_own: bool) -> Result<()> {
+    if is_own || role == NodeRole::Worker {
+        return Ok(());
+    }
+    let text = "a Docker Engine can only be a worker here: join it with the token that `swarmctl \
+                join-token worker` prints, or join swarmd on that machine to have a manager there";
+    Err(ControlError::Precondition(text.into()))
+}
+
+/// Returns the record of an issued certificate.
+pub fn issued(id: NodeId, role: NodeRole, csr: Vec<u8>, chain: Vec<u8>) -> Certificate {
+    Certificate {
+        role,
+        csr,
+        state: IssuanceState::Issued,
+        err: String::new(),
+        certificate: chain,
+        cn: id.to_string(),
+        previous_key: Vec::new(),
+    }
+}
+
+/// Stores a node's new certificate.
+pub fn store(draft: &mut Draft, id: NodeId, certificate: Certificate) -> Result<Arc<Node>> {
+    let found = draft.state().nodes().get(id);
+    let found = found.ok_or_else(|| ControlError::not_found(cluster_state::Kind::Node, id))?;
+    let node = Node {
+        certificate,
+        ..Node::clone(found)
+    };
+    crud::update(draft, node, State::nodes)
+}
+
+/// Stores a certificate for a new key, and the previous key, which the node uses until it receives
+/// the response.
+pub fn renew(
+    draft: &mut Draft,
+    id: NodeId,
+    mut certificate: Certificate,
+    now: Timestamp,
+) -> Result<Arc<Node>> {
+    let state = draft.state();
+    let node = state.nodes().get(id);
+    if let Some(node) = node.filter(|_| state.feature_level() >= PREVIOUS_KEYS) {
+        certificate.previous_key = expired_renewal::held_key(&node.certificate, now);
+    }
+    store(draft, id, certificate)
+}
+
+/// Adds a joining node. A repeated request returns the node of the first attempt, so a lost
+/// response leaves no unused record.
+pub fn register_node(draft: &mut Draft, mut node: Node) -> Result<Arc<Node>> {
+    node.data_path.must_encrypt = crate::network::data_path::must_encrypt(draft.state());
+    let is_same = |known: &&Arc<Node>| {
+        known.description.is_none()
+            && known.role == node.role
+            && known.certificate.csr == node.certificate.csr
+    };
+    let earlier = draft.state().nodes().iter().find(is_same).cloned();
+    match earlier {
+        // Written again, so that the answer waits until that attempt is committed.
+        Some(earlier) => crud::update(draft, Node::clone(&earlier), State::nodes),
+        None => crud::create(draft, node, State::nodes),
+    }
+}
+
+/// The validity of a certificate is rounded to whole seconds.
+const ROUNDING: Duration = Duration::from_secs(2);
+
+/// Returns the maximum lifetime of new certificates. It is unbounded with an external CA, which
+/// sets its own.
+pub fn life(state: &State) -> Duration {
+    let is_external =
+        |c: &Arc<Cluster>| !authorities(&c.spec.ca, Signer::of(&c.root_ca).certificate).is_empty();
+    if state.cluster().is_some_and(is_external) {
+        return Duration::MAX;
+    }
+    let set = state.cluster().and_then(|c| c.spec.ca.node_cert_expiry);
+    set.unwrap_or(defaults::NODE_CERT_EXPIRY)
+}
+
+/// Returns whether a node's certificate has a longer lifetime than this. The result does not depend
+/// on a clock.
+pub fn outlives(node: &Node, life: Duration) -> bool {
+    let chain = NodeChain::parse(&String::from_utf8_lossy(&node.certificate.certificate));
+    let identity = chain.ok().and_then(|chain| chain.claimed_identity().ok());
+    let longest = life.saturating_add(defaults::CERT_BACKDATE + ROUNDING);
+    node.certificate.state == IssuanceState::Issued
+        && identity.is_some_and(|i| i.not_after.since(i.not_before) > longest)
+}
+
+/// The nodes that a leader still has to check after the certificate lifetime was shortened.
+#[derive(Debug, Default)]
+pub struct LifetimeSweep {
+    /// The setting when it was last read.
+    known: Option<Duration>,
+    queue: VecDeque<NodeId>,
+}
+
+impl LifetimeSweep {
+    /// The next node to look at, and whether to [`shorten`] its certificate. The node stays the
+    /// next one until [`Self::advance`] is called.
+    pub fn peek(&mut self, state: &State) -> Option<(NodeId, bool)> {
+        let life = life(state);
+        // A setting that changes during a round is noted after it, and may start another.
+        if self.queue.is_empty() && self.known.replace(life).is_none_or(|known| known > life) {
+            self.queue.extend(state.nodes().iter().map(|node| node.id));
+        }
+        let (id, limit) = (*self.queue.front()?, self.known.unwrap_or(life));
+        let node = state.nodes().get(id);
+        Some((id, node.is_some_and(|node| outlives(node, limit))))
+    }
+
+    /// Continues with the next node.
+    pub fn advance(&mut self) {
+        self.queue.pop_front();
+    }
+}
+
+/// Asks a node to renew its certificate, if that outlives the setting.
+pub fn shorten(draft: &mut Draft, id: NodeId) -> Result<()> {
+    let newest = draft.state().nodes().get(id);
+    let Some(newest) = newest.filter(|node| outlives(node, life(draft.state()))) else {
+        return Ok(());
+    };
+    let asked = Certificate {
+        state: IssuanceState::Rotate,
+        ..newest.certificate.clone()
+    };
+    store(draft, id, asked).map(drop)
+}

@@ -1,0 +1,138 @@
+//! The cluster object: settings and join tokens.
+
+pub mod lock;
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, State};
+use pki::JoinToken;
+use pki::expired_renewal::GRACE_LABEL;
+use types::{Cluster, ClusterSpec, Entropy};
+use wire::api;
+
+use crate::crud;
+use crate::error::ControlError;
+use crate::filter::CommonFilters;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// The cluster object, by its id or its name.
+pub fn find<'a>(state: &'a State, id: &str) -> Result<&'a Arc<Cluster>> {
+    let named = state.clusters().by_name(id).next();
+    named.map_or_else(|| crud::find(state.clusters(), id), Ok)
+}
+
+/// Cluster objects that pass the filters; there is one at most.
+pub fn list(state: &State, filters: &api::list_clusters_request::Filters) -> Vec<api::Cluster> {
+    let common = CommonFilters {
+        names: &filters.names,
+        name_prefixes: &filters.name_prefixes,
+        id_prefixes: &filters.id_prefixes,
+        labels: Some(&filters.labels),
+    };
+    common
+        .select(state.clusters())
+        .into_iter()
+        .map(|c| to_api(c))
+        .collect()
+}
+
+/// The cluster as API clients see it: join tokens are shown, keys are not.
+pub fn to_api(cluster: &Cluster) -> api::Cluster {
+    wire::convert::cluster_without_secrets(cluster)
+}
+
+/// Changes settings and rotates join tokens and the unlock key.
+/// [`crate::ca::rotation`] handles the CA settings.
+pub fn update(
+    draft: &mut Draft,
+    id: &str,
+    version: u64,
+    spec: Option<ClusterSpec>,
+    rotation: api::KeyRotation,
+    entropy: &mut dyn Entropy,
+) -> Result<Arc<Cluster>> {
+    let mut cluster = Cluster::clone(find(draft.state(), id)?);
+    cluster.meta.version = version;
+    if let Some(mut spec) = spec {
+        validate::counts(&spec, Some(&cluster.spec))?;
+        validate::cluster(&spec)?;
+        validate::cluster_limits(&cluster.spec, &spec)?;
+        keep_ticks(&cluster.spec, &mut spec)?;
+        check_supported(&cluster.spec, &spec)?;
+        cluster.spec = spec;
+    }
+    lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
+    let root = cluster.root_ca.ca_cert.clone();
+    let tokens = &mut cluster.root_ca.join_tokens;
+    if rotation.worker_join_token {
+        tokens.worker = fresh_token(&root, entropy);
+    }
+    if rotation.manager_join_token {
+        tokens.manager = fresh_token(&root, entropy);
+    }
+    crud::update(draft, cluster, State::clusters)
+}
+
+/// Generates a join token for a root certificate.
+pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
+    let mut secret = [0; 16];
+    for half in secret.chunks_exact_mut(8) {
+        half.copy_from_slice(&entropy.next_u64().to_be_bytes());
+    }
+    JoinToken::new(root_pem, secret).to_string()
+}
+
+/// Rejects changes to the raft ticks, which are fixed. A client may omit them.
+fn keep_ticks(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
+    let ticks = [
+        (
+            "heartbeat_tick",
+            old.raft.heartbeat_tick,
+            &mut new.raft.heartbeat_tick,
+        ),
+        (
+            "election_tick",
+            old.raft.election_tick,
+            &mut new.raft.election_tick,
+        ),
+    ];
+    for (name, old, new) in ticks {
+        if *new == 0 {
+            *new = old;
+        } else if *new != old {
+            let field = format!("spec.raft.{name}");
+            return Err(unsupported(&field, "another timing of the replicated log"));
+        }
+    }
+    Ok(())
+}
+
+fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
+    if old.annotations.name != new.annotations.name {
+        let text = "spec.annotations.name: modification of cluster name is not allowed";
+        return Err(ControlError::Argument(text.into()));
+    }
+    if pki::expired_renewal::grace(&new.annotations.labels).is_none() {
+        let text = format!("label {GRACE_LABEL}: expected a number of seconds");
+        return Err(ControlError::Argument(text));
+    }
+    Ok(())
+}
+
+fn unsupported(field: &str, what: &str) -> ControlError {
+    ControlError::Unsupported(format!("{field}: {what} is not offered by this version"))
+}
+
+/// Counts the objects in the cluster state.
+pub fn counts(state: &State) -> wire::swarm::v1::StoreCounts {
+    wire::swarm::v1::StoreCounts {
+        nodes: state.nodes().len() as u64,
+        services: state.services().len() as u64,
+        tasks: state.tasks().len() as u64,
+        networks: state.networks().len() as u64,
+        secrets: state.secrets().len() as u64,
+        configs: state.configs().len() as u64,
+        volumes: state.volumes().len() as u64,
+    }
+}

@@ -1,0 +1,89 @@
+//! Autolock: the cluster has an unlock key exactly while the setting is on.
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, State};
+use seal::Key;
+use types::level::SEALED_STORAGE;
+use types::{Cluster, Entropy};
+
+use crate::crud;
+use crate::error::ControlError;
+
+/// Metadata of `UpdateCluster`: the key to use if the update needs a new one. The client prints it
+/// first, so a lost response cannot lock the user out.
+pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
+
+/// Metadata of the `GetUnlockKey` response of a leader that accepts a chosen key. Leaders of 0.2.0
+/// ignore that key and generate their own.
+pub const TAKES_KEY_METADATA: &str = "swarm-takes-unlock-key";
+
+/// Replaces a key that the update has just generated with the client's key.
+/// `before` is the key from before the update.
+pub fn use_chosen(
+    draft: &mut Draft,
+    updated: Arc<Cluster>,
+    before: Option<&Key>,
+    chosen: &Key,
+) -> Result<Arc<Cluster>, ControlError> {
+    if seal::unlock_key(&updated).is_none_or(|key| Some(&key) == before) {
+        return Ok(updated);
+    }
+    let mut cluster = Cluster::clone(&updated);
+    seal::set_unlock_key(&mut cluster, Some(chosen));
+    crud::update(draft, cluster, State::clusters)
+}
+
+/// Generates, keeps, rotates or removes the unlock key after a change of the cluster spec.
+pub(crate) fn update_unlock_key(
+    cluster: &mut Cluster,
+    rotate: bool,
+    entropy: &mut dyn Entropy,
+) -> Result<(), ControlError> {
+    let key = match (cluster.spec.auto_lock_managers, rotate) {
+        (false, false) => None,
+        (false, true) => {
+            return Err(ControlError::Argument(
+                "rotation.manager_unlock_key: there is no unlock key, since autolock is off".into(),
+            ));
+        }
+        (true, _) if cluster.feature_level < SEALED_STORAGE => {
+            return Err(ControlError::Unsupported(format!(
+                "spec.encryption_config.auto_lock_managers: locking managers needs feature level \
+                 {SEALED_STORAGE}; `swarmctl cluster status` shows what holds it back"
+            )));
+        }
+        (true, _) => {
+            let kept = seal::unlock_key(cluster).filter(|_| !rotate);
+            Some(kept.unwrap_or_else(|| Key::draw(entropy)))
+        }
+    };
+    seal::set_unlock_key(cluster, key.as_ref());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use types::entropy::SeededEntropy;
+    use types::{ClusterId, ClusterSpec};
+
+    use super::*;
+
+    #[test]
+    fn the_unlock_key_follows_autolock_and_rotation() {
+        let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let entropy = &mut SeededEntropy::new(1);
+        let mut set = |level, locked, rotate| {
+            (cluster.feature_level, cluster.spec.auto_lock_managers) = (level, locked);
+            let done = update_unlock_key(&mut cluster, rotate, entropy).map_err(|e| e.to_string());
+            done.map(|()| seal::unlock_key(&cluster))
+        };
+        assert!(set(1, true, false).unwrap_err().contains("feature level 2"));
+        assert!(set(2, false, true).unwrap_err().contains("autolock is off"));
+        let first = set(2, true, false).unwrap();
+        assert_eq!(set(2, true, false).unwrap(), first);
+        let second = set(2, true, true).unwrap();
+        assert!(first.is_some() && second.is_some() && first != second);
+        assert_eq!(set(2, false, false), Ok(None));
+    }
+}

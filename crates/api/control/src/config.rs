@@ -1,0 +1,75 @@
+//! Creates, updates, lists and removes configs.
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, Key, Record, State};
+use types::{Config, ConfigId, ConfigSpec, Entropy, Meta};
+use wire::api;
+
+use crate::crud;
+use crate::error::ControlError;
+use crate::filter::CommonFilters;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Creates a config.
+pub fn create(
+    draft: &mut Draft,
+    spec: ConfigSpec,
+    entropy: &mut dyn Entropy,
+) -> Result<Arc<Config>> {
+    validate::counts(&spec, None)?;
+    validate::config(&spec)?;
+    let id = ConfigId::random(entropy);
+    let id = crud::id_neighborhood(draft, State::configs).map_or(id, |place| id.near(place));
+    crud::create(
+        draft,
+        Config {
+            id,
+            meta: Meta::default(),
+            spec,
+        },
+        State::configs,
+    )
+}
+
+/// Changes the labels of a config; nothing else of it can change.
+pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Result<Arc<Config>> {
+    let mut config = Config::clone(crud::find(draft.state().configs(), id)?);
+    validate::counts(&spec, Some(&config.spec))?;
+    let given = ConfigSpec {
+        annotations: config.spec.annotations.clone(),
+        ..spec.clone()
+    };
+    crud::check_only_labels_change(
+        "config",
+        given == config.spec,
+        &config.spec.annotations,
+        &spec.annotations,
+    )?;
+    config.meta.version = version;
+    config.spec.annotations = spec.annotations;
+    crud::update(draft, config, State::configs)
+}
+
+/// Removes a config that no service uses.
+pub fn remove(draft: &mut Draft, id: &str) -> Result<()> {
+    let config = crud::find(draft.state().configs(), id)?.clone();
+    let users = crud::names(draft.state().services_using_config(config.id));
+    crud::check_unused("config", config.name(), &users)?;
+    crud::remove(draft, Key::Config(config.id))
+}
+
+/// Configs that pass the filters.
+pub fn list<'a>(
+    state: &'a State,
+    filters: &api::list_configs_request::Filters,
+) -> Vec<&'a Arc<Config>> {
+    let common = CommonFilters {
+        names: &filters.names,
+        name_prefixes: &filters.name_prefixes,
+        id_prefixes: &filters.id_prefixes,
+        labels: Some(&filters.labels),
+    };
+    common.select(state.configs())
+}

@@ -1,0 +1,46 @@
+//! Hints about a task's networks and published ports, for `task explain`.
+
+use cluster_state::State;
+use types::node::PluginDescription;
+use types::service::PublishMode;
+use types::{Node, NodeState, Task, network_status};
+
+/// Maximum number of nodes that the hints name.
+const NODES_MAX: usize = 3;
+
+/// Returns the network problems of the task's node or, if it is unassigned, of the nodes that do
+/// not support networks.
+pub(crate) fn hints(view: &State, task: &Task) -> Vec<String> {
+    let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let is_published = ports.any(|port| port.publish_mode == PublishMode::Ingress);
+    let is_attached = !task.networks.is_empty();
+    if task.status.state.is_terminal() || !(is_published || is_attached) {
+        return Vec::new();
+    }
+    let matters = |node: &Node| match task.node_id {
+        Some(own) => node.id == own,
+        None => !carries_networks(node),
+    };
+    let nodes = view
+        .nodes()
+        .iter()
+        .filter(|node| node.status.state != NodeState::Down && matters(node));
+    let problems = nodes.filter_map(|node| {
+        let trouble = network_status::problem(node)?;
+        Some(format!("node {}: {trouble}", node.hostname()))
+    });
+    let is_inside = is_attached && task.networks.iter().all(|a| a.network.spec.internal);
+    let closed = (is_published && is_inside).then(|| {
+        "its published ports cannot be reached, since all its networks are internal: add one that \
+         is not with --network-add"
+            .to_owned()
+    });
+    problems.take(NODES_MAX).chain(closed).collect()
+}
+
+fn carries_networks(node: &Node) -> bool {
+    let own = PluginDescription::overlay_networks();
+    node.description
+        .iter()
+        .any(|d| d.engine.plugins.contains(&own))
+}

@@ -1,0 +1,308 @@
+//! Stored images: what their names mean, who uses them, and who may fetch them.
+//!
+//! No call deletes an image that a service runs or can roll back to.
+
+pub(crate) mod registry_login;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Key, Kind, State};
+use types::image::{
+    self, Blob, DOCUMENT_BYTES_MAX, IMAGES_MAX, ImageKind, LAYER_BYTES_MAX, LAYERS_MAX, Manifest,
+};
+use types::level::STORED_IMAGES;
+use types::{Cluster, ContainerSpec, Entropy, ImageId, Meta, NodeId, ServiceSpec, StoredImage};
+use wire::swarm::v1 as pb;
+
+use crate::crud;
+use crate::error::ControlError;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Maximum number of services that are listed for one image.
+const SERVICES_SHOWN_MAX: usize = 10;
+
+/// Minimum length of an ID prefix that selects an image.
+const ID_PREFIX_MIN: usize = 4;
+
+/// Longest name of an operating system or an architecture.
+const PLATFORM_BYTES_MAX: usize = 32;
+
+/// The names of the services that need each image, by its reference.
+struct Users<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+
+impl<'a> Users<'a> {
+    fn of(state: &'a State) -> Self {
+        let services = state.services().iter();
+        let specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+        let tasks = state.tasks().iter().filter(|task| task.is_runnable());
+        let mut users = BTreeMap::<_, BTreeSet<_>>::new();
+        for spec in specs.chain(tasks.map(|task| &task.service_spec)) {
+            if let Some(container) = spec.task.container() {
+                let names = users.entry(container.image.as_str()).or_default();
+                names.insert(spec.annotations.name.as_str());
+            }
+        }
+        Self(users)
+    }
+
+    fn names(&self, image: &StoredImage) -> Vec<String> {
+        let names = self.0.get(image.reference().as_str()).into_iter().flatten();
+        let shown = names.take(SERVICES_SHOWN_MAX);
+        shown.map(|name| (*name).to_owned()).collect()
+    }
+}
+
+/// Refuses a spec that names a stored image that does not exist.
+pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
+    let image = spec.task.container().map_or("", |c| c.image.as_str());
+    let mut stored = state.stored_images().iter();
+    if !image::is_stored(image) || stored.any(|known| known.reference() == image) {
+        return Ok(());
+    }
+    Err(ControlError::Precondition(format!(
+        "the cluster does not store image {image}\nhint: push it, and use the reference that the \
+         push prints"
+    )))
+}
+
+/// Refuses an image that could not be recorded, before its blobs are sent.
+pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
+    crud::require_level(state, STORED_IMAGES, "storing an image")?;
+    let Manifest {
+        name,
+        platform,
+        config,
+        layers,
+    } = manifest;
+    let invalid = validate::parse_image(name).and(validate::parse_image(&manifest.reference()));
+    let is_word = |text: &str| {
+        text.len() <= PLATFORM_BYTES_MAX && text.bytes().all(|b| b.is_ascii_alphanumeric())
+    };
+    let why = if let Err(why) = invalid {
+        why.to_string()
+    } else if !is_word(&platform.os) || !is_word(&platform.architecture) {
+        "the image has an invalid platform".to_owned()
+    } else if layers.len() > LAYERS_MAX {
+        format!("the image has more than {LAYERS_MAX} layers")
+    } else if config.size_bytes > DOCUMENT_BYTES_MAX
+        || layers.iter().any(|l| l.size_bytes > LAYER_BYTES_MAX)
+    {
+        "the configuration or a layer of the image is too large".to_owned()
+    } else if state.stored_images().len() >= IMAGES_MAX && named(state, name).is_none() {
+        format!("the cluster stores {IMAGES_MAX} images, which is the limit\nhint: prune them")
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::Argument(why))
+}
+
+/// Finds a pushed image by name. With a digest, it also finds an untagged one.
+pub fn named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<StoredImage>> {
+    let wanted = image::qualified(name);
+    let digest = name.split_once('@').map(|(_, digest)| digest);
+    state.stored_images().iter().find(|image| {
+        let is_meant = match digest {
+            Some(digest) => digest.parse() == Ok(image.manifest.config.digest),
+            None => image.kind == ImageKind::Tagged,
+        };
+        is_meant
+            && image.kind != ImageKind::Copy
+            && image::qualified(&image.manifest.name) == wanted
+    })
+}
+
+/// Records an image whose blobs are stored, and deletes those that it makes superfluous.
+pub fn commit(
+    draft: &mut Draft,
+    manifest: Manifest,
+    kind: ImageKind,
+    entropy: &mut dyn Entropy,
+) -> Result<String> {
+    let state = draft.state().clone();
+    check_manifest(&state, &manifest)?;
+    let mut new = StoredImage {
+        id: ImageId::random(entropy),
+        meta: Meta::default(),
+        kind,
+        manifest,
+    };
+    let reference = new.reference();
+    if kind == ImageKind::Tagged
+        && let Some(old) = named(&state, &new.manifest.name)
+        && old.reference() != reference
+    {
+        untag(draft, old)?;
+    }
+    let mut known = state.stored_images().iter();
+    match known.find(|known| known.reference() == reference) {
+        Some(known) => {
+            (new.id, new.meta) = (known.id, known.meta);
+            crud::run(draft, Action::Update(new.into()))?;
+        }
+        None => crud::run(draft, Action::Create(new.into()))?,
+    }
+    prune(draft, false)?;
+    Ok(reference)
+}
+
+fn untag(draft: &mut Draft, image: &StoredImage) -> Result<()> {
+    let untagged = StoredImage {
+        kind: ImageKind::Untagged,
+        ..image.clone()
+    };
+    crud::run(draft, Action::Update(untagged.into()))
+}
+
+/// Deletes the images that no service needs: all of them, or those without a name.
+pub fn prune(draft: &mut Draft, all: bool) -> Result<pb::RemoveImagesResponse> {
+    let state = draft.state().clone();
+    let users = Users::of(&state);
+    let images = state.stored_images().iter();
+    let unused = images.filter(|image| all || image.kind != ImageKind::Tagged);
+    delete(draft, unused.filter(|i| users.names(i).is_empty()))
+}
+
+fn delete<'a>(
+    draft: &mut Draft,
+    images: impl Iterator<Item = &'a Arc<StoredImage>>,
+) -> Result<pb::RemoveImagesResponse> {
+    let (mut answer, mut freed) = (pb::RemoveImagesResponse::default(), BTreeSet::new());
+    for image in images {
+        crud::run(draft, Action::Remove(Key::StoredImage(image.id)))?;
+        answer.deleted.push(image.reference());
+        freed.extend(image.manifest.blobs());
+    }
+    let kept = blobs(draft.state());
+    answer.reclaimed_bytes = freed.difference(&kept).map(|blob| blob.size_bytes).sum();
+    Ok(answer)
+}
+
+/// Deletes an image. An image that is in use can only be untagged.
+pub fn remove(
+    draft: &mut Draft,
+    request: &pb::RemoveImageRequest,
+) -> Result<pb::RemoveImagesResponse> {
+    let state = draft.state().clone();
+    let image = select(&state, &request.name)?;
+    let services = Users::of(&state).names(image);
+    if services.is_empty() {
+        return delete(draft, std::iter::once(image));
+    }
+    if request.force && image.kind == ImageKind::Tagged {
+        untag(draft, image)?;
+        return Ok(pb::RemoveImagesResponse {
+            untagged: vec![image.manifest.name.clone()],
+            ..<_>::default()
+        });
+    }
+    let hint = match image.kind {
+        ImageKind::Tagged => "remove the service first, or use --force to remove only the name",
+        ImageKind::Untagged | ImageKind::Copy => "remove the service first",
+    };
+    Err(ControlError::Precondition(format!(
+        "service {} uses it or can roll back to it\nhint: {hint}",
+        services.join(", ")
+    )))
+}
+
+/// Finds an image by name, or by a unique ID prefix.
+fn select<'a>(state: &'a State, name: &str) -> Result<&'a Arc<StoredImage>> {
+    if let Some(image) = named(state, name) {
+        return Ok(image);
+    }
+    let prefix = name.strip_prefix("sha256:").unwrap_or(name);
+    let mut found = state.stored_images().iter().filter(|image| {
+        let id = image.manifest.config.digest.hex();
+        image.reference() == name || (prefix.len() >= ID_PREFIX_MIN && id.starts_with(prefix))
+    });
+    match (found.next(), found.next()) {
+        (Some(image), None) => Ok(image),
+        (None, _) => Err(ControlError::not_found(Kind::StoredImage, name)),
+        (Some(one), Some(other)) => Err(ControlError::Argument(format!(
+            "{name} matches {} and {}\nhint: name one of them",
+            one.reference(),
+            other.reference()
+        ))),
+    }
+}
+
+/// Sets whether managers keep registry images. Returns whether that is a change.
+pub fn set_policy(draft: &mut Draft, keep_images: bool) -> Result<bool> {
+    let state = draft.state().clone();
+    let cluster = state.cluster();
+    let cluster = cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
+    if cluster.keep_images == keep_images {
+        return Ok(false);
+    }
+    crud::require_level(&state, STORED_IMAGES, "keeping registry images")?;
+    let cluster = Cluster {
+        keep_images,
+        ..Cluster::clone(cluster)
+    };
+    crud::run(draft, Action::Update(cluster.into()))?;
+    let images = state.stored_images().iter();
+    delete(draft, images.filter(|image| image.kind == ImageKind::Copy))?;
+    Ok(true)
+}
+
+/// Returns the registry images that still need a copy. Only images with a digest are copied, since
+/// a tag can move.
+pub fn copies_due(state: &State) -> BTreeMap<&str, &ContainerSpec> {
+    if !state.cluster().is_some_and(|cluster| cluster.keep_images) {
+        return BTreeMap::new();
+    }
+    let images = state.stored_images().iter();
+    let copied: BTreeSet<_> = images.map(|image| image.reference()).collect();
+    let services = state.services().iter();
+    let containers = services.filter_map(|service| service.spec.task.container());
+    containers
+        .filter(|c| c.image.contains('@') && !copied.contains(&c.image))
+        .map(|container| (container.image.as_str(), container))
+        .collect()
+}
+
+/// The blobs of all images.
+pub fn blobs(state: &State) -> BTreeSet<Blob> {
+    let images = state.stored_images().iter();
+    images.flat_map(|image| image.manifest.blobs()).collect()
+}
+
+/// The images that a node may fetch: those of its tasks, and of tasks that are moving to it.
+pub fn of_node(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<StoredImage>> {
+    let tasks = state.tasks().on_node(node);
+    let containers = tasks.filter_map(|task| task.spec().container());
+    let containers = containers.chain(crate::volume::backup::arriving(state, node));
+    let named: BTreeSet<_> = containers.map(|c| c.image.as_str()).collect();
+    let images = state.stored_images().iter();
+    images.filter(move |image| named.contains(image.reference().as_str()))
+}
+
+/// Lists all images by name, each with the number of `holdings` that contain all its blobs.
+pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary> {
+    let users = Users::of(state);
+    let summary = |image: &Arc<StoredImage>| {
+        let (manifest, blobs) = (&image.manifest, image.manifest.blobs());
+        let copies = holdings.iter().filter(|held| blobs.is_subset(held));
+        pb::ImageSummary {
+            name: manifest.name.clone(),
+            digest: manifest.config.digest.to_string(),
+            kind: pb::ImageKind::from(image.kind).into(),
+            platform: format!(
+                "{}/{}",
+                manifest.platform.os, manifest.platform.architecture
+            ),
+            size_bytes: blobs.iter().map(|blob| blob.size_bytes).sum(),
+            pushed_at_ns: image.meta.created_at.0,
+            copies: u32::try_from(copies.count()).unwrap_or(u32::MAX),
+            services: users.names(image),
+        }
+    };
+    let mut all: Vec<_> = state.stored_images().iter().map(summary).collect();
+    all.sort_by_key(|image| (image.name.clone(), image.kind, image.pushed_at_ns));
+    all
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,328 @@
+//! The HTTP ingress: its settings, and the routes that a service may have.
+
+pub mod certificates;
+pub mod console;
+pub mod status;
+pub mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, State};
+use ingress_routes::certificate::{Validity, inspect};
+use types::ingress::{Attempts, HostCertificate, Ingress, IngressSettings, Proxy};
+use types::level::INGRESS;
+use types::route::Route;
+use types::service::Protocol;
+use types::{Entropy, IngressId, Meta, NodeId, SecretBytes, Service, ServiceId, ServiceSpec};
+use wire::swarm::v1 as pb;
+
+use crate::crud;
+use crate::error::ControlError;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Maximum number of routes of one service.
+const ROUTES_MAX: usize = 100;
+
+/// Limits of the problems that are stored for one proxy.
+const PROBLEMS_MAX: usize = 16;
+const PROBLEM_CHARS_MAX: usize = 400;
+
+const ROOTS_BYTES_MAX: usize = 64 * 1024;
+
+fn invalid<T>(text: String) -> Result<T> {
+    Err(ControlError::Argument(text))
+}
+
+/// All routes of the cluster, each with its service.
+fn all_routes(state: &State) -> impl Iterator<Item = (&Arc<Service>, &Route)> {
+    let services = state.services().iter();
+    services.flat_map(|s| s.spec.options.routes.values().map(move |route| (s, route)))
+}
+
+/// The routed hosts, each with the secret that holds its certificate, if one does.
+fn hosts(state: &State) -> BTreeMap<&str, Option<&str>> {
+    let mut hosts = BTreeMap::new();
+    for (_, route) in all_routes(state) {
+        let secret: &mut Option<&str> = hosts.entry(route.host.as_str()).or_default();
+        *secret = secret.or(route.certificate.as_deref());
+    }
+    let console = console::published(state);
+    hosts.extend(console.map(|c| (c.host.as_str(), c.certificate.as_deref())));
+    hosts
+}
+
+/// The content of a secret, if it can serve a host.
+fn secret_certificate<'a>(
+    state: &'a State,
+    name: &str,
+    host: &str,
+) -> std::result::Result<(&'a SecretBytes, Validity), String> {
+    let secret = state.secrets().by_name(name).next();
+    let data = &secret
+        .ok_or_else(|| format!("secret {name:?} does not exist"))?
+        .spec
+        .data;
+    let validity = inspect(data.expose(), host).map_err(|why| format!("secret {name:?} {why}"))?;
+    Ok((data, validity))
+}
+
+/// The services whose routes take their certificates from a secret.
+pub(crate) fn users<'a>(
+    state: &'a State,
+    secret: &'a str,
+) -> impl Iterator<Item = &'a Arc<Service>> {
+    let uses = move |route: &Route| route.certificate.as_deref() == Some(secret);
+    let services = state.services().iter();
+    services.filter(move |service| service.spec.options.routes.values().any(uses))
+}
+
+/// Reads an address, or a network in CIDR notation.
+fn network(text: &str) -> Option<(IpAddr, u8)> {
+    let (address, length) = text
+        .split_once('/')
+        .map_or((text, None), |(a, l)| (a, Some(l)));
+    let address: IpAddr = address.parse().ok()?;
+    let bits = if address.is_ipv4() { 32 } else { 128 };
+    let length = length.map_or(Some(bits), |length| length.parse().ok())?;
+    (length <= bits).then_some((address, length))
+}
+
+fn check_settings(state: &State, settings: &IngressSettings) -> Result<()> {
+    let ports = [settings.http_port, settings.https_port];
+    if ports.contains(&0) || ports[0] == ports[1] {
+        return invalid("HTTP and HTTPS need two different ports from 1 to 65535".to_owned());
+    }
+    for port in ports.map(u32::from) {
+        if let Some((_, service)) = state.services_publishing(Protocol::Tcp, port..=port).next() {
+            return Err(ControlError::Precondition(format!(
+                "service {:?} publishes port {port}\nhint: replace that port with a route, or \
+                 choose other ports with --http-port and --https-port",
+                service.spec.annotations.name
+            )));
+        }
+    }
+    if let Err(why) = constraint::parse_all(&settings.constraints) {
+        return invalid(format!("invalid constraint: {why}"));
+    }
+    if let Some(text) = settings
+        .trusted_proxies
+        .iter()
+        .find(|text| network(text).is_none())
+    {
+        return invalid(format!(
+            "trusted proxy {text:?} is not an address or a CIDR network"
+        ));
+    }
+    if settings.has_proxy_protocol && settings.trusted_proxies.is_empty() {
+        return invalid("the PROXY protocol needs a trusted proxy to accept it from".to_owned());
+    }
+    let is_word = |text: &str| text.len() <= 1_024 && text.bytes().all(|b| b.is_ascii_graphic());
+    let (url, email) = (&settings.acme_directory, &settings.acme_email);
+    let is_url = is_word(url) && url.starts_with("https://");
+    if !url.is_empty() && !is_url {
+        return invalid(format!("ACME directory {url:?} is not an https:// URL"));
+    }
+    let is_email = is_word(email) && email.trim_matches('@').contains('@');
+    if !email.is_empty() && !is_email {
+        return invalid(format!("{email:?} is not an email address"));
+    }
+    match settings.acme_roots.len() > ROOTS_BYTES_MAX {
+        true => invalid("the root certificates of the ACME CA exceed 64 KiB".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Enables the ingress with these settings, and lets failed orders be tried again at once.
+pub fn enable(
+    draft: &mut Draft,
+    settings: IngressSettings,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let state = draft.state().clone();
+    crud::require_level(&state, INGRESS, "the ingress")?;
+    check_settings(&state, &settings)?;
+    let Some(old) = state.ingress() else {
+        let ingress = Ingress {
+            id: IngressId::random(entropy),
+            meta: Meta::default(),
+            is_enabled: true,
+            settings,
+            account: SecretBytes::default(),
+            thumbprint: String::new(),
+            local_ca: String::new(),
+            local_ca_key: SecretBytes::default(),
+            console: None,
+        };
+        return crud::run(draft, Action::Create(ingress.into()));
+    };
+    let is_same_account = (&old.settings.acme_directory, &old.settings.acme_email)
+        == (&settings.acme_directory, &settings.acme_email);
+    for row in state.host_certificates().iter() {
+        let mut new = HostCertificate::clone(row);
+        new.attempts.next = <_>::default();
+        if !is_same_account {
+            new.attempts = Attempts::default();
+        }
+        if new != **row {
+            crud::run(draft, Action::Update(new.into()))?;
+        }
+    }
+    let mut ingress = Ingress::clone(old);
+    (ingress.is_enabled, ingress.settings) = (true, settings);
+    if !is_same_account {
+        (ingress.account, ingress.thumbprint) = <_>::default();
+    }
+    crud::run(draft, Action::Update(ingress.into()))
+}
+
+/// Disables the ingress. Its settings and certificates stay.
+pub fn disable(draft: &mut Draft) -> Result<()> {
+    let Some(mut ingress) = draft
+        .state()
+        .enabled_ingress()
+        .map(|row| Ingress::clone(row))
+    else {
+        return Ok(());
+    };
+    ingress.is_enabled = false;
+    crud::run(draft, Action::Update(ingress.into()))
+}
+
+/// Keeps a drill from ordering certificates for the hosts of the real cluster.
+pub(crate) fn stop_orders(draft: &mut Draft) -> Result<()> {
+    let Some(mut ingress) = draft.state().ingress().map(|row| Ingress::clone(row)) else {
+        return Ok(());
+    };
+    ingress.settings.acme_directory.clear();
+    crud::run(draft, Action::Update(ingress.into()))
+}
+
+/// Stores a node's report about its proxy.
+pub fn report(draft: &mut Draft, node: NodeId, report: pb::ProxyReport) -> Result<()> {
+    let is_digest = report.fingerprint.len() <= 64;
+    let (Ok(address), true) = (report.address.parse(), is_digest) else {
+        return invalid("the report has an invalid address or fingerprint".to_owned());
+    };
+    if draft.state().enabled_ingress().is_none() || !draft.state().nodes().contains(node) {
+        return Err(ControlError::Precondition(
+            "this node is to run no proxy".to_owned(),
+        ));
+    }
+    let printable = |text: &String| {
+        let kept = text.chars().filter(|c| !c.is_control());
+        kept.take(PROBLEM_CHARS_MAX).collect()
+    };
+    let old = draft.state().proxies().get(node).cloned();
+    let new = Proxy {
+        id: node,
+        meta: old.as_ref().map(|old| old.meta).unwrap_or_default(),
+        address,
+        fingerprint: report.fingerprint,
+        problems: report
+            .problems
+            .iter()
+            .take(PROBLEMS_MAX)
+            .map(printable)
+            .collect(),
+    };
+    match old {
+        None => crud::run(draft, Action::Create(new.into())),
+        Some(old) if *old == new => Ok(()),
+        Some(_) => crud::run(draft, Action::Update(new.into())),
+    }
+}
+
+/// Refuses a spec whose routes cannot work, or that publishes a port of the ingress.
+pub(crate) fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Result<()> {
+    check_ports(state, spec)?;
+    let own = &spec.options.routes;
+    if own.is_empty() {
+        return Ok(());
+    }
+    if own.len() > ROUTES_MAX {
+        return invalid(format!("a service can have {ROUTES_MAX} routes"));
+    }
+    let is_internal = |target: &str| {
+        state
+            .attached_network(target)
+            .is_some_and(|n| n.spec.internal)
+    };
+    let networks = spec.attachments();
+    if !networks.is_empty() && networks.iter().all(|network| is_internal(&network.target)) {
+        return invalid("a service with routes needs a network that is not internal".to_owned());
+    }
+    let mut seen = BTreeSet::new();
+    for route in own.values() {
+        console::check_route(state, route)?;
+        let address = route.address();
+        if !seen.insert(address.clone()) {
+            return invalid(format!("route {address} is given twice"));
+        }
+        let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
+        let mut same_host = others.filter(|(_, other)| other.host == route.host);
+        let is_shared = |other: &Route| route.weight.is_some() && other.weight.is_some();
+        let is_taken = |other: &Route| other.path == route.path && !is_shared(other);
+        if let Some((service, _)) = same_host.find(|(_, other)| is_taken(other)) {
+            let owner = &service.spec.annotations.name;
+            let text = format!(
+                "route {address} belongs to service {owner:?}\nhint: to share it, give both \
+                 routes a weight"
+            );
+            return Err(ControlError::Precondition(text));
+        }
+        check_certificate(state, id, spec, route)
+            .or_else(|why| invalid(format!("route {address}: {why}")))?;
+    }
+    Ok(())
+}
+
+fn check_certificate(
+    state: &State,
+    id: Option<ServiceId>,
+    spec: &ServiceSpec,
+    route: &Route,
+) -> std::result::Result<(), String> {
+    let Some(name) = &route.certificate else {
+        return Ok(());
+    };
+    secret_certificate(state, name, &route.host)?;
+    let others = all_routes(state).filter(|(service, _)| Some(service.id) != id);
+    let all = others
+        .map(|(_, route)| route)
+        .chain(spec.options.routes.values());
+    let mut named = all
+        .filter(|r| r.host == route.host)
+        .filter_map(|r| r.certificate.as_ref());
+    match named.find(|other| *other != name) {
+        Some(other) => Err(format!(
+            "another route of this host names the secret {other:?}"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_ports(state: &State, spec: &ServiceSpec) -> Result<()> {
+    let Some(Ingress { settings, .. }) = state.enabled_ingress().map(AsRef::as_ref) else {
+        return Ok(());
+    };
+    let taken = [settings.http_port, settings.https_port].map(u32::from);
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    match ports.find(|p| p.protocol == Protocol::Tcp && taken.contains(&p.published_port)) {
+        Some(port) => Err(ControlError::Precondition(format!(
+            "port {} belongs to the ingress\nhint: give the service a route instead",
+            port.published_port
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Warns of routes while the ingress is disabled.
+pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_idle = !spec.options.routes.is_empty() && state.enabled_ingress().is_none();
+    is_idle.then(|| "routes have no effect until you run `swarmctl ingress enable`".to_owned())
+}

@@ -1,0 +1,132 @@
+//! The web console as a route of the ingress. It has its host to itself, because whatever else
+//! answered there would receive the cookies of its users.
+
+use std::net::IpAddr;
+
+use cluster_state::{Action, Draft, State};
+use types::access::User;
+use types::ingress::{Console, Ingress};
+use types::route::Route;
+use types::{NodeId, NodeRole, NodeState};
+use wire::swarm::v1 as pb;
+
+use super::{Result, all_routes, invalid, secret_certificate};
+use crate::crud;
+use crate::error::ControlError;
+
+/// The service name of the console in lists and metrics.
+pub(super) const NAME: &str = "console";
+
+/// Returns where the console is published, even if the ingress is disabled.
+pub fn published(state: &State) -> Option<&Console> {
+    state.ingress()?.console.as_ref()
+}
+
+/// Returns the console's URL without a trailing slash.
+pub(crate) fn url(state: &State) -> Option<String> {
+    let host = &published(state)?.host;
+    Some(match state.ingress()?.settings.https_port {
+        443 => format!("https://{host}"),
+        port => format!("https://{host}:{port}"),
+    })
+}
+
+/// Returns the managers that serve the console.
+pub(super) fn servers(state: &State) -> impl Iterator<Item = NodeId> {
+    let nodes = state.proxies().iter().flat_map(|p| state.nodes().get(p.id));
+    let managers = nodes.filter(|node| node.role == NodeRole::Manager);
+    let alive = managers.filter(|node| node.status.state != NodeState::Down);
+    alive.map(|node| node.id)
+}
+
+/// Publishes the console, or withdraws it.
+pub fn publish(draft: &mut Draft, wanted: Option<Console>) -> Result<pb::PublishConsoleResponse> {
+    let state = draft.state();
+    let console = wanted.map(|wanted| checked(state, wanted)).transpose()?;
+    let Some(old) = state
+        .ingress()
+        .filter(|old| old.console != console)
+        .cloned()
+    else {
+        let url = url(state).unwrap_or_default();
+        return Ok(pb::PublishConsoleResponse { url });
+    };
+    // Browsers would send their cookies to whatever gets the old host next.
+    if old.console.as_ref().map(|c| &c.host) != console.as_ref().map(|c| &c.host) {
+        revoke_logins(draft)?;
+    }
+    let ingress = Ingress {
+        console,
+        ..Ingress::clone(&old)
+    };
+    crud::run(draft, Action::Update(ingress.into()))?;
+    let url = url(draft.state()).unwrap_or_default();
+    Ok(pb::PublishConsoleResponse { url })
+}
+
+fn checked(state: &State, mut console: Console) -> Result<Console> {
+    console.host.make_ascii_lowercase();
+    let host = &console.host;
+    let route = format!("host={host},port=1").parse::<Route>();
+    if !route.is_ok_and(|route| route.host == *host) || host.starts_with('*') {
+        return invalid(format!("{host:?} is not a host name"));
+    }
+    // Browsers send even secure cookies to every plain HTTP port of a loopback host.
+    if host.parse::<IpAddr>().is_ok() || host.rsplit('.').next() == Some("localhost") {
+        return invalid(format!(
+            "a task that publishes a port on {host} could receive the logins of the console; \
+             choose a name such as console.internal"
+        ));
+    }
+    let refuse = |text: String| Err(ControlError::Precondition(text));
+    if state.enabled_ingress().is_none() {
+        return refuse("the console needs the ingress\nhint: run `swarmctl ingress enable`".into());
+    }
+    if let Some((service, _)) = all_routes(state).find(|(_, route)| route.host == *host) {
+        return refuse(format!(
+            "service {:?} has a route for {host}; the console needs a host of its own",
+            service.spec.annotations.name
+        ));
+    }
+    if let Some(name) = &console.certificate {
+        secret_certificate(state, name, host).or_else(invalid)?;
+    }
+    Ok(console)
+}
+
+/// Refuses a route of a service for the host of the console.
+pub(super) fn check_route(state: &State, route: &Route) -> Result<()> {
+    match published(state).is_some_and(|console| console.host == route.host) {
+        true => Err(ControlError::Precondition(format!(
+            "host {} belongs to the web console",
+            route.host
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Refuses to remove the secret that holds its certificate.
+pub(crate) fn check_removal(state: &State, secret: &str) -> Result<()> {
+    match published(state).and_then(|console| console.certificate.as_deref()) {
+        Some(name) if name.eq_ignore_ascii_case(secret) => {
+            Err(ControlError::Precondition(format!(
+                "secret {secret} holds the certificate of the web console; publish it with another \
+             one first"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Revokes the links and sessions of all users.
+fn revoke_logins(draft: &mut Draft) -> Result<()> {
+    for old in draft.state().clone().users().iter() {
+        let mut user = User::clone(old);
+        user.credentials
+            .retain(|known| !known.kind.is_for_console());
+        if user != **old {
+            crud::run(draft, Action::Update(user.into()))?;
+        }
+    }
+    Ok(())
+}

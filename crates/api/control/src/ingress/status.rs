@@ -1,0 +1,202 @@
+//! The status of the ingress and its routes.
+
+use std::time::Duration;
+
+use autoscale::ResponseCounts;
+use cluster_state::State;
+use types::ingress::{IngressSettings, IssuedCertificate, PLUGIN_KIND};
+use types::{Node, NodeState, ServiceId, Timestamp};
+use wire::swarm::v1 as pb;
+
+use super::certificates::{row, source};
+use super::table::{is_entry, serving};
+use super::{all_routes, console, hosts, secret_certificate};
+
+/// A certificate from a secret is reported when it expires this soon.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+fn node_state(state: &State, node: &Node) -> &'static str {
+    let mut plugins = node.description.iter().flat_map(|d| &d.engine.plugins);
+    match state.proxies().get(node.id) {
+        _ if node.status.state == NodeState::Down => "down",
+        Some(proxy) if proxy.problems.is_empty() => "ready",
+        Some(_) => "failing",
+        None if plugins.any(|plugin| plugin.kind == PLUGIN_KIND) => "starting",
+        None => "unsupported",
+    }
+}
+
+/// The settings, and the proxy of each node.
+pub fn ingress(state: &State) -> pb::IngressStatus {
+    let unset = IngressSettings {
+        http_port: 80,
+        https_port: 443,
+        ..IngressSettings::default()
+    };
+    let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
+        state.nodes().iter().map(move |node| {
+            let proxy = state.proxies().get(node.id);
+            pb::ProxyStatus {
+                node: state.node_name(node.id),
+                entry: is_entry(ingress, node),
+                state: node_state(state, node).to_owned(),
+                problems: proxy
+                    .map(|proxy| proxy.problems.clone())
+                    .unwrap_or_default(),
+            }
+        })
+    });
+    let stored = state.ingress();
+    pb::IngressStatus {
+        enabled: state.enabled_ingress().is_some(),
+        settings: Some(stored.map_or(&unset, |ingress| &ingress.settings).into()),
+        local_ca: stored
+            .map(|ingress| ingress.local_ca.clone())
+            .unwrap_or_default(),
+        nodes: nodes.collect(),
+    }
+}
+
+/// The certificate that the entry nodes serve for a host.
+#[derive(Default)]
+struct Served {
+    issuer: String,
+    not_after: Timestamp,
+    problem: String,
+}
+
+fn of_secret(state: &State, name: &str, host: &str, now: Timestamp) -> Served {
+    let validity = match secret_certificate(state, name, host) {
+        Ok((_, validity)) => validity,
+        Err(problem) => {
+            return Served {
+                problem,
+                ..Served::default()
+            };
+        }
+    };
+    let not_after = Timestamp::from_secs(validity.not_after);
+    let problem = match not_after.since(now) {
+        Duration::ZERO => "the certificate has expired",
+        left if left < EXPIRY_NOTICE => "the certificate expires soon",
+        _ => "",
+    };
+    Served {
+        issuer: format!("secret {name}"),
+        not_after,
+        problem: problem.to_owned(),
+    }
+}
+
+fn automatic(state: &State, host: &str, now: Timestamp) -> Served {
+    let row = row(state, host);
+    let issued = row.and_then(|row| row.issued.as_ref());
+    let failure = row
+        .map(|row| &row.attempts)
+        .filter(|attempts| attempts.failures > 0);
+    let nobody = state
+        .ingress()
+        .and_then(|ingress| source(ingress, host).err());
+    let cause = nobody.map(str::to_owned).or_else(|| {
+        let (error, next) = failure.map(|attempts| (&attempts.error, attempts.next))?;
+        Some(format!(
+            "{error}; next attempt at {:.19}Z",
+            next.to_string()
+        ))
+    });
+    let issuer = issued.map_or("", |i| {
+        if i.directory.is_empty() {
+            "local CA"
+        } else {
+            "ACME"
+        }
+    });
+    Served {
+        issuer: issuer.to_owned(),
+        not_after: issued.map(|issued| issued.not_after).unwrap_or_default(),
+        problem: problem(issued, cause, now),
+    }
+}
+
+/// What is wrong with an automatic certificate. `cause` is why the leader gets no new one.
+pub(super) fn problem(
+    issued: Option<&IssuedCertificate>,
+    cause: Option<String>,
+    now: Timestamp,
+) -> String {
+    let Some(issued) = issued else {
+        let none_yet = || "no certificate yet".to_owned();
+        return cause.map_or_else(none_yet, |cause| format!("no certificate: {cause}"));
+    };
+    match (issued.not_after.since(now), cause) {
+        (Duration::ZERO, cause) => {
+            let cause = cause.unwrap_or_else(|| "it is being renewed".to_owned());
+            format!("the certificate has expired: {cause}")
+        }
+        (_, Some(cause)) => format!("cannot renew the certificate: {cause}"),
+        // Without a quorum, no attempt is made that could fail.
+        (left, None) if left < issued.not_after.since(issued.at) / 6 => {
+            "the certificate expires soon, and has not been renewed".to_owned()
+        }
+        (_, None) => String::new(),
+    }
+}
+
+/// All routes, by host and path. `traffic` gives the latest responses of a route.
+pub fn routes(
+    state: &State,
+    now: Timestamp,
+    traffic: impl Fn(ServiceId, &str) -> ResponseCounts,
+) -> Vec<pb::RouteStatus> {
+    let hosts = hosts(state);
+    let served = |host: &str| match hosts.get(host).copied().flatten() {
+        Some(name) => of_secret(state, name, host, now),
+        None => automatic(state, host, now),
+    };
+    let of_host = |host: &str| {
+        let mut certificate = served(host);
+        // A host without a certificate of its own is served with that of a wildcard.
+        let wildcard = ingress_routes::wildcard_of(host).filter(|_| certificate.issuer.is_empty());
+        let wildcard = wildcard.filter(|wildcard| hosts.contains_key(wildcard.as_str()));
+        if let Some(other) = wildcard
+            .map(|host| served(&host))
+            .filter(|s| !s.issuer.is_empty())
+        {
+            certificate = other;
+        }
+        if state.enabled_ingress().is_none() {
+            "the ingress is disabled".clone_into(&mut certificate.problem);
+        }
+        pb::RouteStatus {
+            issuer: certificate.issuer,
+            not_after_ns: certificate.not_after.0,
+            problem: certificate.problem,
+            ..<_>::default()
+        }
+    };
+    let all = all_routes(state).map(|(service, route)| {
+        let ResponseCounts { responses, errors } = traffic(service.id, &route.address());
+        pb::RouteStatus {
+            route: route.address(),
+            service: service.spec.annotations.name.clone(),
+            target: route
+                .redirect
+                .clone()
+                .unwrap_or_else(|| format!(":{}", route.port)),
+            ready_tasks: serving(state, service.id).count() as u32,
+            weight: route.weight.map(u32::from),
+            responses,
+            errors,
+            ..of_host(&route.host)
+        }
+    });
+    let console = console::published(state).map(|published| pb::RouteStatus {
+        route: published.host.clone(),
+        target: console::NAME.to_owned(),
+        ready_tasks: console::servers(state).count() as u32,
+        ..of_host(&published.host)
+    });
+    let mut all: Vec<_> = all.chain(console).collect();
+    all.sort_by(|a, b| a.route.cmp(&b.route));
+    all
+}

@@ -1,0 +1,194 @@
+//! Summaries of nodes, services and tasks from one version of the cluster state.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster_state::State;
+use types::naming::STACK_LABEL;
+use types::service::UpdateState;
+use types::{Node, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskSpec, TaskState};
+use wire::swarm::v1 as pb;
+
+use super::census::{Census, NodeTasks, ServiceTasks};
+
+/// Maximum number of tasks in a response.
+const TASKS_MAX: usize = 10_000;
+
+/// Answers `Overview.Get`.
+pub fn get(state: &State, request: &pb::GetOverviewRequest) -> pb::ClusterOverview {
+    let census = Census::of(state);
+    let with_tasks = |one: &Arc<Node>| {
+        let tasks = census.nodes.get(&one.id).copied();
+        node(state, one, tasks.unwrap_or_default())
+    };
+    let mut nodes: Vec<_> = state.nodes().iter().map(with_tasks).collect();
+    nodes.sort_by(|a, b| (&a.role, &a.name).cmp(&(&b.role, &b.name)));
+    let services = census.services.values();
+    let mut services: Vec<_> = services.map(|tasks| service(state, tasks)).collect();
+    services.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut selected = select(state, request);
+    let limit = TASKS_MAX.min(request.tasks_max as usize);
+    let omitted = selected.len().saturating_sub(limit);
+    if omitted > 0 {
+        // Tasks that need attention must not be the ones that are left out.
+        let rank = |t: &&Task| (t.status.state.is_terminal(), t.status.state, t.slot);
+        selected.select_nth_unstable_by_key(limit, rank);
+        selected.truncate(limit);
+    }
+    selected.sort_by_key(|&task| {
+        let (name, age) = (&task.service_annotations().name, task.meta.created_at);
+        (name, SlotKey::of(task), Reverse(age))
+    });
+    let failures = failures(&census);
+    let summary = |one: &Task| {
+        let restarts = failures.get(&(one.service_id, SlotKey::of(one)));
+        task(state, one, restarts.copied().unwrap_or(0))
+    };
+    pb::ClusterOverview {
+        nodes,
+        services,
+        tasks: selected.into_iter().map(summary).collect(),
+        tasks_omitted: omitted as u64,
+    }
+}
+
+/// The number of failed tasks in each slot that has any.
+fn failures(census: &Census<'_>) -> BTreeMap<(Option<ServiceId>, SlotKey), u32> {
+    let mut counts = BTreeMap::new();
+    for task in census.services.values().flat_map(|tasks| &tasks.failed) {
+        let slot = (task.service_id, SlotKey::of(task));
+        *counts.entry(slot).or_default() += 1;
+    }
+    counts
+}
+
+fn select<'a>(state: &'a State, request: &pb::GetOverviewRequest) -> Vec<&'a Task> {
+    let tasks = state.tasks();
+    let found: Vec<&Arc<Task>> = if !request.task_id.is_empty() {
+        let id = request.task_id.parse().ok();
+        id.and_then(|id| tasks.get(id)).into_iter().collect()
+    } else if !request.node_id.is_empty() {
+        let id = request.node_id.parse().ok().into_iter();
+        id.flat_map(|id| tasks.on_node(id)).collect()
+    } else if !request.service.is_empty() {
+        let named = state.services().by_name(&request.service).next();
+        let id = named.map(|s| s.id).or(request.service.parse().ok());
+        id.into_iter().flat_map(|id| tasks.of_service(id)).collect()
+    } else {
+        tasks.iter().collect()
+    };
+    let is_current = |task: &Task| task.is_runnable() || task.is_active();
+    let is_wanted = |task: &&Task| {
+        (request.with_ended || is_current(task))
+            && !task.is_attachment()
+            && (request.stack.is_empty() || stack(&task.service_spec) == request.stack)
+    };
+    found.into_iter().map(|t| &**t).filter(is_wanted).collect()
+}
+
+/// The stack of a service; empty if there is none.
+pub(crate) fn stack(spec: &ServiceSpec) -> String {
+    let label = spec.annotations.labels.get(STACK_LABEL);
+    label.cloned().unwrap_or_default()
+}
+
+/// The image without its digest.
+pub(crate) fn image(spec: &TaskSpec) -> String {
+    let image = spec.container().map(|container| container.image.as_str());
+    let image = image.or(types::standalone::image(&spec.runtime));
+    let name = image.and_then(|image| image.split('@').next());
+    name.unwrap_or_default().to_owned()
+}
+
+/// The name of a task without its ID, such as `web.2`.
+pub(crate) fn task_name(state: &State, task: &Task) -> String {
+    let service = &task.service_annotations().name;
+    match SlotKey::of(task) {
+        _ if task.service_id.is_none() => types::naming::task_name(task),
+        SlotKey::Number(slot) => format!("{service}.{slot}"),
+        SlotKey::Node(node) => format!("{service}.{}", state.node_name(node)),
+    }
+}
+
+fn node(state: &State, node: &Node, tasks: NodeTasks) -> pb::NodeSummary {
+    let mut summary = pb::NodeSummary {
+        id: node.id.to_string(),
+        version: node.meta.version,
+        name: state.node_name(node.id),
+        role: node.role.name().into(),
+        state: node.status.state.name().into(),
+        availability: node.spec.availability.name().into(),
+        message: node.status.message.clone(),
+        address: node.status.addr.clone(),
+        labels: node.spec.annotations.labels.clone(),
+        tasks: tasks.count,
+        reserved_nano_cpus: tasks.nano_cpus,
+        reserved_memory_bytes: tasks.memory_bytes,
+        ..<_>::default()
+    };
+    if let Some(facts) = &node.description {
+        summary.platform = format!("{}/{}", facts.platform.os, facts.platform.architecture);
+        summary.engine.clone_from(&facts.engine.version);
+        summary.nano_cpus = facts.resources.nano_cpus.unsigned_abs();
+        summary.memory_bytes = facts.resources.memory_bytes.unsigned_abs();
+    }
+    summary
+}
+
+fn service(state: &State, tasks: &ServiceTasks<'_>) -> pb::ServiceSummary {
+    let (service, counts) = (tasks.service, tasks.counts);
+    let spec = &service.spec;
+    let update = match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Updating) => "updating",
+        Some(UpdateState::RollbackStarted) => "rolling back",
+        Some(UpdateState::Paused) => "update paused",
+        Some(UpdateState::RollbackPaused) => "rollback paused",
+        _ => "",
+    };
+    let networks = spec.attachments().iter();
+    let networks = networks.filter_map(|one| state.attached_network(&one.target));
+    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    pb::ServiceSummary {
+        id: service.id.to_string(),
+        version: service.meta.version,
+        name: spec.annotations.name.clone(),
+        stack: stack(spec),
+        mode: spec.mode.name().into(),
+        image: image(&spec.task),
+        desired: counts.desired,
+        running: counts.running,
+        completed: counts.completed,
+        update: update.into(),
+        can_promote: spec.options.canary > 0 && orchestrator::promote(&mut service.clone()),
+        canary_waits: service.is_canary_held(),
+        can_roll_back: service.previous_spec.is_some(),
+        ports: ports.map(Into::into).collect(),
+        networks: networks.map(|n| n.spec.annotations.name.clone()).collect(),
+    }
+}
+
+fn task(state: &State, task: &Task, restarts: u32) -> pb::TaskSummary {
+    let service = task.service_id.and_then(|id| state.services().get(id));
+    let is_replaced = |service: &Arc<Service>| {
+        let update = service.update_status.as_ref();
+        update.is_some_and(|update| !update.state.is_over()) && service.spec.task != *task.spec()
+    };
+    let node = task.node_id;
+    pb::TaskSummary {
+        id: task.id.to_string(),
+        name: task_name(state, task),
+        service: service.map_or_else(String::new, |s| s.spec.annotations.name.clone()),
+        node_id: node.map(|id| id.to_string()).unwrap_or_default(),
+        node: node.map(|id| state.node_name(id)).unwrap_or_default(),
+        state: task.status.state.name().into(),
+        desired_state: task.desired_state.name().into(),
+        error: task.status.err.to_string(),
+        image: image(task.spec()),
+        since_ns: task.status.timestamp.0,
+        restarts,
+        lost: task.is_active() && node.is_some_and(|id| state.is_node_lost(id)),
+        outdated: task.status.state == TaskState::Running && service.is_some_and(is_replaced),
+        slot: task.slot,
+    }
+}

@@ -1,0 +1,294 @@
+//! The problems of a cluster: one list for the console, the metrics and webhooks.
+
+use std::time::Duration;
+
+use cluster_state::State;
+use types::service::{CanaryPhase, UpdateState};
+use types::{NodeId, NodeRole, NodeState, Service, Timestamp};
+use wire::swarm::v1::{self as pb, Problem};
+
+use super::census::{Census, ServiceTasks};
+use crate::Member;
+use crate::service::TaskCounts;
+
+/// A service is in a crash loop if this many of its tasks have failed within [`CRASH_WINDOW`].
+const CRASHES_MIN: usize = 3;
+const CRASH_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// An update that has run this long is reported.
+const UPDATE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// The hint for what `doctor` measures.
+const DOCTOR: &str = "`swarmctl doctor` examines the nodes and suggests a fix";
+
+/// The managers as one of them sees them.
+#[derive(Debug, Clone, Default)]
+pub struct Managers {
+    /// The raft members. `reachable` is from this manager's point of view.
+    pub members: Vec<Member>,
+    /// Whether a majority follows a leader.
+    pub has_quorum: bool,
+    /// The problems that managers report about themselves.
+    pub problems: Vec<(NodeId, pb::ManagerProblem)>,
+}
+
+impl Managers {
+    /// How many more managers may fail before writes stop.
+    pub fn margin(&self) -> usize {
+        let voters = || self.members.iter().filter(|member| member.voter);
+        let there = voters().filter(|member| member.reachable).count();
+        there.saturating_sub(voters().count() / 2 + 1) * usize::from(self.has_quorum)
+    }
+}
+
+/// Returns the key that identifies a problem even if its message changes.
+pub fn key(problem: &Problem) -> String {
+    format!(
+        "{} {} {}",
+        problem.kind, problem.object_kind, problem.object_name
+    )
+}
+
+fn problem(kind: &str, critical: bool, (object_kind, name): (&str, &str), text: &str) -> Problem {
+    let (message, hint) = text.split_once("\nhint: ").unwrap_or((text, ""));
+    Problem {
+        kind: kind.to_owned(),
+        critical,
+        object_kind: object_kind.to_owned(),
+        object_name: name.to_owned(),
+        message: message.to_owned(),
+        hint: hint.to_owned(),
+    }
+}
+
+/// All problems, the critical ones first. None quotes a task's output, so viewers may see them.
+pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
+    let mut all = of_managers(state, managers);
+    all.extend(of_nodes(state));
+    for tasks in Census::of(state).services.values() {
+        all.extend(of_service(tasks, now));
+    }
+    all.extend(of_data(state, now));
+    all.extend(of_ingress(state, now));
+    all.sort_by_cached_key(|problem| (!problem.critical, key(problem)));
+    all.dedup_by_key(|problem| key(problem));
+    all
+}
+
+/// The hint for a node that does not answer.
+fn unreachable_node_hint(name: &str, is_manager: bool) -> String {
+    let remove = match is_manager {
+        true => format!("`swarmctl node demote {name}` and then `swarmctl node rm {name}`"),
+        false => format!("`swarmctl node rm {name}`"),
+    };
+    format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {remove}")
+}
+
+fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
+    let mut all = Vec::new();
+    if !managers.has_quorum {
+        let text = "the cluster has no quorum, so nothing can change and no task is replaced\n\
+                    hint: start the managers that are down; `swarmctl cluster status` lists them";
+        all.push(problem("no-quorum", true, ("cluster", ""), text));
+    }
+    for member in managers.members.iter().filter(|m| !m.reachable) {
+        let (name, margin) = (state.node_name(member.node_id), managers.margin());
+        let hint = unreachable_node_hint(&name, true);
+        let text = format!("manager {name} is unreachable; {margin} more may fail\nhint: {hint}");
+        all.push(problem(
+            "manager-unreachable",
+            margin == 0,
+            ("node", &name),
+            &text,
+        ));
+    }
+    for (node, reported) in &managers.problems {
+        let name = state.node_name(*node);
+        let text = format!("manager {name}: {}\nhint: {DOCTOR}", reported.message);
+        all.push(problem(&reported.kind, true, ("node", &name), &text));
+    }
+    all
+}
+
+fn of_nodes(state: &State) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for node in state.nodes().iter() {
+        let name = state.node_name(node.id);
+        let mut add = |kind, text: String| all.push(problem(kind, false, ("node", &name), &text));
+        if node.status.state == NodeState::Down {
+            let hint = unreachable_node_hint(&name, node.role == NodeRole::Manager);
+            add("node-down", format!("node {name} is down\nhint: {hint}"));
+        } else if let Some(trouble) = types::network_status::problem(node) {
+            add(
+                "node-network",
+                format!("node {name} has a network problem: {trouble}\nhint: {DOCTOR}"),
+            );
+        }
+    }
+    for name in crate::volume::nodes_with_full_disk(state) {
+        let text = format!("the disk of node {name} is almost full\nhint: {DOCTOR}");
+        all.push(problem("node-disk-full", false, ("node", &name), &text));
+    }
+    all
+}
+
+fn of_service(tasks: &ServiceTasks<'_>, now: Timestamp) -> Vec<Problem> {
+    let service = tasks.service;
+    let (name, mut all) = (&service.spec.annotations.name, Vec::new());
+    let mut add = |kind, critical, what: String| {
+        let hint = format!("`swarmctl task explain {name}` shows the cause");
+        let text = format!("service {name} {what}\nhint: {hint}");
+        all.push(problem(kind, critical, ("service", name), &text));
+    };
+    let TaskCounts {
+        desired, running, ..
+    } = tasks.counts;
+    if !service.spec.mode.is_job() && running < desired {
+        add(
+            "replicas-missing",
+            running == 0,
+            format!("runs {running} of {desired} tasks"),
+        );
+    }
+    let failed = tasks.failed.iter();
+    let crashes = failed
+        .filter(|t| now.since(t.meta.updated_at) < CRASH_WINDOW)
+        .count();
+    if crashes >= CRASHES_MIN {
+        add(
+            "crash-loop",
+            false,
+            "has tasks that keep failing".to_owned(),
+        );
+    }
+    match service.update_status.as_ref().map(|status| status.state) {
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
+            add("update-paused", false, "has a paused update".to_owned());
+        }
+        _ if working_since(service).is_some_and(|at| now.since(at) > UPDATE_TIME_MAX) => {
+            add(
+                "update-stuck",
+                false,
+                "has been updating for over 30 minutes".to_owned(),
+            );
+        }
+        _ => {}
+    }
+    all
+}
+
+/// Returns when an update began to replace tasks, not counting the time in which a canary waited
+/// for promotion. The time of the promotion is not stored, but it updated the service.
+fn working_since(service: &Service) -> Option<Timestamp> {
+    let status = service.update_status.as_ref()?;
+    match (status.state, status.canary) {
+        (UpdateState::Updating, CanaryPhase::Held) => None,
+        (UpdateState::Updating, CanaryPhase::Promoted) => Some(service.meta.updated_at),
+        (UpdateState::Updating | UpdateState::RollbackStarted, _) => Some(status.started_at),
+        _ => None,
+    }
+}
+
+fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
+    let request = pb::ListLocalVolumesRequest {
+        problems_only: true,
+        ..<_>::default()
+    };
+    let mut all = Vec::new();
+    for volume in crate::volume::list(state, &request) {
+        all.extend(volume.problems.iter().map(|found| {
+            let (kind, text) = (format!("volume-{}", found.kind), &found.message);
+            let found_one = problem(
+                &kind,
+                found.kind == "missing",
+                ("volume", &volume.name),
+                text,
+            );
+            Problem {
+                hint: found.hint.clone(),
+                ..found_one
+            }
+        }));
+    }
+    for health in crate::volume::backup::health(state, now)
+        .iter()
+        .filter(|h| !h.problem.is_empty())
+    {
+        let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
+        let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
+        // The cause may quote what a dump command printed.
+        let what = health.message.split(':').next().unwrap_or_default();
+        let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
+        all.push(problem(
+            &format!("backup-{}", health.problem),
+            false,
+            ("backup", &name),
+            &text,
+        ));
+    }
+    all
+}
+
+fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for proxy in crate::ingress::status::ingress(state).nodes {
+        if proxy.state == "failing" {
+            let text = format!(
+                "the proxy of node {}: {}\nhint: `swarmctl ingress status` shows every proxy",
+                proxy.node,
+                proxy.problems.join("; ")
+            );
+            all.push(problem(
+                "proxy-failing",
+                proxy.entry,
+                ("node", &proxy.node),
+                &text,
+            ));
+        }
+    }
+    for route in crate::ingress::status::routes(state, now, |_, _| <_>::default()) {
+        if !route.problem.is_empty() {
+            let is_expired = (1..=now.0).contains(&route.not_after_ns);
+            let text = format!(
+                "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
+                route.route, route.problem
+            );
+            all.push(problem(
+                "route-certificate",
+                is_expired,
+                ("route", &route.route),
+                &text,
+            ));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::UpdateStatus;
+    use types::{ServiceId, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn the_time_in_which_a_canary_waits_does_not_make_its_update_stuck() {
+        let minute = |minutes: u64| Timestamp::from_secs(60 * minutes);
+        let is_stuck = |canary, now| {
+            let mut service = Service::new(ServiceId::MIN, ServiceSpec::default());
+            service.meta.updated_at = minute(100);
+            service.update_status = Some(UpdateStatus {
+                state: UpdateState::Updating,
+                started_at: minute(1),
+                canary,
+                ..UpdateStatus::default()
+            });
+            let found = of_service(&ServiceTasks::new(&service), minute(now));
+            found.iter().any(|problem| problem.kind == "update-stuck")
+        };
+        assert!(is_stuck(CanaryPhase::Starting, 101));
+        assert!(!is_stuck(CanaryPhase::Held, 10_000));
+        assert!(!is_stuck(CanaryPhase::Promoted, 129));
+        assert!(is_stuck(CanaryPhase::Promoted, 131));
+    }
+}

@@ -1,0 +1,95 @@
+//! Creates, finds and removes networks.
+
+pub mod attachment;
+pub(crate) mod closed_ports;
+pub mod data_path;
+
+use std::sync::Arc;
+
+use cluster_state::{Draft, Key, Record, State};
+use types::naming::task_name;
+use types::service::PublishMode;
+use types::{Entropy, Network, NetworkSpec, NodeState, Service, Task};
+
+use crate::crud;
+use crate::error::ControlError;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Creates a network, and allocates its subnet and VXLAN ID.
+pub fn create(
+    draft: &mut Draft,
+    spec: NetworkSpec,
+    entropy: &mut dyn Entropy,
+) -> Result<Arc<Network>> {
+    validate::counts(&spec, None)?;
+    validate::network(&spec)?;
+    if spec.is_encrypted() {
+        data_path::check_available(draft.state(), "an encrypted network")?;
+    }
+    if spec.ipv6_enabled {
+        crud::require_level(draft.state(), types::level::DUAL_STACK, "an IPv6 network")?;
+    }
+    let network = allocator::allocate_network(draft.state(), spec, entropy);
+    let network = network.map_err(|error| ControlError::Precondition(error.to_string()))?;
+    crud::create(draft, network, State::networks)
+}
+
+/// A network by id, or else by name.
+pub fn find<'a>(state: &'a State, id: &str, name: &str) -> Result<&'a Arc<Network>> {
+    if !id.is_empty() {
+        return crud::find(state.networks(), id);
+    }
+    if name.is_empty() {
+        return Err(ControlError::Argument(
+            "network id or name is required".into(),
+        ));
+    }
+    let found = state.networks().by_name(name).next();
+    found.ok_or_else(|| ControlError::not_found(cluster_state::Kind::Network, name))
+}
+
+/// Removes a network that nothing uses.
+pub fn remove(draft: &mut Draft, id: &str, name: &str) -> Result<()> {
+    let network = find(draft.state(), id, name)?.clone();
+    let publishes = |service: &&Arc<Service>| {
+        let ports = service.spec.endpoint.iter().flat_map(|e| &e.ports);
+        let mut modes = ports.map(|port| port.publish_mode);
+        network.spec.ingress && modes.any(|mode| mode == PublishMode::Ingress)
+    };
+    let publishing = draft.state().services().iter().filter(publishes);
+    let attached = draft.state().services_using_network(network.id);
+    let users = crud::names(attached.chain(publishing));
+    if !users.is_empty() {
+        let text = format!(
+            "network {} is in use by service {}; remove it there first",
+            network.name(),
+            users.join(", ")
+        );
+        return Err(ControlError::Precondition(text));
+    }
+    // A node that is down stops its tasks only when it returns, which may never happen.
+    let is_there = |node| {
+        let node = draft.state().nodes().get(node);
+        node.is_some_and(|node| node.status.state != NodeState::Down)
+    };
+    let is_on_it = |task: &&Arc<Task>| {
+        let mut networks = task.networks.iter();
+        task.is_active()
+            && task.node_id.is_some_and(is_there)
+            && networks.any(|attached| attached.network.id == network.id)
+    };
+    let on_it = draft.state().tasks().iter().filter(is_on_it);
+    if let Some(task) = on_it.max_by_key(|task| task.is_attachment()) {
+        if task.is_attachment() {
+            return Err(attachment::in_use(draft.state(), &network, task));
+        }
+        let text = format!(
+            "network {} is in use by task {}, which is ending; try again in a moment",
+            network.name(),
+            task_name(task)
+        );
+        return Err(ControlError::StillInUse(text));
+    }
+    crud::remove(draft, Key::Network(network.id))
+}

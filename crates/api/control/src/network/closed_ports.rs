@@ -1,0 +1,69 @@
+//! Warns of published ports that no node opens. They are allowed, because a floating address or a
+//! new node may come later.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cluster_state::State;
+use types::port_scope::{Bind, PortScope};
+use types::{Node, ServiceSpec};
+
+/// One warning for each scope.
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let scoped = ports.rev().filter(|port| port.is_scoped());
+    let first_of_each: BTreeMap<_, _> = scoped.map(|port| (&port.name, port)).collect();
+    let warnings = first_of_each.into_values().filter_map(|port| {
+        let why = why_closed(state, spec, &port.scope()?)?;
+        Some(format!("port {} is closed: {why}", port.published_port))
+    });
+    warnings.collect()
+}
+
+fn why_closed(state: &State, spec: &ServiceSpec, scope: &PortScope) -> Option<String> {
+    if matches!(scope.bind, Bind::Address(IpAddr::V6(_))) && !has_ipv6(state, spec) {
+        return Some("an IPv6 address needs a network with --ipv6; attach the service".to_owned());
+    }
+    let nodes = state.nodes().iter();
+    let mut nodes = nodes.filter(|node| constraint::check_all(&scope.constraints, node));
+    let Some(first) = nodes.next() else {
+        return Some(format!(
+            "no node matches {}",
+            scope.constraints.join(" and ")
+        ));
+    };
+    if has(first, &scope.bind) || nodes.any(|node| has(node, &scope.bind)) {
+        return None;
+    }
+    let which = match scope.constraints.is_empty() {
+        true => "no node",
+        false => "no matching node",
+    };
+    Some(format!(
+        "{which} has {}; correct it, or the port opens when a node gets it",
+        scope.bind
+    ))
+}
+
+fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
+    let mut targets = spec
+        .attachments()
+        .iter()
+        .map(|attachment| attachment.target.as_str());
+    targets.any(|target| {
+        let by_id = target.parse().ok().and_then(|id| state.networks().get(id));
+        let network = by_id.or_else(|| state.networks().by_name(target).next());
+        // A network that the same deployment creates is not known yet.
+        network.is_none_or(|network| network.has_external_ipv6())
+    })
+}
+
+fn has(node: &Node, bind: &Bind) -> bool {
+    let links = node.data_path.links.as_deref();
+    match bind {
+        Bind::Any => true,
+        Bind::Address(address) if address.is_loopback() => true,
+        Bind::Address(address) => links.is_some_and(|links| links.addresses.contains(address)),
+        Bind::Interface(name) => links.is_some_and(|links| links.interfaces.contains(name)),
+    }
+}

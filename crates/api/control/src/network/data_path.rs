@@ -1,0 +1,311 @@
+//! The data path addresses and WireGuard keys of nodes, and the encryption of all traffic.
+//!
+//! Nodes repeat their reports while they wait for something, so every step is taken when a report
+//! arrives, from the cluster state alone. A new leader needs nothing else.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use cluster_state::{Draft, Kind, State};
+use overlay::{EncryptionSettings, Peer, data_path_port};
+use types::data_path::{
+    DataPath, DataPathReport, LINKS_MAX, Links, PublicKey, REQUIREMENTS, TrafficEncryption, Tunnel,
+    TunnelReport, wireguard_port,
+};
+use types::level::DATA_PATHS;
+use types::port_scope::Bind;
+use types::service::Protocol;
+use types::{Cluster, Node, NodeId, NodeState, Timestamp};
+use wire::swarm::v1 as pb;
+
+use crate::ControlError;
+use crate::crud;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Keys are rotated at this age.
+const KEY_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Pause between the key changes of two nodes. Handshakes that cross are lost, and WireGuard
+/// repeats them only after five seconds.
+const KEY_CHANGE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The first address inside WireGuard. The interface has a network namespace of its own, so these
+/// addresses conflict with nothing.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(100, 64, 0, 1);
+
+fn cluster(state: &State) -> Result<Cluster> {
+    let cluster = state.cluster().map(|cluster| Cluster::clone(cluster));
+    cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))
+}
+
+/// The nodes that exchange traffic now.
+fn participants(state: &State) -> impl Iterator<Item = &Node> {
+    let nodes = state.nodes().iter().map(|node| &**node);
+    nodes.filter(|node| node.status.state != NodeState::Down && node.carries_networks())
+}
+
+fn tunnels(state: &State) -> impl Iterator<Item = &Tunnel> {
+    let nodes = state.nodes().iter();
+    nodes.filter_map(|node| node.data_path.tunnel.as_deref())
+}
+
+/// Whether a node may take only encrypted traffic.
+pub fn must_encrypt(state: &State) -> bool {
+    let cluster = state.cluster();
+    cluster.is_some_and(|cluster| cluster.traffic_encryption == TrafficEncryption::On)
+}
+
+/// Refuses to start using WireGuard where the cluster cannot.
+pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
+    crud::require_level(state, DATA_PATHS, what)?;
+    let port = u32::from(wireguard_port(data_path_port(state)));
+    match state.services_publishing(Protocol::Udp, port..=port).next() {
+        None => Ok(()),
+        Some((_, service)) => Err(ControlError::Precondition(format!(
+            "{what} needs port {port}/udp, which service {} publishes; publish another port",
+            service.spec.annotations.name
+        ))),
+    }
+}
+
+/// Stores what a node reports about itself, and takes the steps that have waited for it.
+///
+/// # Errors
+/// If the address or the key cannot be the node's, or the feature level is too low.
+pub fn report(
+    draft: &mut Draft,
+    node: NodeId,
+    report: &DataPathReport,
+    now: Timestamp,
+) -> Result<()> {
+    let state = draft.state().clone();
+    let known = state.nodes().get(node);
+    let known = known.ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
+    if let Some(addr) = report
+        .addr
+        .filter(|a| a.is_unspecified() || a.is_multicast())
+    {
+        let why = format!("{addr} cannot be the data path address of a node");
+        return Err(ControlError::Argument(why));
+    }
+    let tunnel = report
+        .tunnel
+        .as_ref()
+        .map(|it| tunnel(&state, known, it, now));
+    // Every node reports its links, so they are ignored, not rejected, below their feature level.
+    let links = report
+        .links
+        .as_ref()
+        .filter(|_| state.feature_level() >= DATA_PATHS);
+    let data_path = DataPath {
+        addr: report.addr,
+        links: links.map(bounded).map(Box::new),
+        must_encrypt: must_encrypt(&state),
+        tunnel: tunnel.transpose()?.map(Box::new),
+    };
+    let mut cluster = cluster(&state)?;
+    let is_old = data_path.tunnel.as_ref().is_some_and(|tunnel| {
+        tunnel.generation == cluster.traffic_key_generation
+            && now.since(tunnel.key_since) >= KEY_AGE_MAX
+    });
+    if data_path != known.data_path {
+        crud::require_level(&state, DATA_PATHS, "a data path address")?;
+        let node = Node {
+            data_path,
+            ..Node::clone(known)
+        };
+        crud::update(draft, node, State::nodes)?;
+    }
+    let is_ready = |node: &Node| node.data_path.tunnel.as_ref().is_some_and(|t| t.is_ready);
+    if cluster.traffic_encryption == TrafficEncryption::Preparing
+        && participants(draft.state()).all(is_ready)
+    {
+        return set_mode(draft, TrafficEncryption::On);
+    }
+    if is_old {
+        cluster.traffic_key_generation += 1;
+        crud::update(draft, cluster, State::clusters)?;
+    }
+    Ok(())
+}
+
+/// What is stored of the links that a node reports.
+fn bounded(links: &Links) -> Links {
+    let names = links
+        .interfaces
+        .iter()
+        .filter(|name| Bind::interface(name).is_ok());
+    Links {
+        interfaces: names.take(LINKS_MAX).cloned().collect(),
+        addresses: links.addresses.iter().take(LINKS_MAX).copied().collect(),
+    }
+}
+
+fn tunnel(state: &State, node: &Node, report: &TunnelReport, now: Timestamp) -> Result<Tunnel> {
+    let cluster = cluster(state)?;
+    let stored = node.data_path.tunnel.as_deref();
+    let key = published_key(state, stored, report, now);
+    let kept = stored.filter(|stored| stored.key == key);
+    if kept.is_none() && tunnels(state).any(|other| other.key == key) {
+        let why = "another node has this WireGuard key".to_owned();
+        return Err(ControlError::Forbidden(why));
+    }
+    // A daemon that restarts between proposing a key and using it returns with the one before, so
+    // only a proposed key, or a node's first one, is known to be newer than the last rotation.
+    let is_new = stored.is_none() || report.next_key == Some(key);
+    let generation = cluster
+        .traffic_key_generation
+        .saturating_sub((!is_new).into());
+    let answering: BTreeSet<_> = report.answering.iter().chain([&node.id]).collect();
+    Ok(Tunnel {
+        address: stored.map_or_else(|| free_address(state), |stored| stored.address),
+        key,
+        key_since: kept.map_or(now, |kept| kept.key_since),
+        generation: kept.map_or(generation, |kept| kept.generation),
+        is_userspace: report.is_userspace,
+        is_ready: cluster.traffic_encryption == TrafficEncryption::Preparing
+            && participants(state).all(|other| answering.contains(&other.id)),
+    })
+}
+
+/// The key that peers are to accept from a node.
+///
+/// A node that has lost its key cannot wait. A rotation waits until every node that is not down can
+/// be notified, so that the tasks of a stopped daemon keep their connections.
+fn published_key(
+    state: &State,
+    stored: Option<&Tunnel>,
+    report: &TunnelReport,
+    now: Timestamp,
+) -> PublicKey {
+    let (Some(stored), Some(next)) = (stored, report.next_key) else {
+        return report.key;
+    };
+    let is_its_turn = || {
+        let generation = state.cluster().map_or(0, |c| c.traffic_key_generation);
+        let is_recent = |at: Timestamp| at <= now && now.since(at) < KEY_CHANGE_PAUSE;
+        stored.generation < generation
+            && participants(state).all(|node| node.status.state == NodeState::Ready)
+            && !tunnels(state).any(|other| is_recent(other.key_since))
+    };
+    match stored.key == next || (stored.key == report.key && is_its_turn()) {
+        true => next,
+        false => report.key,
+    }
+}
+
+fn free_address(state: &State) -> Ipv4Addr {
+    let taken: BTreeSet<_> = tunnels(state).map(|t| t.address.to_bits()).collect();
+    let mut address = FIRST_ADDRESS.to_bits();
+    while taken.contains(&address) {
+        address += 1;
+    }
+    address.into()
+}
+
+/// Turns the encryption of all traffic on or off. Returns whether that is a change.
+///
+/// # Errors
+/// If a node cannot encrypt, or the cluster cannot use WireGuard.
+pub fn set_encryption(draft: &mut Draft, request: &pb::SetEncryptionRequest) -> Result<bool> {
+    let state = draft.state().clone();
+    let present = cluster(&state)?.traffic_encryption;
+    let wanted = match (request.enabled, request.force) {
+        (false, _) => TrafficEncryption::Off,
+        (true, false) if present != TrafficEncryption::On => TrafficEncryption::Preparing,
+        (true, _) => TrafficEncryption::On,
+    };
+    if wanted == present {
+        return Ok(false);
+    }
+    if request.enabled {
+        check_available(&state, "encrypting traffic")?;
+        check_nodes(&state, request.force)?;
+    }
+    set_mode(draft, wanted).map(|()| true)
+}
+
+/// Rejects nodes that cannot encrypt. Force allows them only if none of their tasks would keep
+/// sending cleartext.
+fn check_nodes(state: &State, is_forced: bool) -> Result<()> {
+    let is_used = |node: &Node| {
+        let mut tasks = state.tasks().on_node(node.id);
+        tasks.any(|task| task.is_active() && !task.networks.is_empty())
+    };
+    let mut unable = participants(state).filter(|node| !node.can_encrypt());
+    let Some(node) = unable.find(|node| !is_forced || is_used(node)) else {
+        return Ok(());
+    };
+    let otherwise = match is_forced {
+        true => "drain the node",
+        false => "use --encrypt-traffic=force to exclude it from networks and the routing mesh",
+    };
+    Err(ControlError::Precondition(format!(
+        "node {} cannot encrypt traffic\nhint: it needs {REQUIREMENTS}; or {otherwise}",
+        state.node_name(node.id)
+    )))
+}
+
+fn set_mode(draft: &mut Draft, mode: TrafficEncryption) -> Result<()> {
+    let state = draft.state().clone();
+    let cluster = Cluster {
+        traffic_encryption: mode,
+        ..cluster(&state)?
+    };
+    crud::update(draft, cluster, State::clusters)?;
+    for known in state.nodes().iter() {
+        let mut node = Node::clone(known);
+        node.data_path.must_encrypt = mode == TrafficEncryption::On;
+        if let Some(tunnel) = &mut node.data_path.tunnel {
+            tunnel.is_ready = false;
+        }
+        if node.data_path != known.data_path {
+            crud::update(draft, node, State::nodes)?;
+        }
+    }
+    Ok(())
+}
+
+/// Asks every node to rotate its key.
+///
+/// # Errors
+/// If nothing is encrypted.
+pub fn rotate_keys(draft: &mut Draft) -> Result<()> {
+    if EncryptionSettings::of(draft.state()).is_none() {
+        let why = "no traffic is encrypted, so the nodes have no WireGuard keys".to_owned();
+        return Err(ControlError::Precondition(why));
+    }
+    let mut cluster = cluster(draft.state())?;
+    cluster.traffic_key_generation += 1;
+    crud::update(draft, cluster, State::clusters).map(drop)
+}
+
+/// Returns the encryption mode, and the key status of each node.
+pub fn status(state: &State) -> pb::EncryptionStatus {
+    let settings = EncryptionSettings::of(state);
+    let shown = |node: &Node| pb::NodeEncryption {
+        node_id: node.id.to_string(),
+        hostname: state.node_name(node.id),
+        is_down: node.status.state == NodeState::Down,
+        can_encrypt: node.can_encrypt(),
+        tunnel: node.data_path.tunnel.as_deref().map(Into::into),
+        is_key_due: Peer::of(node, state).is_some_and(|peer| peer.is_key_due),
+        data_path_addr: node
+            .data_path_ip()
+            .map(|ip| ip.to_string())
+            .unwrap_or_default(),
+    };
+    let nodes = state.nodes().iter().filter(|node| node.carries_networks());
+    let mode = settings.map(|settings| settings.mode).unwrap_or_default();
+    pb::EncryptionStatus {
+        mode: pb::TrafficEncryption::from(mode).into(),
+        is_in_use: settings.is_some(),
+        port: wireguard_port(data_path_port(state)).into(),
+        nodes: nodes.map(|node| shown(node)).collect(),
+    }
+}

@@ -1,0 +1,286 @@
+//! Turning encryption on and rotating keys, one report at a time.
+
+use std::sync::Arc;
+
+use cluster_state::{Action, Object};
+use overlay::{KeyStep, NodeNetworks, NodeSubscription, Registry};
+use types::entropy::SeededEntropy;
+use types::node::{NodeDescription, PluginDescription};
+use types::{Annotations, ClusterId, ClusterSpec, Driver, Entropy, NetworkSpec, NodeSpec};
+
+use super::*;
+
+struct World {
+    state: State,
+    now: Timestamp,
+}
+
+fn id(n: u8) -> NodeId {
+    NodeId::from_u128(n.into()).unwrap()
+}
+
+fn key(n: u8) -> PublicKey {
+    PublicKey([n; 32])
+}
+
+impl World {
+    /// Nodes 1 and up, and whether each can encrypt.
+    fn new(feature_level: u32, nodes: &[bool]) -> Self {
+        let node = |(n, can): (u8, &bool)| {
+            let mut description = NodeDescription::default();
+            let plugins = &mut description.engine.plugins;
+            plugins.push(PluginDescription::overlay_networks());
+            plugins.extend(can.then(types::data_path::plugin));
+            let mut node = Node::new(id(n), NodeSpec::default());
+            (node.description, node.status.state) = (Some(Arc::new(description)), NodeState::Ready);
+            Object::from(node)
+        };
+        let cluster = Cluster {
+            feature_level,
+            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
+        };
+        let objects = [cluster.into()]
+            .into_iter()
+            .chain((1..).zip(nodes).map(node));
+        let now = Timestamp::from_secs(1);
+        let state = crate::testing::state_with(now, objects);
+        Self { state, now }
+    }
+
+    fn edit<T>(&mut self, edit: impl FnOnce(&mut Draft, Timestamp) -> Result<T>) -> Result<T> {
+        self.now = self.now.plus(KEY_CHANGE_PAUSE);
+        let mut draft = Draft::new(&self.state, self.now);
+        let done = edit(&mut draft, self.now)?;
+        self.state = draft.state().clone();
+        Ok(done)
+    }
+
+    fn set(&mut self, enabled: bool, force: bool) -> Result<bool> {
+        self.edit(|draft, _| set_encryption(draft, &pb::SetEncryptionRequest { enabled, force }))
+    }
+
+    /// Returns the key that is published afterwards.
+    fn report(&mut self, n: u8, own: u8, next: Option<u8>, answering: &[u8]) -> Result<PublicKey> {
+        let tunnel = TunnelReport {
+            key: key(own),
+            next_key: next.map(key),
+            is_userspace: false,
+            answering: answering.iter().copied().map(id).collect(),
+            is_pending: false,
+        };
+        let node_report = DataPathReport {
+            tunnel: Some(tunnel),
+            ..DataPathReport::default()
+        };
+        self.edit(|draft, now| report(draft, id(n), &node_report, now))?;
+        Ok(self.peer(n).key)
+    }
+
+    fn peer(&self, n: u8) -> Peer {
+        Peer::of(self.state.nodes().get(id(n)).unwrap(), &self.state).unwrap()
+    }
+
+    fn mark(&mut self, n: u8, state: NodeState) {
+        let mut node = Node::clone(self.state.nodes().get(id(n)).unwrap());
+        node.status.state = state;
+        let update = |draft: &mut _, _| crud::run(draft, Action::Update(node.into()));
+        self.edit(update).unwrap();
+    }
+
+    fn create_encrypted_network(&mut self) -> Result<Arc<types::Network>> {
+        let spec = NetworkSpec {
+            annotations: Annotations::named("safe"),
+            driver: Some(Driver {
+                name: String::new(),
+                options: [("encrypted".to_owned(), String::new())].into(),
+            }),
+            ..NetworkSpec::default()
+        };
+        self.edit(|draft, _| crate::network::create(draft, spec, &mut SeededEntropy::new(1)))
+    }
+}
+
+#[test]
+fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
+    let mut world = World::new(3, &[true; 3]);
+    assert!(world.set(true, false).unwrap());
+    world.report(1, 1, None, &[2, 3]).unwrap();
+    world.report(2, 2, None, &[1]).unwrap();
+    world.report(3, 3, None, &[1, 2]).unwrap();
+    assert!(!must_encrypt(&world.state));
+    assert_ne!(world.peer(1).address, world.peer(2).address);
+    world.mark(3, NodeState::Down);
+    world.report(2, 2, None, &[1]).unwrap();
+    assert!(must_encrypt(&world.state));
+    assert!(world.state.nodes().iter().all(|n| n.data_path.must_encrypt));
+    assert!(!world.set(true, false).unwrap());
+    world.set(false, false).unwrap();
+    assert!(
+        world
+            .state
+            .nodes()
+            .iter()
+            .all(|n| !n.data_path.must_encrypt)
+    );
+}
+
+#[test]
+fn a_low_level_and_a_node_that_cannot_encrypt_are_refused() {
+    let mut old = World::new(2, &[true]);
+    for refusal in [
+        old.set(true, true).err(),
+        old.create_encrypted_network().err(),
+    ] {
+        assert!(refusal.unwrap().to_string().contains("feature level 3"));
+    }
+    let mut world = World::new(3, &[true, false]);
+    let refusal = world.set(true, false).unwrap_err().to_string();
+    assert!(refusal.contains("wireguard-tools"), "{refusal}");
+    assert!(world.set(true, true).unwrap() && must_encrypt(&world.state));
+}
+
+#[test]
+fn a_rotation_waits_for_stopped_daemons_but_a_lost_key_does_not() {
+    let mut world = World::new(3, &[true; 2]);
+    world.set(true, true).unwrap();
+    world.report(1, 1, None, &[]).unwrap();
+    assert!(world.report(2, 1, None, &[]).is_err());
+    assert_eq!(world.report(1, 1, Some(11), &[]).unwrap(), key(1));
+    world.edit(|draft, _| rotate_keys(draft)).unwrap();
+    world.mark(2, NodeState::Disconnected);
+    assert_eq!(world.report(1, 1, Some(11), &[]).unwrap(), key(1));
+    world.mark(2, NodeState::Ready);
+    for _repeated in 0..2 {
+        assert_eq!(world.report(1, 1, Some(11), &[]).unwrap(), key(11));
+    }
+    assert!(!world.peer(1).is_key_due);
+    world.mark(2, NodeState::Disconnected);
+    assert_eq!(world.report(1, 1, None, &[]).unwrap(), key(1));
+    assert!(world.peer(1).is_key_due, "the old key has come back");
+    world.mark(2, NodeState::Ready);
+    assert_eq!(world.report(1, 1, Some(21), &[]).unwrap(), key(21));
+    assert!(!world.peer(1).is_key_due);
+
+    let version = |world: &World| world.state.nodes().get(id(1)).unwrap().meta.version;
+    let before = version(&world);
+    world.report(1, 21, None, &[]).unwrap();
+    assert_eq!(version(&world), before);
+    world.now = world.now.plus(KEY_AGE_MAX);
+    world.report(1, 21, None, &[]).unwrap();
+    assert!(world.peer(1).is_key_due);
+}
+
+#[test]
+fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_keys() {
+    let mut world = World::new(3, &[true; 2]);
+    let network = world.create_encrypted_network().unwrap();
+    assert_eq!(network.mtu(), 1370);
+    world.report(1, 1, None, &[]).unwrap();
+    let registry = Registry::new(&world.state);
+    assert_eq!(
+        NodeSubscription::of_older_node(id(2)).updates(&registry),
+        []
+    );
+    let mut attached = NodeNetworks::new(id(2));
+    for news in NodeSubscription::new(id(2)).updates(&registry) {
+        let sent = wire::convert::network_news((&news).into());
+        attached.apply(sent.unwrap().unwrap());
+    }
+    let (underlay, host) = (
+        attached.underlay(&network),
+        Some(Ipv4Addr::LOCALHOST.into()),
+    );
+    assert_eq!(
+        underlay.destination(id(1), host),
+        Some(FIRST_ADDRESS.into())
+    );
+    assert_eq!(underlay.destination(id(2), host), None);
+}
+
+/// A node that follows network updates and rotates its key as the daemon does.
+struct Machine {
+    n: u8,
+    key: u8,
+    next: Option<u8>,
+    sent: NodeSubscription,
+    known: NodeNetworks,
+}
+
+impl Machine {
+    fn boot(n: u8, key: u8) -> Self {
+        Self {
+            n,
+            key,
+            next: None,
+            sent: NodeSubscription::new(id(n)),
+            known: NodeNetworks::new(id(n)),
+        }
+    }
+
+    fn reconnect(&mut self) {
+        (self.sent, self.known) = (
+            NodeSubscription::new(id(self.n)),
+            NodeNetworks::new(id(self.n)),
+        );
+    }
+
+    fn published(&self, n: u8) -> Option<&Peer> {
+        self.known.encryption.as_ref()?.peers.get(&id(n))
+    }
+
+    fn listen(&mut self, world: &World, fresh: &mut impl Iterator<Item = u8>) {
+        let news = self.sent.updates(&Registry::new(&world.state));
+        news.into_iter().for_each(|news| self.known.apply(news));
+        match KeyStep::of(self.published(self.n), key(self.key), self.next.map(key)) {
+            KeyStep::Keep => {}
+            KeyStep::Propose => self.next = fresh.next(),
+            KeyStep::Switch => self.key = self.next.take().unwrap(),
+        }
+    }
+}
+
+#[test]
+fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
+    for seed in 0..100 {
+        let (mut rng, mut fresh) = (SeededEntropy::new(seed), 10..);
+        let mut world = World::new(3, &[true; 3]);
+        world.set(true, true).unwrap();
+        let mut machines = [1, 2, 3].map(|n| Machine::boot(n, n));
+        for _ in 0..150 {
+            let machine = &mut machines[rng.below(3) as usize];
+            let n = machine.n;
+            match rng.below(16) {
+                0 => world.edit(|draft, _| rotate_keys(draft)).unwrap(),
+                1 => world.mark(n, NodeState::Down),
+                2 => *machine = Machine::boot(n, fresh.next().unwrap()),
+                // The daemon restarts; the interface keeps the key in use.
+                3 => *machine = Machine::boot(n, machine.key),
+                4 => machines.iter_mut().for_each(Machine::reconnect),
+                5..=9 => machine.listen(&world, &mut fresh),
+                _ => {
+                    world.mark(n, NodeState::Ready);
+                    let published = world.report(n, machine.key, machine.next, &[]).unwrap();
+                    let held = [Some(machine.key), machine.next].map(|it| it.map(key));
+                    assert!(held.contains(&Some(published)), "seed {seed}");
+                }
+            }
+        }
+        for _ in 0..6 {
+            for machine in &mut machines {
+                world.mark(machine.n, NodeState::Ready);
+                world
+                    .report(machine.n, machine.key, machine.next, &[])
+                    .unwrap();
+                machine.listen(&world, &mut fresh);
+            }
+        }
+        for (one, other) in [(0, 1), (1, 2), (2, 0)].map(|(a, b)| (&machines[a], &machines[b])) {
+            let peer = one.published(other.n).unwrap();
+            assert_eq!(
+                (peer.key, peer.is_key_due),
+                (key(other.key), false),
+                "seed {seed}"
+            );
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! Lists, updates and removes nodes.
+
+pub mod down_nodes;
+
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Key, State};
+use policy::NodeMembership;
+use types::node::{IssuanceState, Membership};
+use types::task::message;
+use types::{Node, NodeId, NodeRole, NodeSpec, NodeState, TaskState, TaskStatus, Timestamp};
+use wire::api;
+
+use crate::crud;
+use crate::error::ControlError;
+use crate::filter::{CommonFilters, any, has_labels};
+use crate::member::{Member, has_quorum_without, member_of};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// A removed node's certificate is remembered this long after it expired, for nodes whose clock
+/// is behind (SwarmKit: 7 days).
+const BLACKLIST_MARGIN: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
+
+/// Maximum number of tasks that one transaction orphans, so that it fits into a log entry.
+const ORPHANS_MAX: usize = 2_000;
+
+/// Converts a node for API clients, with its raft status.
+pub fn to_api(node: &Node, members: &[Member]) -> api::Node {
+    let mut shown = api::Node::from(node);
+    shown.manager_status = member_of(members, node.id).map(|m| api::ManagerStatus {
+        raft_id: m.raft_id,
+        addr: m.addr.clone(),
+        leader: m.leader,
+        reachability: match m.reachable {
+            true => api::raft_member_status::Reachability::Reachable.into(),
+            false => api::raft_member_status::Reachability::Unreachable.into(),
+        },
+    });
+    shown
+}
+
+/// Nodes that pass the filters.
+pub fn list<'a>(
+    state: &'a State,
+    filters: &api::list_nodes_request::Filters,
+) -> Vec<&'a Arc<Node>> {
+    let common = CommonFilters {
+        names: &filters.names,
+        name_prefixes: &filters.name_prefixes,
+        id_prefixes: &filters.id_prefixes,
+        labels: None,
+    };
+    let passes = |node: &Node| {
+        let engine = node.description.as_ref().map(|d| &d.engine.labels);
+        let own = &node.spec.annotations.labels;
+        (filters.labels.is_empty()
+            || engine.is_some_and(|labels| has_labels(labels, &filters.labels)))
+            && has_labels(own, &filters.node_labels)
+            && any(&filters.roles, |r| {
+                *r == api::NodeRole::from(node.role) as i32
+            })
+            && any(&filters.memberships, |m| {
+                *m == api::node_spec::Membership::from(node.spec.membership) as i32
+            })
+    };
+    let mut nodes = common.select(state.nodes());
+    nodes.retain(|node| passes(node));
+    nodes
+}
+
+/// Replaces a node's spec.
+pub fn update(
+    draft: &mut Draft,
+    id: &str,
+    version: u64,
+    spec: NodeSpec,
+    members: &[Member],
+) -> Result<Arc<Node>> {
+    validate::node(&spec)?;
+    let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
+    validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
+    if node.spec.desired_role != spec.desired_role {
+        match spec.desired_role {
+            NodeRole::Worker => check_demotion(draft.state(), &node, members)?,
+            NodeRole::Manager => check_promotion(&node)?,
+        }
+    }
+    node.meta.version = version;
+    node.spec = spec;
+    crud::update(draft, node, State::nodes)
+}
+
+/// Asks a node to renew its certificate. It is notified in its current or next session.
+pub fn rotate_certificate(draft: &mut Draft, id: &str) -> Result<Arc<Node>> {
+    let mut node = Node::clone(crud::find(draft.state().nodes(), id)?);
+    node.certificate.state = IssuanceState::Rotate;
+    crud::update(draft, node, State::nodes)
+}
+
+/// Applies a node's desired role, for the role manager. The node is also asked to renew its
+/// certificate, which names the old role.
+pub fn apply_role(draft: &mut Draft, id: NodeId, role: NodeRole) -> Result<()> {
+    let Some(node) = draft.state().nodes().get(id) else {
+        return Ok(());
+    };
+    if node.role == role || node.spec.desired_role != role {
+        return Ok(());
+    }
+    let mut node = Node {
+        role,
+        ..Node::clone(node)
+    };
+    node.certificate.state = IssuanceState::Rotate;
+    crud::update(draft, node, State::nodes).map(drop)
+}
+
+/// Returns whether a node was removed, which revokes its certificates.
+pub fn is_removed(state: &State, id: NodeId) -> bool {
+    let removed = state.cluster().map(|c| &c.blacklisted_certificates);
+    removed.is_some_and(|r| !r.is_empty() && r.contains_key(&id.to_string()))
+}
+
+/// Returns a node's membership, for the authorization layer.
+pub fn membership(state: &State, id: NodeId) -> NodeMembership {
+    if state.cluster().is_none() {
+        return NodeMembership::Unknown;
+    }
+    if is_removed(state, id) {
+        return NodeMembership::Removed;
+    }
+    let node = state.nodes().get(id);
+    node.map_or(NodeMembership::Unknown, |node| {
+        NodeMembership::Known(node.role)
+    })
+}
+
+/// Rejects the promotion of a stock Docker Engine, whose managers use a different protocol. Its
+/// description lacks swarmd's marker.
+fn check_promotion(node: &Node) -> Result<()> {
+    let text = match &node.description {
+        _ if node.spec.membership != Membership::Accepted => {
+            "the node is not accepted into the cluster yet; accept it first".to_owned()
+        }
+        None => format!(
+            "node {} has not reported in yet; promote it when it is ready",
+            node.id
+        ),
+        Some(d) if d.runs_swarmd() => return Ok(()),
+        Some(_) => format!(
+            "node {} runs a stock Docker Engine, which can only be a worker here; run swarmd on \
+             that machine and join it with the manager token",
+            node.hostname()
+        ),
+    };
+    Err(ControlError::Precondition(text))
+}
+
+fn check_demotion(state: &State, node: &Node, members: &[Member]) -> Result<()> {
+    let managers = state
+        .nodes()
+        .iter()
+        .filter(|n| n.spec.desired_role == NodeRole::Manager);
+    if managers.count() <= 1 {
+        let text = "attempting to demote the last manager of the swarm; promote another node first";
+        return Err(ControlError::Precondition(text.into()));
+    }
+    check_quorum(node, members)
+}
+
+/// Rejects the removal of a raft member that the quorum needs.
+fn check_quorum(node: &Node, members: &[Member]) -> Result<()> {
+    if member_of(members, node.id).is_some() && !has_quorum_without(members, node.id) {
+        let text = "can't remove member from the raft: this would result in a loss of quorum; \
+                    bring more managers back first";
+        return Err(ControlError::Precondition(text.into()));
+    }
+    Ok(())
+}
+
+/// Removes a node, revokes its certificate and orphans its tasks. Returns `false` if it has more
+/// tasks than fit into one transaction; call it again then.
+pub fn remove(
+    draft: &mut Draft,
+    id: &str,
+    force: bool,
+    members: &[Member],
+    now: Timestamp,
+) -> Result<bool> {
+    let node = crud::find(draft.state().nodes(), id)?.clone();
+    if node.spec.desired_role == NodeRole::Manager && member_of(members, node.id).is_some() {
+        let text = format!(
+            "node {} is a cluster manager and is a member of the raft cluster. It must be demoted \
+             to worker before removal",
+            node.id
+        );
+        return Err(ControlError::Precondition(text));
+    }
+    if node.status.state == NodeState::Ready && !force {
+        let text = format!(
+            "node {} is not down and can't be removed; stop it or remove it by force",
+            node.id
+        );
+        return Err(ControlError::Precondition(text));
+    }
+    if node.status.state == NodeState::Disconnected && !force {
+        let text = format!(
+            "node {} is not down and can't be removed: its daemon is stopped, but its tasks are \
+             still running; make it leave the cluster, or remove it by force",
+            node.id
+        );
+        return Err(ControlError::Precondition(text));
+    }
+    if !force {
+        crate::volume::check_node_removal(draft.state(), &node)?;
+    }
+    // A manager that is being demoted votes until it has left the raft group.
+    check_quorum(&node, members)?;
+    if !orphan_tasks(draft, &node, now)? {
+        return Ok(false);
+    }
+    blacklist(draft, &node, now)?;
+    crud::remove(draft, Key::Node(node.id))?;
+    Ok(true)
+}
+
+fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
+    let Some(cluster) = draft.state().cluster().cloned() else {
+        return Ok(());
+    };
+    let mut cluster = types::Cluster::clone(&cluster);
+    // An earlier certificate may outlast the newest one if the lifetime was shortened in between.
+    let life = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
+    let longest = now.plus(life.max(types::defaults::NODE_CERT_EXPIRY));
+    let expiry = certificate_expiry(node).map_or(longest, |newest| newest.max(longest));
+    cluster
+        .blacklisted_certificates
+        .retain(|_, e| e.plus(BLACKLIST_MARGIN) > now);
+    cluster
+        .blacklisted_certificates
+        .insert(node.id.to_string(), expiry);
+    crud::update(draft, cluster, State::clusters).map(drop)
+}
+
+fn certificate_expiry(node: &Node) -> Option<Timestamp> {
+    let pem = std::str::from_utf8(&node.certificate.certificate).ok()?;
+    let chain = pki::NodeChain::parse(pem).ok()?;
+    Some(chain.claimed_identity().ok()?.not_after)
+}
+
+/// Orphans as many tasks as fit into one transaction. Returns whether that was all of them.
+fn orphan_tasks(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<bool> {
+    let live: Vec<_> = draft
+        .state()
+        .tasks()
+        .on_node(node.id)
+        .filter(|t| t.status.state < TaskState::Complete)
+        .map(|t| (t.id, t.status.clone()))
+        .take(ORPHANS_MAX)
+        .collect();
+    let all = live.len() < ORPHANS_MAX;
+    for (task, status) in live {
+        let status = Box::new(TaskStatus {
+            timestamp: now,
+            state: TaskState::Orphaned,
+            message: message("task orphaned because its node was removed"),
+            ..status
+        });
+        crud::run(draft, Action::Report { task, status })?;
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use cluster_state::Object;
+    use types::{ClusterId, ClusterSpec};
+
+    use super::*;
+    use crate::testing::state_with;
+
+    fn id(n: u128) -> NodeId {
+        NodeId::from_u128(n).unwrap()
+    }
+
+    fn member(n: u128, reachable: bool) -> Member {
+        Member {
+            raft_id: n as u64,
+            node_id: id(n),
+            addr: String::new(),
+            leader: n == 1,
+            voter: true,
+            reachable,
+            match_index: 0,
+        }
+    }
+
+    #[test]
+    fn a_demoted_manager_that_still_votes_is_not_removed_while_the_others_need_its_vote() {
+        let demoted = NodeSpec {
+            desired_role: NodeRole::Worker,
+            ..NodeSpec::default()
+        };
+        let node = Node {
+            role: NodeRole::Manager,
+            ..Node::new(id(2), demoted)
+        };
+        let now = Timestamp::from_secs(1);
+        let state = state_with(now, [node.into()]);
+        let removed = |members: &[Member]| {
+            let mut draft = Draft::new(&state, now);
+            remove(&mut draft, &id(2).to_string(), true, members, now)
+        };
+        let refused = removed(&[member(1, true), member(2, true), member(3, false)]);
+        let text = refused.unwrap_err().to_string();
+        assert!(text.contains("loss of quorum"), "{text}");
+        assert!(removed(&[member(1, true), member(2, true), member(3, true)]).unwrap());
+        assert!(removed(&[member(1, true), member(3, false)]).unwrap());
+    }
+
+    /// A node whose newest certificate lives for an hour.
+    fn renewed_hourly(n: u128, now: Timestamp) -> Node {
+        let ca = pki::RootCa::generate(now, pki::Serial::new([1; 16])).unwrap();
+        let (csr, _) = pki::Csr::generate().unwrap();
+        let csr = pki::csr::CheckedCsr::parse(csr.pem().as_bytes()).unwrap();
+        let order = pki::CertificateOrder {
+            csr: &csr,
+            node_id: id(n),
+            role: NodeRole::Worker,
+            cluster_id: ClusterId::MIN,
+            now,
+            validity: Duration::from_secs(3_600),
+            serial: pki::Serial::new([2; 16]),
+        };
+        let mut node = Node::new(id(n), NodeSpec::default());
+        node.certificate.certificate = pki::issue(&ca, &order).unwrap().into_bytes();
+        node
+    }
+
+    #[test]
+    fn a_removed_node_is_remembered_for_as_long_as_a_certificate_from_before_may_last() {
+        let now = Timestamp::from_secs(1_700_000_000);
+        let cluster = types::Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let nodes = [2, 3].map(|n| Object::from(renewed_hourly(n, now)));
+        let state = state_with(now, nodes.into_iter().chain([Object::from(cluster)]));
+        let without = |state: &State, n: u128, at: Timestamp| {
+            let mut draft = Draft::new(state, at);
+            assert!(remove(&mut draft, &id(n).to_string(), true, &[], at).unwrap());
+            draft.finish().2
+        };
+        let state = without(&state, 2, now);
+        let later = now.plus(Duration::from_secs(8 * 24 * 3_600));
+        assert!(is_removed(&without(&state, 3, later), id(2)));
+    }
+}

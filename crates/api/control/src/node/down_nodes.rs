@@ -1,0 +1,183 @@
+//! Automatically removes workers that have been down for a configured time and hold no data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_state::{Action, Draft, Kind, State};
+use types::level::DOWN_NODE_REMOVAL;
+use types::node::Availability;
+use types::{Cluster, Node, NodeId, NodeRole, NodeState, Timestamp};
+
+use crate::error::ControlError;
+use crate::{Member, crud};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// The shortest setting. A reboot takes about as long.
+const LIMIT_MIN: Duration = Duration::from_secs(60);
+
+/// How long one leader must have seen a node down, unless the setting is shorter. A node may have
+/// returned while the managers were off, and the cluster's time may jump.
+const OBSERVATION_TIME: Duration = Duration::from_secs(300);
+
+/// Sets after how long nodes are removed; zero for never. Returns whether that is a change.
+pub fn set_limit(draft: &mut Draft, limit: Duration) -> Result<bool> {
+    let state = draft.state().clone();
+    let cluster = state.cluster();
+    let cluster = cluster.ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
+    let remove_down_nodes_after = Some(limit).filter(|limit| !limit.is_zero());
+    if cluster.remove_down_nodes_after == remove_down_nodes_after {
+        return Ok(false);
+    }
+    crud::require_level(&state, DOWN_NODE_REMOVAL, "removing nodes automatically")?;
+    if remove_down_nodes_after.is_some_and(|limit| limit < LIMIT_MIN) {
+        let text = "the time must be at least 1m, or 0 to keep all nodes";
+        return Err(ControlError::Precondition(text.to_owned()));
+    }
+    let cluster = Cluster {
+        remove_down_nodes_after,
+        ..Cluster::clone(cluster)
+    };
+    crud::run(draft, Action::Update(cluster.into()))?;
+    Ok(true)
+}
+
+/// Returns how long a node may be down, or `None` if automatic removal is off.
+pub fn limit(state: &State) -> Option<Duration> {
+    state.cluster()?.remove_down_nodes_after
+}
+
+/// Whether a node may be removed now, as far as the cluster state tells.
+pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
+    // Going down changes the record, so the node has been down at least since its last change.
+    limit(state).is_some_and(|limit| now.since(node.meta.updated_at) >= limit)
+        && node.status.state == NodeState::Down
+        && [node.role, node.spec.desired_role] == [NodeRole::Worker; 2]
+        // A drained or paused node is under maintenance.
+        && node.spec.availability == Availability::Active
+        && holds_nothing(state, node.id)
+}
+
+/// Removes a node if it is still expired in the draft, and returns whether it is gone. A node with
+/// very many tasks takes several calls.
+pub fn remove(draft: &mut Draft, id: NodeId, members: &[Member]) -> Result<bool> {
+    let (state, now) = (draft.state(), draft.state().time());
+    let node = state.nodes().get(id);
+    if !node.is_some_and(|node| is_expired(state, node, now)) {
+        return Ok(false);
+    }
+    super::remove(draft, &id.to_string(), false, members, now)
+}
+
+/// A node that has never reported its volumes may have some.
+fn holds_nothing(state: &State, node: NodeId) -> bool {
+    let inventory = state.inventories().get(node);
+    let mut tasks = state.tasks().on_node(node);
+    inventory.is_some_and(|known| known.local.is_empty())
+        && !tasks.any(|task| task.is_runnable() && !task.is_attachment())
+        && !state.claims().iter().any(|claim| claim.node == node)
+}
+
+/// Tracks how long the current leader has seen each node down.
+#[derive(Debug, Default)]
+pub struct DownNodes(BTreeMap<NodeId, (u64, Duration)>);
+
+impl DownNodes {
+    /// The nodes to remove. `uptime` is from a monotonic clock.
+    pub fn due(&mut self, state: &State, now: Timestamp, uptime: Duration) -> Vec<NodeId> {
+        let observation_time = limit(state).unwrap_or_default().min(OBSERVATION_TIME);
+        let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
+        let nodes = state.nodes().iter();
+        for node in nodes.filter(|node| node.status.state == NodeState::Down) {
+            let version = node.meta.version;
+            let seen = before.get(&node.id).filter(|(seen, _)| *seen == version);
+            let since = seen.map_or(uptime, |(_, since)| *since);
+            self.0.insert(node.id, (version, since));
+            if uptime.saturating_sub(since) >= observation_time && is_expired(state, node, now) {
+                due.push(node.id);
+            }
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::Object;
+    use types::claim::Inventory;
+    use types::{ClusterId, ClusterSpec, Meta, NodeSpec, ServiceSpec, Task, TaskId};
+
+    use super::*;
+    use crate::testing::state_with;
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    fn at(hours: u32) -> Timestamp {
+        Timestamp::from_secs(1).plus(HOUR * hours)
+    }
+
+    fn id() -> NodeId {
+        NodeId::from_u128(1).unwrap()
+    }
+
+    /// A worker that went down at hour 0 and has no volumes, in a cluster that waits two hours.
+    fn state(edit: impl FnOnce(&mut Cluster, &mut Node, &mut Vec<Object>)) -> State {
+        let mut cluster = Cluster::new(ClusterId::from_u128(1).unwrap(), ClusterSpec::default());
+        cluster.feature_level = DOWN_NODE_REMOVAL;
+        cluster.remove_down_nodes_after = Some(2 * HOUR);
+        let mut node = Node::new(id(), NodeSpec::default());
+        node.status.state = NodeState::Down;
+        let mut others = vec![inventory(&[])];
+        edit(&mut cluster, &mut node, &mut others);
+        state_with(
+            at(0),
+            [cluster.into(), node.into()].into_iter().chain(others),
+        )
+    }
+
+    fn inventory(local: &[&str]) -> Object {
+        Object::from(Inventory {
+            id: id(),
+            meta: Meta::default(),
+            local: local.iter().map(|name| (*name).to_owned()).collect(),
+            shared: ["nfs".to_owned()].into(),
+            is_disk_full: false,
+        })
+    }
+
+    #[test]
+    fn a_worker_is_due_after_the_limit_once_this_leader_has_watched_it() {
+        let (state, mut watch) = (state(|_, _, _| ()), DownNodes::default());
+        assert_eq!(watch.due(&state, at(0), Duration::ZERO), []);
+        assert_eq!(watch.due(&state, at(1), HOUR), []);
+        assert_eq!(watch.due(&state, at(2), 2 * HOUR), [id()]);
+        let mut new_leader = DownNodes::default();
+        assert_eq!(new_leader.due(&state, at(900), HOUR), []);
+        let later = HOUR + OBSERVATION_TIME;
+        assert_eq!(new_leader.due(&state, at(900), later), [id()]);
+    }
+
+    #[test]
+    fn managers_and_nodes_with_data_work_or_maintenance_are_kept() {
+        type Edit = fn(&mut Cluster, &mut Node, &mut Vec<Object>);
+        let edits: [Edit; 8] = [
+            |cluster, _, _| cluster.remove_down_nodes_after = None,
+            |_, node, _| node.status.state = NodeState::Disconnected,
+            |_, node, _| node.role = NodeRole::Manager,
+            |_, node, _| node.spec.desired_role = NodeRole::Manager,
+            |_, node, _| node.spec.availability = Availability::Drain,
+            |_, _, others| others.clear(),
+            |_, _, others| *others = vec![inventory(&["data"])],
+            |_, _, others| {
+                let mut task = Task::new(TaskId::from_u128(1).unwrap(), ServiceSpec::default());
+                task.node_id = Some(id());
+                others.push(task.into());
+            },
+        ];
+        for (case, edit) in edits.into_iter().enumerate() {
+            let state = state(edit);
+            let node = state.nodes().get(id()).unwrap();
+            assert!(!is_expired(&state, node, at(900)), "case {case}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Disaster recovery: checks that a cluster has lost its quorum, and restores a state backup.
+
+use cluster_state::{Action, Draft, Key, State};
+use types::cluster::RootCa;
+use types::{Availability, Cluster, ClusterId, Node, NodeId, NodeRole, Timestamp};
+use wire::swarm::v1::StatusResponse;
+
+use crate::Member;
+use crate::ca::certificate::{issued, new_node};
+use crate::crud;
+use crate::error::ControlError;
+
+/// Evidence that a cluster is still running.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ClusterAlive {
+    /// It has a leader.
+    #[error("{name:?} at {addr} leads this cluster with a majority")]
+    Led {
+        /// Its host name.
+        name: String,
+        /// Its address.
+        addr: String,
+    },
+    /// It has continued without this manager.
+    #[error("the manager at {0} says that this node is not a manager of its cluster (any more)")]
+    Excluded(String),
+    /// A manager runs and trusts a different root, so it cannot be asked.
+    #[error(
+        "the manager at {0} uses a different root CA: the root was rotated since, or the address \
+         now belongs to another cluster"
+    )]
+    OtherRoot(String),
+    /// A manager runs, and one of the two certificates was rejected, for this reason.
+    #[error("a manager is running but cannot be queried ({0})")]
+    Unverified(String),
+}
+
+/// Returns whether the cluster has a quorum, as the manager on `own` sees it. The leader counts the
+/// reachable voters. For a follower it is enough that there is a leader, which would otherwise step
+/// down.
+pub fn has_quorum(members: &[Member], own: NodeId) -> bool {
+    let Some(leader) = members.iter().find(|m| m.leader) else {
+        return false;
+    };
+    let voters = members.iter().filter(|m| m.voter);
+    let reachable = voters.clone().filter(|m| m.reachable).count();
+    leader.node_id != own || reachable > voters.count() / 2
+}
+
+/// Returns why the status of the manager at `addr` forbids node `own` to force a new cluster.
+pub fn objection(status: &StatusResponse, addr: &str, own: NodeId) -> Option<ClusterAlive> {
+    let member = |id: &str| status.members.iter().find(|member| member.node_id == id);
+    let leader = member(&status.leader_node_id).filter(|_| status.has_quorum)?;
+    Some(match member(&own.to_string()) {
+        None => ClusterAlive::Excluded(addr.to_owned()),
+        Some(_) => ClusterAlive::Led {
+            name: leader.hostname.clone(),
+            addr: leader.addr.clone(),
+        },
+    })
+}
+
+/// The record of a manager that has signed its own certificate.
+pub fn first_manager(id: NodeId, chain: &[u8], availability: Availability) -> Node {
+    let certificate = issued(id, NodeRole::Manager, Vec::new(), chain.to_vec());
+    new_node(id, NodeRole::Manager, availability, certificate, 0)
+}
+
+/// Returns the state of a backup with `manager` added. If the backup has that node, it keeps its
+/// labels and tasks, and its availability unless `manager` is paused or drained. A `drill` gets a
+/// different cluster ID, root CA and join tokens, so no node of the original can join.
+pub fn restored(
+    backup: &State,
+    manager: Node,
+    drill: Option<(ClusterId, RootCa)>,
+    now: Timestamp,
+) -> Result<State, ControlError> {
+    let mut draft = Draft::new(backup, now);
+    // A restore of a volume that was under way then must not replace today's data.
+    for operation in backup.operations().iter().filter(|o| o.is_active()) {
+        crud::run(&mut draft, Action::Remove(Key::Operation(operation.id)))?;
+    }
+    // A drill must not write backups that could be mistaken for those of the real cluster.
+    for target in backup.targets().iter().filter(|_| drill.is_some()) {
+        let mut target = types::Target::clone(target);
+        target.is_read_only = true;
+        crud::run(&mut draft, Action::Update(target.into()))?;
+    }
+    if drill.is_some() {
+        crate::ingress::stop_orders(&mut draft)?;
+        // All nodes of a drill are down, which must not trigger alerts.
+        for webhook in backup.webhooks().iter() {
+            crud::remove(&mut draft, Key::Webhook(webhook.id))?;
+        }
+    }
+    if let Some((old, (id, root_ca))) = backup.cluster().zip(drill) {
+        let cluster = Cluster {
+            id,
+            root_ca,
+            ..Cluster::clone(old)
+        };
+        crud::run(&mut draft, Action::Remove(Key::Cluster(old.id)))?;
+        crud::run(&mut draft, Action::Create(cluster.into()))?;
+    }
+    let action = match backup.nodes().get(manager.id) {
+        Some(known) => Action::Update(taken_over(known, manager).into()),
+        None => Action::Create(manager.into()),
+    };
+    crud::run(&mut draft, action)?;
+    Ok(draft.finish().2)
+}
+
+fn taken_over(known: &Node, manager: Node) -> Node {
+    let mut node = Node {
+        role: NodeRole::Manager,
+        certificate: manager.certificate,
+        ..known.clone()
+    };
+    node.spec.desired_role = NodeRole::Manager;
+    node.spec.membership = manager.spec.membership;
+    if manager.spec.availability != Availability::Active {
+        node.spec.availability = manager.spec.availability;
+    }
+    node
+}

@@ -1,0 +1,236 @@
+//! Validates a series of changes, such as a stack deployment, before any is applied.
+//!
+//! The changes are drafted in order by the functions that apply them. That finds conflicts between
+//! them, such as a duplicate port or a dependency cycle. The draft is then discarded.
+
+use cluster_state::{Draft, Record, State, Table};
+use prost::Message;
+use types::entropy::SeededEntropy;
+use types::{ConfigSpec, NetworkSpec, SecretSpec, Timestamp};
+use wire::swarm::v1::proposed_change::Change;
+use wire::{api, swarm::v1 as pb};
+
+use crate::access::{self, Principal};
+use crate::error::ControlError;
+use crate::{config, crud, network, secret, service};
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+/// Limits of one series, because the draft holds all its changes in memory.
+const CHANGES_MAX: usize = 20_000;
+const BYTES_MAX: usize = 256 << 20;
+
+/// Maximum number of errors, and of warnings, in a response.
+const MESSAGES_MAX: usize = 50;
+
+/// Tries changes one after the other.
+pub struct Checker {
+    draft: Draft,
+    /// The IDs that it generates are discarded with the draft.
+    entropy: SeededEntropy,
+    changes: usize,
+    bytes: usize,
+    /// A network, secret or config was rejected. Services are skipped, since they would only report
+    /// it as missing.
+    has_rejected_dependency: bool,
+    principal: Principal,
+    answer: pb::CheckChangesResponse,
+}
+
+impl Checker {
+    /// Starts from the given cluster state.
+    pub fn new(state: &State, now: Timestamp) -> Self {
+        Self {
+            draft: Draft::new(state, now),
+            entropy: SeededEntropy::new(now.0),
+            changes: 0,
+            bytes: 0,
+            has_rejected_dependency: false,
+            principal: Principal::Unrestricted,
+            answer: <_>::default(),
+        }
+    }
+
+    /// Also authorizes each change for a principal.
+    #[must_use]
+    pub fn on_behalf_of(self, principal: Principal) -> Self {
+        Self { principal, ..self }
+    }
+
+    /// Starts from the objects that a client has listed, for managers that cannot run the check.
+    /// Objects that this version cannot read are skipped.
+    pub fn with_listed(listed: ListedObjects, now: Timestamp) -> Self {
+        let mut checker = Self::new(&State::default(), now);
+        checker.load(listed.nodes, State::nodes);
+        checker.load(listed.networks, State::networks);
+        checker.load(listed.services, State::services);
+        checker
+    }
+
+    fn load<A, T>(&mut self, listed: Vec<A>, table: fn(&State) -> &Table<T>)
+    where
+        T: Record + TryFrom<A>,
+        cluster_state::Object: From<T>,
+    {
+        for row in listed.into_iter().filter_map(|row| T::try_from(row).ok()) {
+            let _left_out = crud::create(&mut self.draft, row, table);
+        }
+    }
+
+    /// Tries the next change.
+    ///
+    /// # Errors
+    /// If the series is too long, or the change is of no known kind.
+    pub fn check(&mut self, proposed: pb::ProposedChange) -> Result<()> {
+        self.changes += 1;
+        self.bytes += proposed.encoded_len();
+        if self.changes > CHANGES_MAX || self.bytes > BYTES_MAX {
+            return Err(ControlError::TooLarge(format!(
+                "at most {CHANGES_MAX} objects and {} MiB are checked together; split the stack",
+                BYTES_MAX >> 20
+            )));
+        }
+        let unknown = || ControlError::Argument("change: is required".into());
+        let change = proposed.change.ok_or_else(unknown)?;
+        let subject = subject(&change);
+        let is_service = matches!(change, Change::Service(_));
+        let (before, from) = (self.draft.state().clone(), self.draft.changes().len());
+        let tried = match change {
+            Change::Network(spec) => self.network(spec),
+            Change::Secret(spec) => self.secret(spec),
+            Change::Config(spec) => self.config(spec),
+            Change::Service(_) if self.has_rejected_dependency => Ok(()),
+            Change::Service(spec) => self.service(spec, &subject),
+            Change::RemoveServiceId(id) => service::remove(&mut self.draft, &id),
+        };
+        let tried =
+            tried.and_then(|()| access::authorize(&mut self.draft, &before, from, &self.principal));
+        if let Err(refusal) = tried {
+            self.has_rejected_dependency |= !is_service;
+            push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
+        }
+        Ok(())
+    }
+
+    /// Returns the errors and warnings.
+    pub fn finish(self) -> pb::CheckChangesResponse {
+        self.answer
+    }
+
+    fn network(&mut self, spec: api::NetworkSpec) -> Result<()> {
+        let spec: NetworkSpec = crud::spec(Some(spec))?;
+        if named(self.draft.state().networks(), &spec.annotations.name).is_none() {
+            network::create(&mut self.draft, spec, &mut self.entropy)?;
+        }
+        Ok(())
+    }
+
+    fn secret(&mut self, spec: api::SecretSpec) -> Result<()> {
+        let spec: SecretSpec = crud::spec(Some(spec))?;
+        match named(self.draft.state().secrets(), &spec.annotations.name) {
+            Some((id, version)) => secret::update(&mut self.draft, &id, version, spec)?,
+            None => secret::create(&mut self.draft, spec, &mut self.entropy)?,
+        };
+        Ok(())
+    }
+
+    fn config(&mut self, spec: api::ConfigSpec) -> Result<()> {
+        let spec: ConfigSpec = crud::spec(Some(spec))?;
+        match named(self.draft.state().configs(), &spec.annotations.name) {
+            Some((id, version)) => config::update(&mut self.draft, &id, version, spec)?,
+            None => config::create(&mut self.draft, spec, &mut self.entropy)?,
+        };
+        Ok(())
+    }
+
+    fn service(&mut self, mut spec: api::ServiceSpec, subject: &str) -> Result<()> {
+        let state = self.draft.state();
+        fill_in_ids(state, &mut spec)?;
+        let (spec, now) = (service::spec(Some(spec))?, state.time());
+        let stored = match named(state.services(), &spec.annotations.name) {
+            Some((id, version)) => {
+                let update = service::ServiceUpdate {
+                    id,
+                    version,
+                    spec,
+                    rollback: false,
+                };
+                service::update(&mut self.draft, update, now)?
+            }
+            None => service::create(&mut self.draft, spec, now, &mut self.entropy)?,
+        };
+        for warning in service::warnings(self.draft.state(), Some(stored.id), &stored.spec) {
+            push_message(&mut self.answer.warnings, subject, &warning);
+        }
+        Ok(())
+    }
+}
+
+/// The objects that a client has listed.
+#[derive(Debug, Default)]
+pub struct ListedObjects {
+    /// All nodes.
+    pub nodes: Vec<api::Node>,
+    /// All networks.
+    pub networks: Vec<api::Network>,
+    /// All services.
+    pub services: Vec<api::Service>,
+}
+
+fn push_message(messages: &mut Vec<String>, subject: &str, text: &str) {
+    if messages.len() < MESSAGES_MAX {
+        messages.push(format!("{subject}: {text}"));
+    }
+}
+
+fn subject(change: &Change) -> String {
+    let (kind, annotations) = match change {
+        Change::Network(spec) => ("network", &spec.annotations),
+        Change::Secret(spec) => ("secret", &spec.annotations),
+        Change::Config(spec) => ("config", &spec.annotations),
+        Change::Service(spec) => ("service", &spec.annotations),
+        Change::RemoveServiceId(id) => return format!("service {id}"),
+    };
+    format!("{kind} {}", annotations.as_ref().map_or("", |a| &a.name))
+}
+
+/// Returns the ID and version of the object with exactly this name.
+fn named<T: Record>(table: &Table<T>, name: &str) -> Option<(String, u64)> {
+    let found = table.by_name(name).find(|row| row.name() == name)?;
+    Some((found.id().to_string(), found.meta().version))
+}
+
+fn id_of<T: Record>(table: &Table<T>, name: &str) -> Result<String> {
+    let (id, _) = named(table, name).ok_or_else(|| ControlError::not_found(T::KIND, name))?;
+    Ok(id)
+}
+
+/// Adds the IDs to references that have only a name.
+fn fill_in_ids(state: &State, spec: &mut api::ServiceSpec) -> Result<()> {
+    use api::config_reference::Target;
+    use api::privileges::credential_spec::Source;
+    let runtime = spec.task.as_mut().and_then(|task| task.runtime.as_mut());
+    let Some(api::task_spec::Runtime::Container(container)) = runtime else {
+        return Ok(());
+    };
+    for secret in container
+        .secrets
+        .iter_mut()
+        .filter(|s| s.secret_id.is_empty())
+    {
+        secret.secret_id = id_of(state.secrets(), &secret.secret_name)?;
+    }
+    for config in container
+        .configs
+        .iter_mut()
+        .filter(|c| c.config_id.is_empty())
+    {
+        config.config_id = id_of(state.configs(), &config.config_name)?;
+        let privileges = container.privileges.as_mut();
+        let source = privileges.and_then(|p| p.credential_spec.as_mut()?.source.as_mut());
+        if let (Some(Target::Runtime(_)), Some(Source::Config(id))) = (&config.target, source) {
+            id.clone_from(&config.config_id);
+        }
+    }
+    Ok(())
+}

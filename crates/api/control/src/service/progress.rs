@@ -1,0 +1,710 @@
+//! The progress of a service, which the command line shows while it waits for convergence.
+
+mod tally;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::{Change, State};
+use orchestrator::TaskInspector;
+use types::node::{Availability, Membership};
+use types::service::{UpdateState, UpdateStatus};
+use types::{Node, NodeState, Service, ServiceId, ServiceMode, SlotKey, Task, TaskState, defaults};
+use wire::{api, swarm::v1 as pb};
+
+use tally::{Sign, Slot, Tally};
+
+/// Rows sent when the client does not say how many it wants.
+const ROWS_DEFAULT: usize = 50;
+
+/// Tracks the progress of a service incrementally.
+#[derive(Debug)]
+pub struct Progress {
+    id: ServiceId,
+    /// The task counts, and the state that they are from. `None` if a full recount is needed.
+    counted: Option<(Tally, Arc<State>)>,
+    /// Slots that have changed since.
+    changed: BTreeSet<SlotKey>,
+    has_changes: bool,
+}
+
+impl Progress {
+    /// Creates a tracker. Its first message counts all tasks.
+    pub fn new(id: ServiceId) -> Self {
+        Self {
+            id,
+            counted: None,
+            changed: BTreeSet::new(),
+            has_changes: true,
+        }
+    }
+
+    /// Marks what a change invalidates.
+    pub fn observe(&mut self, change: &Change) {
+        match change {
+            Change::Task(diff) if diff.latest().service_id == Some(self.id) => {
+                let both = diff.old.iter().chain(&diff.new);
+                self.changed.extend(both.map(|task| SlotKey::of(task)));
+                self.has_changes = true;
+            }
+            Change::Service(diff) if diff.latest().id == self.id => *self = Self::new(self.id),
+            // Whether a task is up to date depends on its node.
+            Change::Node(diff) => {
+                self.counted = None;
+                // A task that is kept on a node that is down does not change.
+                let is_down = |node: &Arc<Node>| node.status.state == NodeState::Down;
+                self.has_changes |= diff.old.iter().any(is_down) != diff.new.iter().any(is_down);
+            }
+            Change::Cluster(_) | Change::Claim(_) | Change::Inventory(_) => self.counted = None,
+            _ => {}
+        }
+    }
+
+    /// Whether the service or its tasks have changed since the last message.
+    pub fn has_changes(&self) -> bool {
+        self.has_changes
+    }
+
+    /// Returns whether the next message recounts every task of the service.
+    pub fn needs_recount(&self) -> bool {
+        self.counted.is_none()
+    }
+
+    /// Releases the older state if no slot has changed. All changes up to `state` must have been
+    /// observed.
+    pub fn release_old_state(&mut self, state: &Arc<State>) {
+        if let Some((_, counted)) = self.counted.as_mut().filter(|_| self.changed.is_empty()) {
+            *counted = state.clone();
+        }
+    }
+
+    /// Returns the progress of the service, or reports its removal. All changes up to `state` must
+    /// have been observed.
+    pub fn message(&mut self, state: &Arc<State>, rows_max: usize) -> pb::ServiceProgress {
+        self.has_changes = false;
+        let Some(service) = state.services().get(self.id) else {
+            return pb::ServiceProgress {
+                service_id: self.id.to_string(),
+                phase: pb::service_progress::Phase::Removed.into(),
+                failure: "the service was removed".into(),
+                version: Some(version(state)),
+                ..Default::default()
+            };
+        };
+        let tally = self.count(state, service);
+        let (tally, _) = self.counted.insert((tally, state.clone()));
+        message(&Summary::new(state, service, tally), rows_max)
+    }
+
+    fn count(&mut self, state: &State, service: &Arc<Service>) -> Tally {
+        let changed = std::mem::take(&mut self.changed);
+        let Some((mut tally, before)) = self.counted.take() else {
+            let (mut tally, all) = (Tally::default(), state.tasks().of_service(self.id));
+            tally.count(Sign::Plus, (state, service), all.collect());
+            return tally;
+        };
+        for (sign, state) in [(Sign::Minus, &*before), (Sign::Plus, state)] {
+            let tasks = changed.iter().flat_map(|key| records(state, service, *key));
+            tally.count(sign, (state, service), tasks.collect());
+        }
+        tally
+    }
+}
+
+fn records<'a>(state: &'a State, service: &Service, key: SlotKey) -> Vec<&'a Arc<Task>> {
+    let mut records = orchestrator::records(state, service.id, key);
+    // All tasks of a global service have the same slot number.
+    records.retain(|task| SlotKey::of(task) == key);
+    records
+}
+
+fn version(state: &State) -> api::Version {
+    api::Version {
+        index: state.version(),
+    }
+}
+
+fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
+    let (state, service, tally) = (summary.state, summary.service, summary.tally);
+    let phase = phase(service, summary);
+    let origin = service
+        .update_status
+        .as_ref()
+        .and_then(UpdateStatus::origin);
+    let limit = if rows_max == 0 {
+        ROWS_DEFAULT
+    } else {
+        rows_max
+    };
+    pb::ServiceProgress {
+        service_id: service.id.to_string(),
+        service_name: service.spec.annotations.name.clone(),
+        phase: phase.into(),
+        converged: phase == pb::service_progress::Phase::Converged,
+        failure: failure(service, phase, summary),
+        blocked_by: summary.blocked_by(),
+        tasks_desired: summary.desired,
+        tasks_running: tally.running,
+        tasks_completed: tally.completed,
+        tasks_failed: tally.failed,
+        tasks_up_to_date: tally.up_to_date,
+        truncated: tally.live.len() > limit,
+        tasks: summary.first(limit),
+        update_status: service.update_status.as_ref().map(Into::into),
+        version: Some(version(state)),
+        spec_version: Some(api::Version {
+            index: service.spec_version,
+        }),
+        canary_held: service.is_canary_held(),
+        monitor_ns: monitor(service),
+        update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
+    }
+}
+
+fn monitor(service: &Service) -> i64 {
+    if service.spec.mode.is_job() {
+        return 0;
+    }
+    let own = service.spec.update.and_then(|u| u.monitor);
+    i64::try_from(own.unwrap_or(defaults::UPDATE_MONITOR).as_nanos()).unwrap_or(i64::MAX)
+}
+
+fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
+    use pb::service_progress::Phase;
+    let update = service
+        .update_status
+        .as_ref()
+        .map(|u| u.state)
+        .unwrap_or_default();
+    match update {
+        UpdateState::Updating => Phase::Updating,
+        UpdateState::RollbackStarted => Phase::RollingBack,
+        UpdateState::Paused | UpdateState::RollbackPaused => Phase::Paused,
+        _ if summary.is_done(service) => Phase::Converged,
+        _ if summary.cannot_finish(service) || summary.why_cut_short().is_some() => Phase::Failed,
+        _ => Phase::Converging,
+    }
+}
+
+fn failure(service: &Service, phase: pb::service_progress::Phase, summary: &Summary<'_>) -> String {
+    use pb::service_progress::Phase;
+    match (phase, &service.update_status) {
+        (Phase::Paused, Some(update)) => update.message.clone(),
+        (Phase::Failed, _) => summary
+            .why_cut_short()
+            .unwrap_or_else(|| summary.why_given_up()),
+        (Phase::Converged, Some(update)) if update.state == UpdateState::RollbackCompleted => {
+            // A manual rollback keeps the spec that it replaced, and an automatic one drops it.
+            match service.previous_spec {
+                None => match update.message.split_once("; update rolled back ") {
+                    Some((_, reason)) => format!("the update was rolled back {reason}"),
+                    None => "the update failed and was rolled back".into(),
+                },
+                Some(_) => String::new(),
+            }
+        }
+        _ => String::new(),
+    }
+}
+
+/// Interprets the task counts of a service.
+struct Summary<'a> {
+    state: &'a State,
+    service: &'a Arc<Service>,
+    tally: &'a Tally,
+    live: u64,
+    desired: u64,
+    /// As in the tally, but zero while the service has the desired number of tasks.
+    finished: u64,
+    given_up: u64,
+}
+
+impl<'a> Summary<'a> {
+    fn new(state: &'a State, service: &'a Arc<Service>, tally: &'a Tally) -> Self {
+        let desired = match service.spec.mode {
+            ServiceMode::Replicated { replicas } => replicas,
+            ServiceMode::ReplicatedJob {
+                total_completions, ..
+            } => total_completions,
+            ServiceMode::Global | ServiceMode::GlobalJob => {
+                let placed = state.nodes().iter().filter(|n| takes_global(n, service));
+                tally.wanted.max(placed.count() as u64)
+            }
+        };
+        let (live, is_global) = (tally.live.len() as u64, service.spec.mode.is_global());
+        let (finished, given_up) = match is_global || live < desired {
+            true => (tally.finished, tally.given_up.len() as u64),
+            false => (0, 0),
+        };
+        let mut summary = Self {
+            state,
+            service,
+            tally,
+            live,
+            desired,
+            finished,
+            given_up,
+        };
+        if is_global {
+            // A node that is unavailable now may already have run its task.
+            summary.desired = summary.desired.max(summary.taken());
+        }
+        summary
+    }
+
+    fn is_done(&self, service: &Service) -> bool {
+        let tally = self.tally;
+        let scheduled = orchestrator::runs_only_when_due(service);
+        if scheduled && self.live == 0 && tally.undecided == 0 && tally.failed == 0 {
+            // Clients do not wait for the next scheduled run.
+            return true;
+        }
+        match service.spec.mode {
+            ServiceMode::ReplicatedJob {
+                total_completions, ..
+            } => tally.completed >= total_completions,
+            ServiceMode::GlobalJob => {
+                self.live == 0 && self.given_up == 0 && tally.completed >= self.desired
+            }
+            ServiceMode::Replicated { .. } | ServiceMode::Global => {
+                tally.settled == self.live && self.live + self.finished == self.desired
+            }
+        }
+    }
+
+    /// Returns whether some slots have used up their restarts and all others have settled.
+    fn cannot_finish(&self, service: &Service) -> bool {
+        let is_job = service.spec.mode.is_job();
+        let settled = if is_job { 0 } else { self.tally.settled };
+        self.live == settled && self.given_up > 0 && self.taken() == self.desired
+    }
+
+    /// Returns why the service has stopped short although restarts remain: a job exceeded its
+    /// deadline, or an update continued past failures that left old tasks running.
+    fn why_cut_short(&self) -> Option<String> {
+        let left = &self.tally.left_behind;
+        if let Some(failed) = left.values().next() {
+            let (count, desired, why) = (left.len() as u64, self.desired, &failed.status.err);
+            return (self.tally.settled + count == self.live)
+                .then(|| format!("{count} of {desired} tasks keep the previous version: {why}"));
+        }
+        let gave_up_before = || self.tally.given_up.values().any(|t| t.status.has_failed());
+        let reason = orchestrator::exceeded_deadline(self.state, self.service);
+        reason.filter(|_| self.live == 0 && !(self.cannot_finish(self.service) && gave_up_before()))
+    }
+
+    /// Counts the slots that have a task, or whose last task will not be replaced.
+    fn taken(&self) -> u64 {
+        self.live + self.tally.completed + self.finished + self.given_up
+    }
+
+    fn why_given_up(&self) -> String {
+        let (count, desired) = (self.given_up, self.desired);
+        let what = format!("{count} of {desired} tasks ended and may not be tried again");
+        let mut reasons = self.tally.given_up.values().map(|t| &*t.status.err);
+        match reasons.find(|err| !err.is_empty()) {
+            Some(why) => format!("{what}: {why}"),
+            None => what,
+        }
+    }
+
+    fn blocked_by(&self) -> String {
+        let most = self.tally.reasons.iter().max_by_key(|(_, count)| **count);
+        most.map(|(reason, _)| reason.clone()).unwrap_or_default()
+    }
+
+    /// Returns the first rows, beginning with the tasks that are not running.
+    fn first(&self, limit: usize) -> Vec<pb::TaskProgress> {
+        let first = self.tally.live.iter().take(limit);
+        let first = first.filter_map(|(_, _, id)| self.state.tasks().get(*id));
+        let first: Vec<_> = first.collect();
+        let judge = TaskInspector::new(self.state, self.service, &first);
+        first.iter().map(|task| self.row(&judge, task)).collect()
+    }
+
+    fn row(&self, judge: &TaskInspector<'_>, task: &Task) -> pb::TaskProgress {
+        let node = task.node_id.and_then(|id| self.state.nodes().get(id));
+        let slot = Slot {
+            state: self.state,
+            service: self.service,
+            records: &records(self.state, self.service, SlotKey::of(task)),
+        };
+        pb::TaskProgress {
+            task_id: task.id.to_string(),
+            slot: task.slot,
+            node_id: task.node_id.map(|id| id.to_string()).unwrap_or_default(),
+            node_hostname: node.map(|n| n.hostname().to_owned()).unwrap_or_default(),
+            state: task.status.state.number(),
+            desired_state: task.desired_state.number(),
+            blocked_by: slot.reason(task),
+            err: task.status.err.to_string(),
+            reason: wire::reason::number(task.status.reason()),
+            since_ns: i64::try_from(task.status.timestamp.0).unwrap_or(i64::MAX),
+            up_to_date: !judge.is_outdated(task),
+            restarts: u32::try_from(slot.failures().count()).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+/// Returns whether a node is eligible for a task of a global service.
+fn takes_global(node: &Node, service: &Service) -> bool {
+    let placement = service.spec.task.placement.as_ref();
+    node.status.state == NodeState::Ready
+        && node.spec.availability == Availability::Active
+        && node.spec.membership == Membership::Accepted
+        && placement.is_none_or(|p| constraint::check_all(&p.constraints, node))
+}
+
+/// Returns what blocks a task, or an empty string.
+pub fn reason(task: &Task) -> String {
+    if !task.status.err.is_empty() {
+        return task.status.err.to_string();
+    }
+    match task.status.state {
+        TaskState::Ready if task.desired_state <= TaskState::Ready => {
+            "waiting for the restart delay, or for the task it replaces to stop".into()
+        }
+        TaskState::Assigned => "waiting for its node to accept it".into(),
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_state::{Action, Draft, Key, Object, Step};
+    use types::container::PullOptions;
+    use types::entropy::SeededEntropy;
+    use types::service::{EndpointSpec, JobStatus, PortConfig};
+    use types::task::{Placement, RestartCondition, RestartPolicy};
+    use types::{Entropy, NodeId, NodeSpec, ServiceSpec, Timestamp};
+    use wire::swarm::v1::service_progress::Phase;
+
+    use super::*;
+    use crate::testing::state_with;
+
+    fn of(state: &State, id: ServiceId, rows_max: usize) -> pb::ServiceProgress {
+        Progress::new(id).message(&Arc::new(state.clone()), rows_max)
+    }
+
+    fn task(state: TaskState, desired: TaskState, err: &str) -> Task {
+        let mut task = executor::testing::task("web", |_| {});
+        task.desired_state = desired;
+        task.status.state = state;
+        task.status.err = err.into();
+        task
+    }
+
+    /// Returns the progress of a service whose only slot has had these tasks.
+    fn progress_of(tasks: &[(TaskState, TaskState, &str)]) -> pb::ServiceProgress {
+        let tasks = tasks.iter();
+        let tasks = tasks.map(|(state, desired, err)| task(*state, *desired, err));
+        progress_with(tasks.collect(), |_| {})
+    }
+
+    fn progress_with(tasks: Vec<Task>, edit: impl FnOnce(&mut Service)) -> pb::ServiceProgress {
+        let model = executor::testing::task("web", |_| {});
+        let id = model.service_id.unwrap();
+        let mut service = Service {
+            spec_version: 1,
+            ..Service::new(id, ServiceSpec::clone(&model.service_spec))
+        };
+        edit(&mut service);
+        let node = Node::new(NodeId::from_u128(7).unwrap(), NodeSpec::default());
+        let mut objects: Vec<Object> = vec![service.into(), node.into()];
+        for (at, mut task) in tasks.into_iter().enumerate() {
+            task.service_id = Some(id);
+            task.status.timestamp = Timestamp::from_secs(at as u64);
+            objects.push(task.into());
+        }
+        of(&state_with(Timestamp::ZERO, objects), id, 0)
+    }
+
+    /// Returns the progress of a service that allows one restart, given the task states of each
+    /// slot. The orchestrator has handled all terminated tasks.
+    fn progress_of_slots(
+        condition: RestartCondition,
+        mode: ServiceMode,
+        slots: &[&[TaskState]],
+    ) -> pb::ServiceProgress {
+        let edit = |spec: &mut Arc<ServiceSpec>| {
+            let spec = Arc::make_mut(spec);
+            spec.mode = mode;
+            spec.task.restart = Some(RestartPolicy {
+                condition,
+                max_attempts: 1,
+                ..RestartPolicy::default()
+            });
+        };
+        let mut tasks = Vec::new();
+        for (slot, states) in (u64::from(!mode.is_job())..).zip(slots) {
+            for state in *states {
+                let desired = match state {
+                    TaskState::Complete if mode.is_job() => TaskState::Complete,
+                    state if state.is_terminal() => TaskState::Shutdown,
+                    _ => TaskState::Running,
+                };
+                let mut task = task(*state, desired, "");
+                edit(&mut task.service_spec);
+                task.slot = slot;
+                task.node_id = NodeId::from_u128(7).filter(|_| mode.is_global());
+                task.job_iteration = mode.is_job().then_some(0);
+                tasks.push(task);
+            }
+        }
+        progress_with(tasks, |service| {
+            edit(&mut service.spec);
+            service.job_status = mode.is_job().then(JobStatus::default);
+        })
+    }
+
+    /// Turns the service into a job with one completion.
+    fn make_job(service: &mut Service) {
+        Arc::make_mut(&mut service.spec).mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        service.job_status = Some(types::service::JobStatus::default());
+    }
+
+    /// Returns a random change to a task in one of four slots, or to the first node's availability.
+    fn any_change(state: &State, service: &Service, entropy: &mut SeededEntropy) -> Action {
+        use TaskState::{Assigned, Complete, Failed, Ready, Running, Shutdown};
+        let mut draw = |bound: usize| entropy.below(bound as u64) as usize;
+        let (id, slot) = (draw(12) as u128 + 1, draw(4) as u64 + 1);
+        if draw(20) == 0 {
+            let mut node = Node::clone(state.nodes().iter().next().unwrap());
+            node.spec.availability = [Availability::Pause, Availability::Active][draw(2)];
+            return Action::Update(node.into());
+        }
+        let observed = [Assigned, Ready, Running, Running, Complete, Failed][draw(6)];
+        let desired = [Ready, Running, Running, Shutdown][draw(4)];
+        let mut new = task(observed, desired, ["", "", "no image", "no disk"][draw(4)]);
+        new.id = types::TaskId::from_u128(id).unwrap();
+        (new.service_id, new.service_spec) = (Some(service.id), service.spec.clone());
+        new.slot = if service.spec.mode.is_global() {
+            0
+        } else {
+            slot
+        };
+        new.node_id = NodeId::from_u128(slot.into());
+        new.job_iteration = service.spec.mode.is_job().then_some(0);
+        match state.tasks().get(new.id) {
+            None => Action::Create(new.into()),
+            Some(old) if draw(3) == 0 => Action::Remove(Key::Task(old.id)),
+            Some(old) => {
+                new.meta = old.meta;
+                Action::Update(new.into())
+            }
+        }
+    }
+
+    #[test]
+    fn incremental_counts_equal_a_full_recount() {
+        let job = ServiceMode::ReplicatedJob {
+            max_concurrent: 4,
+            total_completions: 4,
+        };
+        let replicated = ServiceMode::Replicated { replicas: 4 };
+        for mode in [replicated, job, ServiceMode::Global, ServiceMode::GlobalJob] {
+            let model = executor::testing::task("web", |_| {});
+            let mut spec = ServiceSpec::clone(&model.service_spec);
+            spec.mode = mode;
+            spec.task.restart = Some(RestartPolicy {
+                condition: RestartCondition::None,
+                ..RestartPolicy::default()
+            });
+            let mut service = Service::new(model.service_id.unwrap(), spec);
+            service.spec_version = 1;
+            service.job_status = mode.is_job().then(JobStatus::default);
+            let node = |n| Node::new(NodeId::from_u128(n).unwrap(), NodeSpec::default()).into();
+            let objects = (1..=4).map(node).chain([service.clone().into()]);
+            let mut state = Arc::new(state_with(Timestamp::ZERO, objects));
+            let (mut progress, mut entropy) = (Progress::new(service.id), SeededEntropy::new(1));
+            let mut followed = 0;
+            for _ in 0..600 {
+                let mut draft = Draft::new(&state, Timestamp::ZERO);
+                let change = any_change(&state, &service, &mut entropy);
+                draft.add(Step::unguarded(change)).unwrap();
+                let (_, commit, next) = draft.finish();
+                state = Arc::new(next);
+                commit.changes.iter().for_each(|c| progress.observe(c));
+                progress.release_old_state(&state);
+                if entropy.below(2) == 0 {
+                    followed += u32::from(!progress.needs_recount());
+                    let mut fresh = Progress::new(service.id);
+                    assert_eq!(progress.message(&state, 3), fresh.message(&state, 3));
+                    assert_eq!(progress.counted, fresh.counted);
+                }
+            }
+            assert!(followed > 200, "{followed}");
+        }
+    }
+
+    #[test]
+    fn only_an_automatic_rollback_is_reported_as_a_failure() {
+        let back = |asked: bool| {
+            let runs = task(TaskState::Running, TaskState::Running, "");
+            progress_with(vec![runs], |s| {
+                s.previous_spec = asked.then(|| s.spec.clone());
+                s.update_status = Some(types::service::UpdateStatus {
+                    state: UpdateState::RollbackCompleted,
+                    message: "rollback completed; update rolled back due to failure".into(),
+                    ..Default::default()
+                });
+            })
+        };
+        assert_eq!(back(true).failure, "");
+        assert_eq!(
+            back(false).failure,
+            "the update was rolled back due to failure"
+        );
+    }
+
+    /// Updates a service with one running task. Returns whether it has converged, and whether the
+    /// task is up to date.
+    fn after_update(edit: impl FnOnce(&mut ServiceSpec)) -> (bool, bool) {
+        let mut runs = task(TaskState::Running, TaskState::Running, "");
+        runs.node_id = NodeId::from_u128(7);
+        let progress = progress_with(vec![runs], |s| {
+            edit(Arc::make_mut(&mut s.spec));
+            s.spec_version = 2;
+        });
+        (progress.converged, progress.tasks[0].up_to_date)
+    }
+
+    #[test]
+    fn a_service_has_converged_when_its_tasks_may_stay_and_not_when_they_are_to_be_replaced() {
+        let credentials = |s: &mut ServiceSpec| {
+            s.task.container_mut().unwrap().pull_options = Some(PullOptions::default());
+        };
+        assert_eq!(after_update(credentials), (true, true));
+        let placed = |role: &str| {
+            Some(Placement {
+                constraints: vec![format!("node.role == {role}")],
+                ..Placement::default()
+            })
+        };
+        let stays = after_update(|s| s.task.placement = placed("worker"));
+        assert_eq!(stays, (true, true));
+        let goes = after_update(|s| s.task.placement = placed("manager"));
+        assert_eq!(goes, (false, false));
+        let endpoint = EndpointSpec {
+            ports: vec![PortConfig::default()],
+            ..EndpointSpec::default()
+        };
+        let publishes = after_update(|s| s.endpoint = Some(endpoint));
+        assert_eq!(publishes, (false, false));
+    }
+
+    #[test]
+    fn a_service_has_converged_when_its_tasks_complete_without_restart() {
+        use RestartCondition::{Any, None, OnFailure};
+        let phase = |condition, slots: &[&[TaskState]]| {
+            let replicas = slots.len() as u64;
+            progress_of_slots(condition, ServiceMode::Replicated { replicas }, slots).phase()
+        };
+        let (done, runs) = (TaskState::Complete, TaskState::Running);
+        assert_eq!(phase(None, &[&[done]]), Phase::Converged);
+        assert_eq!(phase(OnFailure, &[&[done], &[runs]]), Phase::Converged);
+        assert_eq!(phase(Any, &[&[done]]), Phase::Converging);
+        assert_eq!(phase(Any, &[&[done, done]]), Phase::Failed);
+    }
+
+    #[test]
+    fn a_service_has_failed_when_a_slot_is_out_of_restarts_and_the_rest_have_settled() {
+        let progress_of = |slots: &[&[TaskState]]| {
+            let mode = ServiceMode::Replicated { replicas: 2 };
+            progress_of_slots(RestartCondition::OnFailure, mode, slots)
+        };
+        let (fails, runs) = (TaskState::Failed, TaskState::Running);
+        let failed = progress_of(&[&[runs], &[fails, fails]]);
+        assert_eq!(failed.phase(), Phase::Failed);
+        let words = "1 of 2 tasks ended and may not be tried again";
+        assert_eq!(failed.failure, words);
+        let tried_again = progress_of(&[&[runs], &[fails]]);
+        assert_eq!(tried_again.phase(), Phase::Converging);
+        let starts = progress_of(&[&[TaskState::Starting], &[fails, fails]]);
+        assert_eq!(starts.phase(), Phase::Converging);
+    }
+
+    #[test]
+    fn a_job_has_failed_when_what_is_left_of_it_may_not_be_tried_again() {
+        let phase = |mode, slots: &[&[TaskState]]| {
+            progress_of_slots(RestartCondition::OnFailure, mode, slots).phase()
+        };
+        let twice = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 2,
+        };
+        let (fails, done) = (TaskState::Failed, TaskState::Complete);
+        assert_eq!(phase(twice, &[&[done], &[fails, fails]]), Phase::Failed);
+        assert_eq!(phase(twice, &[&[fails, fails]]), Phase::Converging);
+        assert_eq!(phase(twice, &[&[done], &[fails, done]]), Phase::Converged);
+        let everywhere = ServiceMode::GlobalJob;
+        assert_eq!(phase(everywhere, &[&[fails, done]]), Phase::Converged);
+        assert_eq!(phase(everywhere, &[&[fails, fails]]), Phase::Failed);
+    }
+
+    #[test]
+    fn a_task_that_waits_for_its_next_try_shows_what_failed_last() {
+        let progress = progress_of(&[
+            (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
+            (TaskState::Rejected, TaskState::Shutdown, "no such image"),
+            (TaskState::Ready, TaskState::Ready, ""),
+        ]);
+        let words = "trying again after a failure: no such image";
+        assert_eq!(progress.blocked_by, words);
+        assert_eq!(progress.tasks[0].blocked_by, words);
+        assert_eq!(progress.tasks[0].restarts, 2);
+    }
+
+    #[test]
+    fn the_first_slot_of_a_job_counts_its_failures_whichever_nodes_they_were_on() {
+        let mut tasks = [
+            task(TaskState::Failed, TaskState::Shutdown, "exit code 3"),
+            task(TaskState::Pending, TaskState::Complete, ""),
+        ];
+        tasks[0].node_id = types::NodeId::from_u128(7);
+        for task in &mut tasks {
+            task.slot = 0;
+            task.job_iteration = Some(0);
+        }
+        let progress = progress_with(tasks.into(), make_job);
+        assert_eq!(progress.tasks[0].restarts, 1);
+        assert_eq!(
+            progress.blocked_by,
+            "trying again after a failure: exit code 3"
+        );
+    }
+
+    #[test]
+    fn the_current_error_takes_precedence_over_earlier_failures() {
+        let progress = progress_of(&[
+            (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
+            (TaskState::Pending, TaskState::Running, "no node fits"),
+        ]);
+        assert_eq!(progress.blocked_by, "no node fits");
+        assert_eq!(progress.tasks[0].reason(), pb::TaskReason::Unplaceable);
+    }
+
+    #[test]
+    fn a_running_task_is_not_held_up_by_old_failures() {
+        let progress = progress_of(&[
+            (TaskState::Failed, TaskState::Shutdown, "exit code 3"),
+            (TaskState::Running, TaskState::Running, ""),
+        ]);
+        assert_eq!(progress.blocked_by, "");
+        assert_eq!(progress.tasks[0].blocked_by, "");
+    }
+
+    #[test]
+    fn a_job_that_waits_for_its_schedule_has_converged_and_one_that_runs_has_not() {
+        let scheduled = |s: &mut Service| {
+            make_job(s);
+            let schedule = types::options::Schedule::of("@daily");
+            Arc::make_mut(&mut s.spec).options.schedule = Some(schedule);
+        };
+        assert!(progress_with(Vec::new(), scheduled).converged);
+        assert!(!progress_with(Vec::new(), make_job).converged);
+    }
+}

@@ -1,0 +1,195 @@
+//! The task counts of a service. Slots are counted independently, so a change only subtracts the
+//! old state of its slot and adds the new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster_state::State;
+use orchestrator::TaskInspector;
+use types::task::{DEADLINE_EXCEEDED, RestartCondition};
+use types::{Service, SlotKey, Task, TaskId, TaskState};
+
+/// The tasks of a service, counted.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Tally {
+    /// Tasks that should run and have not terminated, in display order: running tasks come last.
+    pub(super) live: BTreeSet<(bool, u64, TaskId)>,
+    /// The number of tasks that each reason blocks.
+    pub(super) reasons: BTreeMap<String, u64>,
+    /// Tasks that should run, except for the completions of a job.
+    pub(super) wanted: u64,
+    pub(super) running: u64,
+    /// Completions of a job.
+    pub(super) completed: u64,
+    pub(super) failed: u64,
+    pub(super) up_to_date: u64,
+    /// Tasks that run and that no update is going to replace.
+    pub(super) settled: u64,
+    /// Terminated tasks that the orchestrator has not handled yet, and may replace at once.
+    pub(super) undecided: u64,
+    /// Slots that stay empty because their last task completed. Jobs have none.
+    pub(super) finished: u64,
+    /// Slots that have used up their restarts, with their last tasks.
+    pub(super) given_up: BTreeMap<SlotKey, Arc<Task>>,
+    /// Outdated tasks that keep running, with the failed tasks that were to replace them.
+    pub(super) left_behind: BTreeMap<TaskId, Arc<Task>>,
+}
+
+/// Whether tasks are added or subtracted.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Sign {
+    Plus,
+    Minus,
+}
+
+/// The records of one slot.
+pub(super) struct Slot<'a> {
+    pub(super) state: &'a State,
+    pub(super) service: &'a Service,
+    pub(super) records: &'a [&'a Arc<Task>],
+}
+
+impl Sign {
+    fn count(self, sum: &mut u64, holds: bool) {
+        *sum = match self {
+            Self::Plus => *sum + u64::from(holds),
+            Self::Minus => sum.saturating_sub(holds.into()),
+        };
+    }
+}
+
+impl Tally {
+    /// Counts whole slots. `tasks` must contain all tasks of each slot.
+    pub(super) fn count(
+        &mut self,
+        sign: Sign,
+        (state, service): (&State, &Arc<Service>),
+        mut tasks: Vec<&Arc<Task>>,
+    ) {
+        let judge = TaskInspector::new(state, service, &tasks);
+        tasks.sort_by_key(|task| SlotKey::of(task));
+        for records in tasks.chunk_by(|a, b| SlotKey::of(a) == SlotKey::of(b)) {
+            let slot = Slot {
+                state,
+                service,
+                records,
+            };
+            for task in slot.of_this_run() {
+                self.count_task(sign, &judge, &slot, task);
+            }
+            if let Some(last) = slot.ended().and_then(|key| judge.last_of_ended(key)) {
+                self.count_end(sign, last);
+            }
+        }
+    }
+
+    fn count_task(&mut self, sign: Sign, judge: &TaskInspector<'_>, slot: &Slot<'_>, task: &Task) {
+        let is_completion = slot.is_completion(task);
+        let should_run = task.desired_state < TaskState::Shutdown;
+        sign.count(&mut self.completed, is_completion);
+        sign.count(&mut self.wanted, should_run && !is_completion);
+        sign.count(&mut self.failed, slot.is_failure(task));
+        if !is_live(task) {
+            let is_undecided = task.desired_state <= TaskState::Complete;
+            return sign.count(&mut self.undecided, is_undecided);
+        }
+        let runs = task.status.state == TaskState::Running && !slot.state.is_stranded(task);
+        match sign {
+            Sign::Plus => self.live.insert((runs, task.slot, task.id)),
+            Sign::Minus => self.live.remove(&(runs, task.slot, task.id)),
+        };
+        if !runs {
+            return self.count_reason(sign, slot.reason(task));
+        }
+        sign.count(&mut self.running, true);
+        sign.count(&mut self.up_to_date, !judge.is_outdated(task));
+        let awaits_update = judge.awaits_update(task);
+        sign.count(&mut self.settled, !awaits_update);
+        let failed = awaits_update.then(|| judge.failed_successor(task));
+        match (sign, failed.flatten()) {
+            (_, None) => {}
+            (Sign::Plus, Some(failed)) => _ = self.left_behind.insert(task.id, failed.clone()),
+            (Sign::Minus, Some(_)) => _ = self.left_behind.remove(&task.id),
+        }
+    }
+
+    fn count_reason(&mut self, sign: Sign, reason: String) {
+        let mut count = self.reasons.remove(&reason).unwrap_or(0);
+        sign.count(&mut count, !reason.is_empty());
+        if count > 0 {
+            self.reasons.insert(reason, count);
+        }
+    }
+
+    fn count_end(&mut self, sign: Sign, last: &Arc<Task>) {
+        match sign {
+            _ if is_finished(last) => sign.count(&mut self.finished, true),
+            Sign::Plus => _ = self.given_up.insert(SlotKey::of(last), last.clone()),
+            Sign::Minus => _ = self.given_up.remove(&SlotKey::of(last)),
+        }
+    }
+}
+
+impl Slot<'_> {
+    fn of_this_run(&self) -> impl Iterator<Item = &Task> {
+        let is_job = self.service.spec.mode.is_job();
+        let run = self.service.job_status.map(|job| job.iteration);
+        let records = self.records.iter().map(|task| &***task);
+        records.filter(move |task| !is_job || task.job_iteration == run)
+    }
+
+    fn is_completion(&self, task: &Task) -> bool {
+        self.service.spec.mode.is_job() && task.status.has_finished()
+    }
+
+    /// Returns whether a task failed with the current task spec. Scaling creates a new spec version
+    /// without changing tasks.
+    fn is_failure(&self, task: &Task) -> bool {
+        (task.status.has_failed() || task.status.err.starts_with(DEADLINE_EXCEEDED))
+            && (task.spec_version == Some(self.service.spec_version)
+                || task.service_spec.task == self.service.spec.task)
+    }
+
+    /// Returns the failed tasks in the slot's history.
+    pub(super) fn failures(&self) -> impl Iterator<Item = &Task> {
+        self.of_this_run().filter(|task| self.is_failure(task))
+    }
+
+    /// Returns the slot's key if it may stay empty: it has no live task, and not only completions
+    /// of a job.
+    fn ended(&self) -> Option<SlotKey> {
+        let mut records = self.records.iter();
+        let ended = records.find(|task| !task.is_runnable() && !self.is_completion(task))?;
+        (!self.of_this_run().any(is_live)).then(|| SlotKey::of(ended))
+    }
+
+    /// Returns what blocks a task. For a task that waits to restart, the last failure is more
+    /// useful than its own status.
+    pub(super) fn reason(&self, task: &Task) -> String {
+        if let Some(why) = crate::task::stranded(self.state, task) {
+            return why;
+        }
+        let waits = task.status.err.is_empty() && task.status.state != TaskState::Running;
+        let failed = self.failures().max_by_key(|t| (t.status.timestamp, t.id));
+        let Some(failed) = failed.filter(|_| waits) else {
+            return super::reason(task);
+        };
+        let why = match failed.status.err.as_ref() {
+            "" => failed.status.message.as_ref(),
+            err => err,
+        };
+        format!("trying again after a failure: {why}")
+    }
+}
+
+fn is_live(task: &Task) -> bool {
+    task.desired_state <= TaskState::Complete && !task.status.state.is_terminal()
+}
+
+/// Returns whether the last task of a slot completed as intended. With the restart condition `any`,
+/// it has used up its restarts instead.
+fn is_finished(task: &Task) -> bool {
+    let restart = task.spec().restart.as_ref();
+    let may_end = restart.is_some_and(|r| r.condition != RestartCondition::Any);
+    may_end && task.status.has_finished()
+}

@@ -1,0 +1,337 @@
+//! Handles the requests of `swarm.v1.Backups`: backups, restores and moves of volumes. The crate
+//! `volume-operations` has their rules.
+
+mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{Draft, Kind, State, Step};
+use types::backup::{Method, PAUSE_MAX, SNAPSHOTS_MAX};
+use types::claim::{PIN_LABEL, is_volume_name};
+use types::level::BACKUPS;
+use types::operation::{OperationKind, OperationOutcome};
+use types::{ContainerSpec, Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
+use volume_operations::{
+    BackupSettings, MoveRequest, OperationRequest, Refusal, RequestKind, RestoreRequest,
+};
+use wire::swarm::v1 as pb;
+use wire::swarm::v1::start_operation_request::Kind as WireKind;
+
+pub use self::target::{add_target, list_targets, remove_target, repository, update_target};
+use crate::crud;
+use crate::error::ControlError;
+
+/// Maximum length of a text that a node reports, in characters.
+const TEXT_MAX: usize = 2_000;
+
+/// Length of a snapshot ID, and the maximum stored length of a snapshot's host name.
+const SNAPSHOT_ID_LEN: usize = 64;
+
+type Result<T> = std::result::Result<T, ControlError>;
+
+fn refused(Refusal { cause, hint }: Refusal) -> ControlError {
+    ControlError::Precondition(format!("{cause}\nhint: {hint}"))
+}
+
+fn refuse<T>(cause: String, hint: &str) -> Result<T> {
+    let hint = hint.to_owned();
+    Err(refused(Refusal { cause, hint }))
+}
+
+fn invalid<T>(text: String) -> Result<T> {
+    Err(ControlError::Argument(text))
+}
+
+/// Refuses backup labels that would not lead to backups.
+pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
+    for mount in volume_claims::named_volumes(spec) {
+        let volume = &mount.source;
+        let settings = BackupSettings::of(&spec.annotations.name, mount);
+        let settings = settings.or_else(|why| invalid(format!("volume {volume:?}: {why}")))?;
+        let Some(BackupSettings { target, .. }) = settings else {
+            continue;
+        };
+        crud::require_level(state, BACKUPS, "a backup")?;
+        if spec.mode.is_global() || mount.volume_flag(PIN_LABEL) == Some(false) {
+            let cause = format!("volume {volume:?} is not pinned, so it cannot be backed up");
+            return refuse(
+                cause,
+                "use a replicated service, and leave out x-pin: false",
+            );
+        }
+        // A dry run that checks files without a cluster has no nodes, and knows no targets.
+        let knows_targets = !state.nodes().is_empty();
+        if knows_targets && !state.target(&target).is_some_and(|t| t.is_confirmed) {
+            let cause = format!("backup target {target:?} of volume {volume:?} does not exist");
+            return refuse(cause, "add the target first, or correct its name");
+        }
+    }
+    Ok(())
+}
+
+/// Starts an operation.
+pub fn start(
+    draft: &mut Draft,
+    request: &pb::StartOperationRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<pb::OperationStatus> {
+    if request.kind() == WireKind::Move {
+        return start_move(draft, request, OperationId::random(entropy));
+    }
+    let state = draft.state();
+    crud::require_level(state, BACKUPS, "a backup")?;
+    let request = OperationRequest {
+        volume: volume_name(&request.volume)?.unwrap_or_default(),
+        slot: Some(request.slot).filter(|slot| *slot > 0 && !request.volume.is_empty()),
+        target: Some(request.target.clone()).filter(|name| !name.is_empty()),
+        kind: wanted(request)?,
+    };
+    let id = OperationId::random(entropy);
+    let actions = volume_operations::start(state, id, request).map_err(refused)?;
+    draft.add(Step::together(actions))?;
+    status_of(draft.state(), id)
+}
+
+fn start_move(
+    draft: &mut Draft,
+    request: &pb::StartOperationRequest,
+    id: OperationId,
+) -> Result<pb::OperationStatus> {
+    crud::require_level(draft.state(), BACKUPS, "moving a volume")?;
+    let node = |id: &String| crud::parse_id::<types::Node>(id);
+    let to = Some(&request.node_id).filter(|id| !id.is_empty());
+    let request = MoveRequest {
+        volume: volume_name(&request.volume)?.unwrap_or_default(),
+        slot: Some(request.slot).filter(|slot| *slot > 0),
+        to: to.map(node).transpose()?,
+        avoided: (request.avoided_node_ids.iter().map(node)).collect::<Result<_>>()?,
+    };
+    let create = volume_operations::start_move(draft.state(), id, &request).map_err(refused)?;
+    crud::run(draft, create)?;
+    status_of(draft.state(), id)
+}
+
+fn volume_name(name: &str) -> Result<Option<String>> {
+    match name {
+        "" => Ok(None),
+        _ if is_volume_name(name) => Ok(Some(name.to_owned())),
+        _ => invalid(format!("invalid volume name {name:?}")),
+    }
+}
+
+fn wanted(request: &pb::StartOperationRequest) -> Result<RequestKind> {
+    let node = |id: &str| {
+        let parsed = (!id.is_empty()).then(|| crud::parse_id::<types::Node>(id));
+        parsed.transpose()
+    };
+    let snapshot = &request.snapshot;
+    if snapshot.len() > SNAPSHOT_ID_LEN || !snapshot.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return invalid(format!("invalid snapshot ID {snapshot:?}"));
+    }
+    let pause = Duration::from_secs(request.max_pause_secs);
+    if pause > PAUSE_MAX {
+        return invalid(format!("a pause can last {}s at most", PAUSE_MAX.as_secs()));
+    }
+    Ok(match (request.kind(), request.volume.is_empty()) {
+        (WireKind::Check, true) => RequestKind::Check,
+        (WireKind::List, _) => RequestKind::List,
+        (WireKind::Backup, _) if request.live => RequestKind::Backup(Some(Method::Live)),
+        (WireKind::Backup, _) => {
+            RequestKind::Backup((!pause.is_zero()).then_some(Method::Snapshot(pause)))
+        }
+        (WireKind::Restore, false) => RequestKind::Restore(RestoreRequest {
+            snapshot: snapshot.to_ascii_lowercase(),
+            new_name: volume_name(&request.new_name)?,
+            node: node(&request.node_id)?,
+            abandoned: node(&request.abandoned_node_id)?,
+        }),
+        _ => return invalid("unknown kind of operation".to_owned()),
+    })
+}
+
+/// Cancels the operation whose ID begins with a prefix.
+pub fn cancel(draft: &mut Draft, prefix: &str) -> Result<pb::OperationStatus> {
+    let state = draft.state().clone();
+    let found: Vec<_> = state.operations().by_id_prefix(prefix).take(2).collect();
+    let operation = match found[..] {
+        [only] if !prefix.is_empty() => only,
+        [_, _] => return invalid(format!("several operations begin with {prefix:?}")),
+        _ => return Err(ControlError::not_found(Kind::Operation, prefix)),
+    };
+    crud::run(
+        draft,
+        volume_operations::cancel(&state, operation).map_err(refused)?,
+    )?;
+    status_of(draft.state(), operation.id)
+}
+
+/// Advances an operation according to its node's report.
+pub fn report(
+    draft: &mut Draft,
+    node: NodeId,
+    request: pb::ReportOperationRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let operation = crud::find(draft.state().operations(), &request.id)?;
+    if !operation.involves(node) {
+        let text = "the operation belongs to another node";
+        return Err(ControlError::Forbidden(text.to_owned()));
+    }
+    let phase = request.phase().into();
+    let outcome = bounded(request.outcome.unwrap_or_default().into());
+    let actions =
+        volume_operations::report(draft.state(), (operation, node), (phase, outcome), entropy);
+    actions.into_iter().try_for_each(|a| crud::run(draft, a))
+}
+
+/// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
+/// its source.
+pub fn authorize_transfer(state: &State, id: &str, node: NodeId) -> Result<(OperationId, bool)> {
+    let operation = crud::find(state.operations(), id)?;
+    match operation.as_move() {
+        Some(moved) if operation.is_active() && operation.involves(node) => {
+            Ok((operation.id, moved.from == node))
+        }
+        _ => Err(ControlError::Forbidden(
+            "the operation is not an active move of this node".to_owned(),
+        )),
+    }
+}
+
+fn bounded(mut outcome: OperationOutcome) -> OperationOutcome {
+    let cut = |text: &mut String, most: usize| *text = text.chars().take(most).collect();
+    cut(&mut outcome.message, TEXT_MAX);
+    cut(&mut outcome.previous, TEXT_MAX);
+    let excess = outcome.snapshots.len().saturating_sub(SNAPSHOTS_MAX);
+    outcome.snapshots.drain(..excess);
+    for snapshot in &mut outcome.snapshots {
+        cut(&mut snapshot.id, SNAPSHOT_ID_LEN);
+        cut(&mut snapshot.host, SNAPSHOT_ID_LEN);
+    }
+    outcome
+}
+
+fn status_of(state: &State, id: OperationId) -> Result<pb::OperationStatus> {
+    let found = state.operations().get(id);
+    let found = found.ok_or_else(|| ControlError::not_found(Kind::Operation, id))?;
+    Ok(status(state, found))
+}
+
+fn status(state: &State, operation: &Operation) -> pb::OperationStatus {
+    let moved = operation.as_move();
+    let volumes = moved.into_iter().flat_map(|moved| moved.volumes());
+    pb::OperationStatus {
+        source_hostname: moved.map(|m| state.node_name(m.from)).unwrap_or_default(),
+        moved_volumes: volumes.map(str::to_owned).collect(),
+        id: operation.id.to_string(),
+        kind: operation.work.name().to_owned(),
+        volume: operation.volume.clone(),
+        slot: operation.slot,
+        target: operation.target.clone(),
+        hostname: state.node_name(operation.node),
+        phase: pb::OperationPhase::from(operation.phase).into(),
+        outcome: Some((&operation.outcome).into()),
+        created_at_ns: operation.meta.created_at.0,
+    }
+}
+
+/// One operation, or all backups and restores.
+pub fn operations(state: &State, id: &str) -> Result<Vec<pb::OperationStatus>> {
+    if !id.is_empty() {
+        return Ok(vec![status(state, crud::find(state.operations(), id)?)]);
+    }
+    let all = state.operations().iter();
+    let shown = all
+        .filter(|operation| !matches!(operation.work, OperationKind::Check | OperationKind::List));
+    Ok(shown.map(|operation| status(state, operation)).collect())
+}
+
+/// Returns the backup health of everything that has a schedule or was backed up.
+pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
+    let row = |health: volume_operations::BackupStatus| {
+        let problem = health.problem.map(|p| (p.kind.to_owned(), p.message));
+        let (problem, message) = problem.unwrap_or_default();
+        pb::BackupHealth {
+            volume: health.volume,
+            slot: health.slot,
+            target: health.target,
+            cron: health.cron,
+            last_success_ns: health.last_success.unwrap_or_default().0,
+            problem,
+            message,
+        }
+    };
+    volume_operations::health(state, now)
+        .into_iter()
+        .map(row)
+        .collect()
+}
+
+/// The active operations of a node, each with the keys for its one repository.
+pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
+    let is_own = |operation: &&Arc<Operation>| operation.involves(node) && operation.is_active();
+    let own = state.operations().iter().filter(is_own);
+    pb::OperationOrders {
+        orders: own.filter_map(|one| order(state, one, node)).collect(),
+    }
+}
+
+/// The containers that a node will run once the active moves to it are done.
+pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
+    let all = state.operations().iter();
+    let incoming = all.filter(|one| one.is_active() && one.node == node);
+    incoming.flat_map(|one| containers(state, one)).collect()
+}
+
+/// Returns the container specs of the tasks that follow a moved volume.
+fn containers<'a>(state: &'a State, operation: &Operation) -> Vec<&'a ContainerSpec> {
+    let source = operation.as_move().map(|moved| moved.from);
+    let there = source.into_iter().flat_map(|n| state.tasks().on_node(n));
+    let moves = |task: &&Arc<types::Task>| {
+        let mut all = volume_claims::uses(state, task).into_iter();
+        task.is_runnable() && all.any(|one| operation.concerns(&one.volume))
+    };
+    let tasks = there.filter(moves);
+    tasks.filter_map(|task| task.spec().container()).collect()
+}
+
+fn move_order(state: &State, operation: &Operation, node: NodeId) -> pb::OperationOrder {
+    let is_source = node != operation.node;
+    let image = |spec: &ContainerSpec| pb::OperationImage {
+        name: spec.image.clone(),
+        registry_auth: spec.pull_options.clone().unwrap_or_default().registry_auth,
+    };
+    let needed = containers(state, operation).into_iter();
+    pb::OperationOrder {
+        operation: Some(operation.into()),
+        hostname: state.node_name(node),
+        is_source,
+        images: needed.filter(|_| !is_source).map(image).collect(),
+        ..<_>::default()
+    }
+}
+
+fn order(state: &State, operation: &Operation, node: NodeId) -> Option<pb::OperationOrder> {
+    if operation.as_move().is_some() {
+        return Some(move_order(state, operation, node));
+    }
+    let target = state.target(&operation.target)?;
+    let (volume, slot) = match &operation.work {
+        OperationKind::Restore(restore) => (&restore.source, restore.source_slot),
+        _ => (&operation.volume, operation.slot),
+    };
+    let origin = match state.claim(volume, slot) {
+        Some(claim) => claim.id.to_string(),
+        None => state.cluster()?.id.to_string(),
+    };
+    Some(pb::OperationOrder {
+        operation: Some(operation.into()),
+        location: target.location.clone(),
+        credentials: wire::operation::credentials(target),
+        repository: Some(target::repository_of(target, volume, slot)),
+        hostname: state.node_name(operation.node),
+        origin,
+        ..<_>::default()
+    })
+}

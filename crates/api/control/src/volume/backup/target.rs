@@ -1,0 +1,217 @@
+//! Backup targets, and the passwords of their repositories.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use cluster_state::{Action, Draft, Key, Kind, State};
+use ring::hmac;
+use types::backup::{self, Retention};
+use types::claim::is_volume_name;
+use types::level::BACKUPS;
+use types::{Annotations, Entropy, Meta, SecretBytes, Target, TargetId};
+use wire::swarm::v1 as pb;
+
+use super::{Result, invalid, refuse, volume_name};
+use crate::crud;
+use crate::error::ControlError;
+
+const TARGETS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 63;
+
+/// Maximum length of a location, a password or a credential.
+const VALUE_BYTES_MAX: usize = 4_096;
+
+const CRON_DEFAULT: &str = "0 3 * * *";
+
+/// The variables that restic may be given. The first two are required for S3: without them, restic
+/// would use the identity of the machine that it runs on.
+const CREDENTIALS: [&str; 4] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_REGION",
+];
+
+fn find<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Target>> {
+    let missing = || ControlError::not_found(Kind::Target, name);
+    state.target(name).ok_or_else(missing)
+}
+
+/// Adds a target. One that is not confirmed is replaced but keeps its password, with which its
+/// check may already have created a repository.
+pub fn add_target(
+    draft: &mut Draft,
+    request: &pb::AddTargetRequest,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
+    let (state, name) = (draft.state().clone(), &request.name);
+    crud::require_level(&state, BACKUPS, "a backup target")?;
+    if !is_volume_name(name) || name.len() > NAME_BYTES_MAX {
+        return invalid(format!(
+            "invalid target name {name:?}; use up to {NAME_BYTES_MAX} letters, digits, dots, \
+             dashes and underscores"
+        ));
+    }
+    let known = state.target(name);
+    if known.is_some_and(|known| known.is_confirmed) {
+        let text = format!("backup target {name:?} already exists");
+        return Err(ControlError::Exists(text));
+    }
+    if known.is_none() && state.targets().len() >= TARGETS_MAX {
+        return invalid(format!("a cluster can have {TARGETS_MAX} backup targets"));
+    }
+    let password = match (&request.password[..], known) {
+        ([], Some(known)) => known.password.clone(),
+        ([], None) => SecretBytes::new(format!("{:032x}", entropy.next_u128()).into_bytes()),
+        (given, _) => SecretBytes::new(given),
+    };
+    check_value("the password", &password)?;
+    let target = Target {
+        id: TargetId::random(entropy),
+        meta: Meta::default(),
+        annotations: Annotations::named(name),
+        location: location(&request.location)?,
+        credentials: <_>::default(),
+        password,
+        cron: CRON_DEFAULT.to_owned(),
+        time_zone: String::new(),
+        retention: Retention::default(),
+        has_cluster_state: true,
+        is_confirmed: false,
+        is_read_only: false,
+    };
+    let target = changed(target, request.settings.clone().unwrap_or_default())?;
+    if let Some(known) = known {
+        crud::run(draft, Action::Remove(Key::Target(known.id)))?;
+    }
+    crud::run(draft, Action::Create(target.into()))
+}
+
+fn location(text: &str) -> Result<String> {
+    let text = text.trim().trim_end_matches('/');
+    let is_plain = text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control);
+    let Some(url) = text.strip_prefix("s3:") else {
+        return match is_plain && text.starts_with('/') {
+            true => Ok(text.to_owned()),
+            false => invalid("the location must be s3:URL/BUCKET or an absolute path".to_owned()),
+        };
+    };
+    let rest = ["https://", "http://"]
+        .iter()
+        .find_map(|s| url.strip_prefix(s));
+    let (host, path) = rest.unwrap_or(url).split_once('/').unwrap_or_default();
+    if host.contains('@') {
+        let cause = "the location must not contain credentials".to_owned();
+        return refuse(cause, "pass them with --credentials-file");
+    }
+    match is_plain && !host.is_empty() && !path.is_empty() && !url.contains([' ', '?', '#']) {
+        true => Ok(text.to_owned()),
+        false => invalid(
+            "an S3 location names a server and a bucket, such as \
+             s3:https://s3.example.com/BUCKET"
+                .to_owned(),
+        ),
+    }
+}
+
+/// Values become environment variables of restic.
+fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
+    let text = std::str::from_utf8(value.expose()).unwrap_or_default();
+    match !text.is_empty() && text.len() <= VALUE_BYTES_MAX && !text.contains(char::is_control) {
+        true => Ok(()),
+        false => invalid(format!(
+            "{what} must be one line of 1 to {VALUE_BYTES_MAX} bytes"
+        )),
+    }
+}
+
+fn changed(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
+    if !changes.credentials.is_empty() {
+        target.credentials = wire::operation::read_credentials(&changes.credentials);
+    }
+    if let Some(text) = changes.retention {
+        let retention = text.parse();
+        target.retention = retention.or_else(|why| invalid(format!("invalid retention: {why}")))?;
+    }
+    target.cron = changes.cron.unwrap_or(target.cron);
+    target.time_zone = changes.time_zone.unwrap_or(target.time_zone);
+    target.has_cluster_state = (changes.has_cluster_state).unwrap_or(target.has_cluster_state);
+    target.is_read_only = changes.read_only.unwrap_or(target.is_read_only);
+    volume_operations::calendar(&target.cron, &target.time_zone).map_err(ControlError::Argument)?;
+    for (name, value) in &target.credentials {
+        if !CREDENTIALS.contains(&name.as_str()) {
+            let known = CREDENTIALS.join(", ");
+            return invalid(format!("the credentials can only set {known}"));
+        }
+        check_value(name, value)?;
+    }
+    let is_missing = |name: &&&str| !target.credentials.contains_key(**name);
+    let missing = CREDENTIALS[..2].iter().find(is_missing);
+    match missing.filter(|_| target.location.starts_with("s3:")) {
+        Some(name) => refuse(
+            format!("an S3 target needs {name}"),
+            "put it in a file as NAME=VALUE, and pass that with --credentials-file",
+        ),
+        None => Ok(target),
+    }
+}
+
+/// Changes the settings of a target. Its location and its password never change.
+pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
+    let known = Target::clone(find(draft.state(), &request.name)?);
+    let mut target = changed(known, request.settings.clone().unwrap_or_default())?;
+    target.is_confirmed |= request.confirm;
+    crud::run(draft, Action::Update(target.into()))
+}
+
+/// Removes a target that is not in use.
+pub fn remove_target(draft: &mut Draft, name: &str) -> Result<()> {
+    let state = draft.state().clone();
+    let target = find(&state, name)?;
+    let users = volume_operations::users_of(&state, name);
+    if let Some(service) = users.first().filter(|_| target.is_confirmed) {
+        let cause = format!("service {service} backs up a volume to it");
+        return refuse(cause, "remove x-backup from the volume first");
+    }
+    let mut all = state.operations().iter();
+    if let Some(active) = all.find(|one| one.is_active() && one.target == target.name()) {
+        let cause = format!("{} {} uses it", active.work.name(), active.id);
+        return refuse(cause, "wait for the operation, or cancel it");
+    }
+    crud::run(draft, Action::Remove(Key::Target(target.id)))
+}
+
+/// The targets by name, without their credentials and passwords.
+pub fn list_targets(state: &State) -> pb::ListTargetsResponse {
+    let all = state.targets().iter();
+    let mut targets: Vec<_> = all.map(|t| wire::operation::public_settings(t)).collect();
+    targets.sort_by(|a, b| a.name.cmp(&b.name));
+    pb::ListTargetsResponse { targets }
+}
+
+/// The address and the password of one repository.
+pub fn repository(state: &State, request: &pb::GetRepositoryRequest) -> Result<pb::Repository> {
+    let target = find(state, &request.target)?;
+    let volume = volume_name(&request.volume)?.unwrap_or_default();
+    Ok(repository_of(target, &volume, request.slot.max(1)))
+}
+
+/// The password of a volume is the HMAC-SHA256 of its repository's path, keyed with the target's.
+/// A node that learns one cannot open another.
+pub(super) fn repository_of(target: &Target, volume: &str, slot: u64) -> pb::Repository {
+    let (path, secret) = (backup::repository(volume, slot), target.password.expose());
+    let password = match volume {
+        "" => String::from_utf8_lossy(secret).into_owned(),
+        _ => {
+            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), path.as_bytes());
+            tag.as_ref().iter().fold(String::new(), |mut hex, byte| {
+                let _infallible = write!(hex, "{byte:02x}");
+                hex
+            })
+        }
+    };
+    pb::Repository {
+        address: format!("{}/{path}", target.location),
+        password,
+    }
+}

@@ -1,0 +1,204 @@
+//! Validates the volumes of a service spec, and warns of risky ones.
+
+use std::sync::Arc;
+
+use cluster_state::State;
+use types::claim::PIN_LABEL;
+use types::container::Mount;
+use types::service::UpdateOrder;
+use types::settings::{self, Carrier};
+use types::{Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
+use volume_claims::{VolumeConflict, VolumeUse};
+
+use super::{Result, problems, refuse};
+use crate::error::ControlError;
+
+/// Refuses a spec that would put the data of a volume at risk, or could never reach it.
+pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result<()> {
+    if volume_claims::named_volumes(spec).next().is_none() {
+        return Ok(());
+    }
+    volume_claims::named_volumes(spec).try_for_each(check_labels)?;
+    crate::volume::backup::check(state, spec)?;
+    let id = old.map(|old| old.id);
+    let task = first_task(id, spec);
+    for one in uses(state, &task)
+        .iter()
+        .filter(|one| volume_claims::is_exclusive(one.mount))
+    {
+        check_exclusive(spec, one)?;
+    }
+    check_autoscale(state, &task)?;
+    // A service that is in conflict already can still be scaled down or corrected step by step.
+    let was_in_conflict = || old.is_some_and(|old| conflict(state, id, &old.spec).is_some());
+    match conflict(state, id, spec) {
+        Some((cause, hint)) if !was_in_conflict() => refuse(&cause, &hint),
+        _ => Ok(()),
+    }
+}
+
+fn check_labels(mount: &Mount) -> Result<()> {
+    let labels = mount.volume.iter().flat_map(|volume| &volume.labels);
+    let mut flags = labels.filter(|(key, _)| settings::is_boolean(Carrier::VolumeLabel, key));
+    match flags.find(|(key, _)| mount.volume_flag(key).is_none()) {
+        Some((key, value)) => Err(ControlError::Argument(format!(
+            "label {key} of volume {:?} must be true or false, not {value:?}",
+            mount.source
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn check_exclusive(spec: &ServiceSpec, one: &VolumeUse<'_>) -> Result<()> {
+    let cause = |what: &str| format!("volume {:?} is exclusive, but {what}", one.mount.source);
+    if starts_first(spec) {
+        return refuse(
+            &cause("start-first runs the old and the new task at the same time"),
+            "use the update and rollback order stop-first",
+        );
+    }
+    if spec.options.canary > 0 {
+        return refuse(
+            &cause("a canary tries an unproven version on its data"),
+            "update the service without a canary",
+        );
+    }
+    let concurrent = match spec.mode {
+        ServiceMode::Replicated { replicas } => spec.options.autoscale.map_or(replicas, |a| a.max),
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => max_concurrent.min(total_completions),
+        ServiceMode::Global | ServiceMode::GlobalJob => 1,
+    };
+    if concurrent > 1 && !one.is_per_slot {
+        return refuse(
+            &cause(&format!("{concurrent} replicas would write to it")),
+            "run one replica, or give each its own volume with {{.Task.Slot}} in the name",
+        );
+    }
+    Ok(())
+}
+
+/// A single replica waits for the node that has its volume, and one of several does not. That must
+/// not change with the load.
+fn check_autoscale(state: &State, task: &Task) -> Result<()> {
+    let replicas = task.service_spec.options.autoscale.map_or(1, |a| a.max);
+    let at_most = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
+    let is_at_risk = |one: &&VolumeUse<'_>| one.slot.is_some() && !one.waits && !one.mount.readonly;
+    match at_most.iter().find(is_at_risk) {
+        Some(one) => refuse(
+            &format!(
+                "autoscaled replicas on different nodes would see different data in volume {:?}",
+                one.mount.source
+            ),
+            "give each replica its own volume with {{.Task.Slot}} in the name, or set x-pin to \
+             true or false to confirm this",
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Why the first task of a spec could never run where its volumes are pinned, and the remedy.
+fn conflict(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Option<(String, String)> {
+    // The task is judged under the new spec, which the stored service does not have yet.
+    let task = first_task(id, spec);
+    let claimed = |one: VolumeUse<'_>| one.claim(state).filter(|_| one.waits).cloned();
+    let claims: Vec<_> = uses(state, &task).into_iter().filter_map(claimed).collect();
+    let first = claims.first().filter(|_| state.pins_volumes())?;
+    let required = |claim: &Arc<types::Claim>| volume_claims::RequiredNodes {
+        volume: claim.volume.clone(),
+        nodes: [claim.node].into(),
+    };
+    if let Some(other) = claims.iter().find(|claim| claim.node != first.node) {
+        let split = VolumeConflict::Split(required(first), required(other));
+        return Some((split.describe(state), problems::on_conflict(&split)));
+    }
+    let node = state.nodes().get(first.node)?;
+    let constraints = &spec.task.placement.as_ref()?.constraints;
+    (!constraint::check_all(constraints, node)).then(|| {
+        let (volume, place) = (&first.volume, required(first).describe(state));
+        let hint = format!(
+            "change the constraints, or copy the data to a node that satisfies them and run \
+             `swarmctl volume pin {volume} NODE`; x-pin: false gives each node its own copy"
+        );
+        (
+            format!("{place}, which does not satisfy the constraints"),
+            hint,
+        )
+    })
+}
+
+/// Returns warnings for volume settings that are valid but probably unintended.
+pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
+    if !volume_claims::has_claims(spec) {
+        return Vec::new();
+    }
+    let task = first_task(id, spec);
+    let warning = |one: VolumeUse<'_>| {
+        let (name, is_written) = (&one.mount.source, !one.mount.readonly);
+        let is_explicit = one.mount.volume_flag(PIN_LABEL) == Some(true);
+        Some(match one.slot? {
+            _ if (is_explicit || volume_claims::is_exclusive(one.mount))
+                && !state.pins_volumes() =>
+            {
+                format!(
+                    "volume {name:?} is not pinned until you run \
+                     `swarmctl cluster update --volumes pin`"
+                )
+            }
+            _ if one.waits && is_written && starts_first(spec) => format!(
+                "with start-first, the old and the new task write to volume {name:?} at the \
+                 same time"
+            ),
+            _ if one.waits && is_written && spec.options.canary > 0 => {
+                format!("a canary writes to volume {name:?}, and a rollback does not undo that")
+            }
+            _ if !one.is_sole && !is_explicit && is_written => format!(
+                "replicas on different nodes see different data in volume {name:?}; set x-pin to \
+                 true or false to confirm this"
+            ),
+            _ => return None,
+        })
+    };
+    uses(state, &task).into_iter().filter_map(warning).collect()
+}
+
+/// Refuses to remove a node that holds the data of a pinned volume.
+pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
+    const NAMED_MAX: usize = 10;
+    let claims = state.claims().iter();
+    let held = claims.filter(|claim| claim.node == node.id && claim.pinned && claim.created);
+    let mut names: Vec<_> = held.map(|claim| claim.volume.as_str()).collect();
+    if names.is_empty() || !state.pins_volumes() {
+        return Ok(());
+    }
+    names.sort_unstable();
+    names.dedup();
+    let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
+    names.truncate(NAMED_MAX);
+    refuse(
+        &format!(
+            "the node holds the data of pinned volumes: {}{more}",
+            names.join(", ")
+        ),
+        "pin these volumes to other nodes or remove them first, or use --force",
+    )
+}
+
+fn first_task(id: Option<ServiceId>, spec: &ServiceSpec) -> Task {
+    Task {
+        // Any ID expands the names of a new service to ones that nothing has claimed.
+        service_id: Some(id.unwrap_or(ServiceId::MAX)),
+        ..Task::new(TaskId::MIN, spec.clone())
+    }
+}
+
+fn uses<'a>(state: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
+    volume_claims::uses_under(state, task, task.service_spec.mode)
+}
+
+fn starts_first(spec: &ServiceSpec) -> bool {
+    let mut policies = spec.update.iter().chain(&spec.rollback);
+    policies.any(|policy| policy.order == UpdateOrder::StartFirst)
+}

@@ -1,0 +1,171 @@
+//! The problems of volumes, with hints for fixing them.
+
+use cluster_state::State;
+use types::{Availability, Claim, NodeId, Task, TaskState};
+use volume_claims::{RequiredNodes, VolumeConflict};
+use wire::swarm::v1 as pb;
+
+use super::list::{User, Users, short_name};
+use crate::hint::{activate, node_argument};
+
+/// Maximum number of problems that are reported for one volume.
+const PROBLEMS_MAX: usize = 10;
+
+fn problem(kind: &str, message: String, hint: String) -> pb::VolumeProblem {
+    let kind = kind.to_owned();
+    pb::VolumeProblem {
+        kind,
+        message,
+        hint,
+    }
+}
+
+fn host(state: &State, node: NodeId) -> String {
+    node_argument(&state.node_name(node), node)
+}
+
+/// The problems of one volume.
+pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumeProblem> {
+    let of_tasks = users.tasks.iter().filter_map(|user| {
+        waiting(state, volume, user.task).or_else(|| divergence(state, volume, user))
+    });
+    let claims = state.claims_of(volume).filter(|claim| claim.pinned);
+    let of_claims = claims.filter_map(|c| missing(state, c).or_else(|| left_behind(state, c)));
+    of_tasks.chain(of_claims).take(PROBLEMS_MAX).collect()
+}
+
+/// What an operator can do about a task that waits because of its volumes.
+pub(crate) fn hint(state: &State, task: &Task) -> Option<String> {
+    cause_of_wait(state, task).map(|(_, hint)| hint)
+}
+
+fn waiting(state: &State, volume: &str, task: &Task) -> Option<pb::VolumeProblem> {
+    let (_, hint) = cause_of_wait(state, task).filter(|(cause, _)| cause == volume)?;
+    let why = crate::task::stranded(state, task).unwrap_or_else(|| task.status.err.to_string());
+    let message = format!("task {} is not running: {why}", short_name(task));
+    Some(problem("waiting", message, hint))
+}
+
+/// The volume that a task waits for, and the remedy.
+fn cause_of_wait(state: &State, task: &Task) -> Option<(String, String)> {
+    let is_pending = task.status.state == TaskState::Pending && !task.status.err.is_empty();
+    let is_stranded = task.node_id.is_some_and(|node| state.is_node_lost(node));
+    if !task.is_runnable() || !(is_pending || is_stranded) {
+        return None;
+    }
+    match scheduler::pinning::binding(state, task) {
+        Ok(binding) => {
+            let required = binding.required?;
+            let hint = on_required(state, &required);
+            Some((required.volume, hint))
+        }
+        Err(conflict) => Some((conflict.volume().to_owned(), on_conflict(&conflict))),
+    }
+}
+
+fn on_required(state: &State, RequiredNodes { volume, nodes }: &RequiredNodes) -> String {
+    let elsewhere =
+        format!("copy the data to another node and run `swarmctl volume pin {volume} NODE`");
+    let node = nodes.first().and_then(|id| state.nodes().get(*id));
+    let Some(node) = node.filter(|node| !state.is_node_lost(node.id)) else {
+        if volume_operations::is_backed_up(state, volume) {
+            let abandon = node.map(|node| format!(" --abandon {}", host(state, node.id)));
+            return format!(
+                "bring the node back; if it is off for good, restore the last backup with \
+                 swarmctl volume restore {volume} --node NODE{}",
+                abandon.unwrap_or_default()
+            );
+        }
+        return format!(
+            "bring the node back, or {elsewhere}; to give up the data and start empty, run \
+             `swarmctl volume rm --force {volume}`"
+        );
+    };
+    let host = host(state, node.id);
+    let elsewhere = match state.inventories().contains(node.id) {
+        true => format!("move the data with swarmctl volume move {volume} NODE"),
+        false => elsewhere,
+    };
+    match node.spec.availability {
+        Availability::Active => format!("make node {host} fit the task, or {elsewhere}"),
+        _ => format!("{}; or {elsewhere}", activate(&host)),
+    }
+}
+
+pub(super) fn on_conflict(conflict: &VolumeConflict) -> String {
+    let volume = conflict.volume();
+    let pin = format!("`swarmctl volume pin {volume} NODE`");
+    match conflict {
+        VolumeConflict::Split(..) => {
+            format!("copy the data of both volumes to one node and run {pin}")
+        }
+        VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
+        VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
+        VolumeConflict::NotFound(_) => format!(
+            "create the volume on a node; if that node is a stock Docker Engine, also run {pin}"
+        ),
+    }
+}
+
+/// Returns whether the node has reported that a claimed volume is gone. A report that is older than
+/// the claim does not count.
+pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
+    let inventory = state.inventories().get(claim.node);
+    let is_newer = |version| version > claim.meta.version;
+    claim.created
+        && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
+}
+
+fn missing(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
+    let (volume, host) = (&claim.volume, host(state, claim.node));
+    is_missing(state, claim).then(|| {
+        let hint = format!(
+            "restore the data into a volume of that name on {host}, or run \
+             `swarmctl volume rm {volume}` to start empty"
+        );
+        let message = format!("volume {volume:?} no longer exists on node {host}");
+        problem("missing", message, hint)
+    })
+}
+
+fn left_behind(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
+    let (earlier, now) = (
+        host(state, *claim.left_on.first()?),
+        host(state, claim.node),
+    );
+    let volume = &claim.volume;
+    let message = format!(
+        "volume {volume:?} is now used on node {now}, but its earlier data is on node {earlier}"
+    );
+    let hint = format!(
+        "run `swarmctl volume pin {volume} NODE` with the node whose data you want to keep"
+    );
+    Some(problem("left-behind", message, hint))
+}
+
+/// Reports a task that uses a different copy from the claimed one, which its replacement will use.
+fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::VolumeProblem> {
+    let task = Some(user.task).filter(|task| user.waits && task.is_runnable())?;
+    let claim = state.claim(volume, user.slot?)?;
+    let node = task.node_id.filter(|node| *node != claim.node)?;
+    let message = format!(
+        "task {} uses volume {volume:?} on node {}, but the volume is claimed on node {}",
+        short_name(task),
+        host(state, node),
+        host(state, claim.node),
+    );
+    let hint = format!(
+        "select the copy to use with `swarmctl volume pin {volume} NODE`; if each node is meant \
+         to have its own copy, set x-pin: false for the volume"
+    );
+    Some(problem("diverged", message, hint))
+}
+
+/// Reports the first task that uses a different copy from the claimed one.
+pub(super) fn first_divergence(state: &State) -> Option<pb::VolumeProblem> {
+    let all = Users::of_all(state);
+    let mut tasks = all
+        .iter()
+        .flat_map(|(name, users)| users.tasks.iter().map(move |u| (name, u)));
+    tasks.find_map(|(volume, user)| divergence(state, volume, user))
+}

@@ -1,0 +1,90 @@
+//! Creates and updates claims when a task is assigned to a node.
+
+use cluster_state::{Action, Guard, State, Step};
+use types::{Claim, ClaimId, Entropy, NodeId, Task};
+
+use crate::mounts::{VolumeUse, uses};
+
+/// Maximum number of nodes with earlier data that a claim remembers. The oldest are kept: the
+/// first one has the data from before any empty start.
+const LEFT_ON_MAX: usize = 8;
+
+/// The guards and actions that must accompany the assignment of a task with these volumes.
+pub fn claim_step(
+    view: &State,
+    task: &Task,
+    all: &[VolumeUse<'_>],
+    node: NodeId,
+    entropy: &mut dyn Entropy,
+) -> Step {
+    let mut step = Step::default();
+    // The number of replicas decides which claims the task needs, and the policy whether they move.
+    let version = view.cluster().map(|cluster| cluster.meta.version);
+    step.guards
+        .extend(version.map(|version| Guard::Cluster { version }));
+    let service = task.service_id.and_then(|id| view.services().get(id));
+    step.guards.extend(service.map(|s| Guard::service(s)));
+    for one in all {
+        let Some(slot) = one.slot else { continue };
+        let Some(claim) = one.claim(view) else {
+            let claim = Claim {
+                pinned: one.waits,
+                ..Claim::new(ClaimId::random(entropy), &one.volume, slot, node)
+            };
+            step.actions.push(Action::Create(claim.into()));
+            continue;
+        };
+        step.guards.push(Guard::claim(claim));
+        let next = after_assignment(view, task, one, claim, node);
+        if next != **claim {
+            step.actions.push(Action::Update(next.into()));
+        }
+    }
+    step
+}
+
+/// Returns a claim as updated by the assignment of a task that uses it.
+fn after_assignment(
+    view: &State,
+    task: &Task,
+    one: &VolumeUse<'_>,
+    claim: &Claim,
+    node: NodeId,
+) -> Claim {
+    let mut next = claim.clone();
+    if claim.node == node {
+        next.pinned |= one.waits;
+        return next;
+    }
+    debug_assert!(
+        !(one.waits && view.pins_volumes()),
+        "a pinned task is assigned to the node of its claim"
+    );
+    if (claim.pinned && !one.waits) || serves_another_service(view, task, claim) {
+        return next;
+    }
+    next.left_on.retain(|earlier| *earlier != node);
+    if claim.pinned && claim.created && next.left_on.len() < LEFT_ON_MAX {
+        next.left_on.push(claim.node);
+    }
+    Claim {
+        node,
+        created: false,
+        pinned: one.waits,
+        ..next
+    }
+}
+
+/// Whether a task of another service continues to use the claimed copy.
+fn serves_another_service(view: &State, task: &Task, claim: &Claim) -> bool {
+    let mut there = view.tasks().on_node(claim.node);
+    there.any(|other| {
+        other.service_id != task.service_id && other.is_runnable() && mounts(view, other, claim)
+    })
+}
+
+/// Whether a task uses a claim.
+pub(crate) fn mounts(view: &State, task: &Task, claim: &Claim) -> bool {
+    let is_it = |one: &VolumeUse<'_>| one.volume == claim.volume && one.slot == Some(claim.slot);
+    uses(view, task).iter().any(is_it)
+}

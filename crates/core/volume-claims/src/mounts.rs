@@ -1,0 +1,158 @@
+//! Which mounts need a claim, and which claim.
+
+use cluster_state::State;
+use template::spec::{TemplateContext, expand_text};
+use types::claim::{EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
+use types::container::{Mount, MountKind};
+use types::level::VOLUME_CLAIMS;
+use types::node::Platform;
+use types::{ServiceMode, ServiceSpec, Task};
+
+/// One named volume of a task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeUse<'a> {
+    /// The mount.
+    pub mount: &'a Mount,
+    /// Name of the volume, with templates expanded.
+    pub volume: String,
+    /// Slot of the claim; `None` for a volume that is not claimed.
+    pub slot: Option<u64>,
+    /// Whether each slot has a volume name of its own.
+    pub is_per_slot: bool,
+    /// Whether the service has only one copy of the volume.
+    pub is_sole: bool,
+    /// Whether the task waits for the claimed node when pinning is on.
+    pub waits: bool,
+    /// Whether only nodes that already have the volume may run the task.
+    pub is_external: bool,
+}
+
+impl VolumeUse<'_> {
+    /// The claim, if the volume needs one and has one.
+    pub fn claim<'s>(&self, view: &'s State) -> Option<&'s std::sync::Arc<types::Claim>> {
+        view.claim(&self.volume, self.slot?)
+    }
+}
+
+/// The mounts of named volumes in a spec.
+pub fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.task.container().into_iter().flat_map(|c| &c.mounts);
+    mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty())
+}
+
+/// Whether the tasks of a spec may have claims. Such tasks are never rebalanced or preempted.
+pub fn has_claims(spec: &ServiceSpec) -> bool {
+    !spec.mode.is_global() && named_volumes(spec).any(is_claimable)
+}
+
+/// Whether volumes may restrict the nodes of a task.
+pub fn needs_review(task: &Task) -> bool {
+    let spec = &task.service_spec;
+    task.service_id.is_some() && !spec.mode.is_global() && named_volumes(spec).next().is_some()
+}
+
+/// Whether a mount allows only one writer at a time.
+pub fn is_exclusive(mount: &Mount) -> bool {
+    !mount.readonly && mount.volume_flag(EXCLUSIVE_LABEL) == Some(true)
+}
+
+/// Whether the mount declares storage that other nodes can reach: a plugin, or options such as NFS.
+fn is_declared_shared(mount: &Mount) -> bool {
+    let driver = mount.volume.as_ref().and_then(|v| v.driver.as_ref());
+    driver.is_some_and(|d| !matches!(d.name.as_str(), "" | "local") || !d.options.is_empty())
+}
+
+fn is_claimable(mount: &Mount) -> bool {
+    let by_default = || !is_declared_shared(mount);
+    mount.volume_flag(PIN_LABEL).unwrap_or_else(by_default)
+}
+
+/// The named volumes of a task, under the number of replicas that its service has now.
+pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
+    if !needs_review(task) || view.feature_level() < VOLUME_CLAIMS {
+        return Vec::new();
+    }
+    let service = task.service_id.and_then(|id| view.services().get(id));
+    let mode = service.map_or(task.service_spec.mode, |service| service.spec.mode);
+    uses_under(view, task, mode)
+}
+
+/// The named volumes of a task if its service had this mode.
+pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<VolumeUse<'a>> {
+    let has_replicas = matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
+    let mut all: Vec<VolumeUse<'a>> = Vec::new();
+    for mount in named_volumes(&task.service_spec).filter(|_| !mode.is_global()) {
+        let Some(new) = use_of(view, task, mount, has_replicas) else {
+            continue;
+        };
+        // A volume that is mounted twice follows the stricter of its mounts.
+        let strictness = |one: &VolumeUse<'_>| (one.waits, one.slot.is_some(), one.is_external);
+        match all.iter_mut().find(|known| known.volume == new.volume) {
+            Some(known) if strictness(&new) > strictness(known) => *known = new,
+            Some(_) => {}
+            None => all.push(new),
+        }
+    }
+    all
+}
+
+fn use_of<'a>(
+    view: &State,
+    task: &Task,
+    mount: &'a Mount,
+    has_replicas: bool,
+) -> Option<VolumeUse<'a>> {
+    let (volume, is_per_slot) = name_of(task, &mount.source)?;
+    let is_sole = is_per_slot || !has_replicas || is_exclusive(mount);
+    let slot = if is_sole { 1 } else { task.slot };
+    let pin = mount.volume_flag(PIN_LABEL);
+    let is_shared = pin.is_none() && is_claimable(mount) && is_reported_shared(view, &volume, slot);
+    let is_claimed = is_claimable(mount) && !is_shared;
+    Some(VolumeUse {
+        mount,
+        volume,
+        slot: is_claimed.then_some(slot),
+        is_per_slot,
+        is_sole,
+        waits: is_claimed && (is_sole || pin == Some(true)),
+        // A node that lacks it would create an empty local volume in its place.
+        is_external: is_shared || mount.volume_flag(EXTERNAL_LABEL) == Some(true),
+    })
+}
+
+/// Whether a volume that the spec names without options was created with a plugin or with options.
+fn is_reported_shared(view: &State, volume: &str, slot: u64) -> bool {
+    let inventories = view.inventories();
+    match view.claim(volume, slot) {
+        Some(claim) => (inventories.get(claim.node)).is_some_and(|i| i.shared.contains(volume)),
+        None => inventories.iter().any(|i| i.shared.contains(volume)),
+    }
+}
+
+/// The name of a task's volume, and whether each slot has its own. `None` for a name that changes
+/// with the node or the task, since no later task can need that data, and for an invalid one, which
+/// the node rejects.
+fn name_of(task: &Task, source: &str) -> Option<(String, bool)> {
+    if !source.contains("{{") {
+        return is_volume_name(source).then(|| (source.to_owned(), false));
+    }
+    let here = TemplateContext::of(task, None, "", &Platform::default());
+    let name = expand_text(source, &here).ok()?;
+    let other = || "other".to_owned();
+    let elsewhere = TemplateContext {
+        node_id: other(),
+        node_hostname: other(),
+        node_os: other(),
+        node_architecture: other(),
+        task_id: other(),
+        task_name: other(),
+        ..here.clone()
+    };
+    let next_slot = TemplateContext {
+        task_slot: task.slot.wrapping_add(1).to_string(),
+        ..here
+    };
+    let is_same = |facts| expand_text(source, facts).is_ok_and(|text| text == name);
+    let is_per_slot = !is_same(&next_slot);
+    (is_same(&elsewhere) && is_volume_name(&name)).then_some((name, is_per_slot))
+}

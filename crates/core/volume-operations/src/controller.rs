@@ -1,0 +1,279 @@
+//! The stage that starts scheduled backups and advances operations.
+
+use std::time::Duration;
+
+use cluster_state::{Action, Change, Guard, Key, Plan, State, Step};
+use types::operation::{OperationKind, OperationOutcome, Phase};
+use types::task::Eviction;
+use types::{Entropy, Meta, NodeId, Operation, OperationId, Task, TaskState, Timestamp};
+
+use crate::history::{History, Latest};
+use crate::progress::fail;
+use crate::schedule::{Job, Scheduled, has_settings, jobs, manager};
+
+/// How long a node may take to accept an operation.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the node of an operation may be down. A short partition does not end an upload.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+
+/// How long an operation may stay in one phase.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+
+/// A scheduled backup that failed is tried again after this time.
+const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
+
+/// How long the record of an ended operation stays, unless it is the latest backup.
+const RECORD_TTL: Duration = Duration::from_secs(10 * 60);
+
+/// How long the record of a restore stays. It names the volume with the previous data.
+const RESTORE_RECORD_TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Maximum number of steps in one plan.
+const STEPS_MAX: usize = 1_000;
+
+/// Starts scheduled backups and advances operations. It keeps no state except when to run next.
+#[derive(Debug)]
+pub struct BackupController {
+    is_stale: bool,
+    wake_at: Option<Timestamp>,
+    /// Whether an operation is active, so that nodes matter.
+    is_busy: bool,
+    /// Whether an operation waits for tasks to stop.
+    awaits_tasks: bool,
+}
+
+impl BackupController {
+    /// Creates the stage, which reconciles everything in its first plan.
+    pub fn new(_view: &State, _now: Timestamp) -> Self {
+        Self {
+            is_stale: true,
+            wake_at: None,
+            is_busy: false,
+            awaits_tasks: false,
+        }
+    }
+
+    /// Marks the stage as stale if a change affects it.
+    pub fn observe(&mut self, change: &Change) {
+        self.is_stale |= match change {
+            Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
+            Change::Inventory(_) => true,
+            Change::Service(_) if self.is_busy => true,
+            Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
+            Change::Node(_) => self.is_busy,
+            Change::Task(diff) => self.awaits_tasks && volume_claims::needs_review(diff.latest()),
+            _ => false,
+        };
+    }
+
+    /// Advances active operations, deletes expired ones, and starts the backups that are due.
+    pub fn plan(&mut self, view: &State, now: Timestamp, entropy: &mut dyn Entropy) -> Plan {
+        let mut plan = Plan::default();
+        let is_due = self.wake_at.is_some_and(|at| at <= now);
+        if !std::mem::take(&mut self.is_stale) && !is_due {
+            plan.wake_at = self.wake_at;
+            return plan;
+        }
+        if !view.targets().is_empty() || !view.operations().is_empty() {
+            let history = History::of(view);
+            let needed = history.needed();
+            for operation in view.operations().iter() {
+                match operation.is_active() {
+                    true => advance(view, operation, now, &mut plan),
+                    false if needed.contains(&operation.id) => {}
+                    false => expire(operation, now, &mut plan),
+                }
+            }
+            start_due(view, history, now, entropy, &mut plan);
+        }
+        plan.steps.truncate(STEPS_MAX);
+        let operations = || view.operations().iter();
+        self.is_busy = operations().any(|operation| operation.is_active());
+        self.awaits_tasks = operations().any(|operation| operation.phase == Phase::Stopping);
+        // A step may be dropped, so reconcile again until the plan is empty.
+        self.is_stale = !plan.steps.is_empty();
+        self.wake_at = plan.wake_at;
+        plan
+    }
+}
+
+/// Whether `at` has passed. If not, schedules a wake-up for it.
+fn has_passed(at: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+    if at > now {
+        plan.wake(at);
+    }
+    at <= now
+}
+
+fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
+    let life = match operation.work.replaces_data() {
+        true => RESTORE_RECORD_TTL,
+        false => RECORD_TTL,
+    };
+    if has_passed(operation.meta.updated_at.plus(life), now, plan) {
+        let remove = Action::Remove(Key::Operation(operation.id));
+        plan.push(Step::unguarded(remove));
+    }
+}
+
+fn advance(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
+    match failure_reason(view, operation, now, plan) {
+        Some(why) => plan.push(Step::unguarded(fail(operation, why))),
+        None if operation.phase == Phase::Stopping => stop_tasks(view, operation, plan),
+        None => {}
+    }
+}
+
+/// Why an operation cannot finish.
+fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan) -> Option<String> {
+    let name = view.node_name(op.node);
+    let Some(node) = view.nodes().get(op.node) else {
+        return Some(format!("node {name} was removed"));
+    };
+    let moved = op.as_move();
+    // Only the node knows whether a restore has exchanged the data, so the volume stays held.
+    if op.phase == Phase::Swapping && moved.is_none() {
+        return None;
+    }
+    if let Some(why) = moved.and_then(|moved| crate::moves::failure_reason(view, op, moved)) {
+        return Some(why);
+    }
+    let source = moved.and_then(|moved| view.nodes().get(moved.from));
+    for node in source.into_iter().chain([node]) {
+        let absence = match op.phase {
+            Phase::Running => node.meta.updated_at.plus(ABSENCE_MAX),
+            _ => Timestamp::ZERO,
+        };
+        if view.is_node_lost(node.id) && has_passed(absence, now, plan) {
+            return Some(format!("node {} is down", view.node_name(node.id)));
+        }
+    }
+    let reads_volume = matches!(op.work, OperationKind::Backup { .. }) && !op.volume.is_empty();
+    if reads_volume && view.claim(&op.volume, op.slot).map(|c| c.node) != Some(op.node) {
+        return Some(format!("the volume is no longer claimed on node {name}"));
+    }
+    let since = op.meta.updated_at;
+    match op.phase {
+        Phase::Assigned => has_passed(since.plus(ACCEPT_TIMEOUT), now, plan).then(|| {
+            format!("node {name} did not respond\nhint: it must run swarmd 0.3.0 or later")
+        }),
+        _ => has_passed(since.plus(PHASE_TIMEOUT), now, plan)
+            .then(|| "it did not finish within 24 hours".to_owned()),
+    }
+}
+
+/// The tasks that use the copy which is replaced, or the one which the claim leaves. A task on any
+/// other node, such as one that was abandoned earlier, has a copy that no longer counts.
+pub(crate) fn users<'a>(
+    view: &'a State,
+    operation: &'a Operation,
+) -> impl Iterator<Item = &'a Task> {
+    let claimed = view.claim(&operation.volume, operation.slot);
+    let left = claimed.map(|c| c.node).filter(|n| *n != operation.node);
+    let nodes = left.into_iter().chain([operation.node]);
+    let tasks = nodes.flat_map(|node| view.tasks().on_node(node));
+    tasks.map(|task| &**task).filter(move |task| {
+        let is_there = task.node_id == Some(operation.node);
+        let is_it = |one: &volume_claims::VolumeUse<'_>| {
+            let is_any_slot = is_there || operation.as_move().is_some();
+            operation.concerns(&one.volume) && (is_any_slot || one.slot == Some(operation.slot))
+        };
+        task.is_active() && volume_claims::uses(view, task).iter().any(is_it)
+    })
+}
+
+/// Stops the tasks of a volume, and lets the node swap once each has ended or was abandoned.
+fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
+    let abandoned = match &operation.work {
+        OperationKind::Restore(restore) => restore.abandoned,
+        _ => None,
+    };
+    let is_abandoned = |node: NodeId| {
+        view.is_node_lost(node) && (abandoned == Some(node) || !view.nodes().contains(node))
+    };
+    let users: Vec<_> = users(view, operation).collect();
+    let nodes = || users.iter().filter_map(|task| task.node_id);
+    if let Some(node) = nodes().find(|node| view.is_node_lost(*node) && !is_abandoned(*node)) {
+        let node = view.node_name(node);
+        let why = format!("node {node} is down, and its task may still use the volume");
+        return plan.push(Step::unguarded(fail(operation, why)));
+    }
+    let running: Vec<_> = users.iter().filter(|task| task.is_runnable()).collect();
+    // Updating the operation guards the step, so no task stops for an operation that just failed.
+    let mut step = Step::unguarded(Action::Update(operation.clone().into()));
+    for task in &running {
+        // An eviction does not count against the restart policy.
+        let (id, cause, state) = (task.id, Eviction::NodeUnfit, TaskState::Shutdown);
+        step.guards.push(Guard::task(task));
+        step.actions.push(Action::Evict { task: id, cause });
+        step.actions.push(Action::Desire { task: id, state });
+    }
+    if !running.is_empty() {
+        plan.push(step);
+    } else if nodes().all(is_abandoned) {
+        let next = Operation {
+            phase: Phase::Swapping,
+            ..operation.clone()
+        };
+        plan.push(Step::unguarded(Action::Update(next.into())));
+    }
+}
+
+fn start_due(
+    view: &State,
+    mut history: History<'_>,
+    now: Timestamp,
+    entropy: &mut dyn Entropy,
+    plan: &mut Plan,
+) {
+    let mut busy: std::collections::BTreeSet<_> =
+        std::mem::take(&mut history.active).into_keys().collect();
+    for job in jobs(view) {
+        let Job {
+            subject,
+            target,
+            schedule: Ok(schedule),
+        } = job
+        else {
+            continue;
+        };
+        let latest = history.latest(&subject, &target);
+        let is_due = next_run(&schedule, latest).is_some_and(|at| has_passed(at, now, plan));
+        let failed = latest.failure.map(|failure| failure.node);
+        let node = schedule.claim.map(|c| c.node);
+        let node = node.or_else(|| manager(view, failed)).filter(|_| is_due);
+        let Some(node) = node.filter(|_| busy.insert(subject.clone())) else {
+            continue;
+        };
+        let operation = Operation {
+            id: OperationId::random(entropy),
+            meta: Meta::default(),
+            volume: subject.0,
+            slot: subject.1,
+            node,
+            target,
+            work: OperationKind::Backup {
+                method: schedule.method,
+                retention: Some(schedule.retention),
+            },
+            phase: Phase::Assigned,
+            outcome: OperationOutcome::default(),
+        };
+        let mut step = Step::unguarded(Action::Create(operation.into()));
+        step.guards.extend(schedule.claim.map(|c| Guard::claim(c)));
+        plan.push(step);
+    }
+}
+
+/// When the next backup starts. Times that were missed count as one.
+fn next_run(schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
+    let since = latest.success.map_or(schedule.since, |s| s.meta.created_at);
+    let due = schedule.calendar.next_after(since)?;
+    let Some(failure) = latest.failure else {
+        return Some(due);
+    };
+    let retry = failure.meta.updated_at.plus(RETRY_PAUSE);
+    let next = schedule.calendar.next_after(failure.meta.updated_at);
+    Some(due.max(next.map_or(retry, |next| next.min(retry))))
+}

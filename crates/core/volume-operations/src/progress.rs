@@ -1,0 +1,91 @@
+//! Handles progress reports from nodes and cancellations from operators.
+
+use cluster_state::{Action, State};
+use types::operation::{OperationOutcome, Phase};
+use types::{Claim, ClaimId, Entropy, NodeId, Operation};
+
+use crate::request::Refusal;
+
+/// The action that ends an operation with a failure.
+pub(crate) fn fail(operation: &Operation, message: String) -> Action {
+    let mut next = operation.clone();
+    (next.phase, next.outcome.message) = (Phase::Failed, message);
+    Action::Update(next.into())
+}
+
+/// The actions that follow when a node of an operation wants it to enter a phase. A report that
+/// is repeated or out of turn changes nothing: only the controller lets a node swap.
+pub fn report(
+    view: &State,
+    (operation, node): (&Operation, NodeId),
+    (phase, outcome): (Phase, OperationOutcome),
+    entropy: &mut dyn Entropy,
+) -> Vec<Action> {
+    if let Some(moved) = operation.as_move() {
+        return crate::moves::report(view, (operation, moved), node, (phase, outcome));
+    }
+    let replaces = operation.work.replaces_data();
+    let is_valid_transition = match (operation.phase, phase) {
+        (Phase::Assigned, Phase::Running) => true,
+        (Phase::Running, Phase::Stopping) | (Phase::Swapping, Phase::Done) => replaces,
+        (Phase::Running, Phase::Done) => !replaces,
+        (_, Phase::Failed) => operation.is_active(),
+        _ => false,
+    };
+    if !is_valid_transition {
+        return Vec::new();
+    }
+    let next = Operation {
+        phase,
+        outcome,
+        ..operation.clone()
+    };
+    let commit = (replaces && phase == Phase::Done).then(|| claim(view, operation, entropy));
+    let advance = Action::Update(next.into());
+    commit.into_iter().chain([advance]).collect()
+}
+
+/// Binds the volume to the node that now has its data, in the transaction that ends the hold.
+fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Action {
+    let (volume, slot, node) = (&operation.volume, operation.slot, operation.node);
+    match view.claim(volume, slot) {
+        Some(known) => {
+            let moved = Claim {
+                node,
+                created: true,
+                left_on: Vec::new(),
+                ..Claim::clone(known)
+            };
+            Action::Update(moved.into())
+        }
+        None => {
+            let new = Claim {
+                pinned: true,
+                created: true,
+                ..Claim::new(ClaimId::random(entropy), volume, slot, node)
+            };
+            Action::Create(new.into())
+        }
+    }
+}
+
+/// The action that cancels an operation.
+///
+/// # Errors
+/// If it has ended, or its node may be exchanging the data at this moment.
+pub fn cancel(view: &State, operation: &Operation) -> Result<Action, Refusal> {
+    match operation.phase {
+        Phase::Done | Phase::Failed => Err(Refusal::new(
+            "the operation has already ended",
+            "there is nothing to cancel",
+        )),
+        // The source of a move keeps its data, so a move can fail until its commit.
+        Phase::Swapping if operation.as_move().is_none() && !view.is_node_lost(operation.node) => {
+            Err(Refusal::new(
+                "the restore is already replacing the data",
+                "wait for it to end; it keeps the previous data",
+            ))
+        }
+        _ => Ok(fail(operation, "it was canceled".to_owned())),
+    }
+}

@@ -1,0 +1,289 @@
+//! Validates requests for backups and restores, and picks the node that carries them out.
+
+use std::sync::Arc;
+
+use cluster_state::{Action, State};
+use types::backup::{Method, PAUSE_DEFAULT};
+use types::operation::{OperationKind, OperationOutcome, Phase, Restore};
+use types::{Claim, Meta, NodeId, Operation, OperationId, Target};
+
+use crate::history::History;
+use crate::progress::fail;
+use crate::schedule::{Subject, declared, manager};
+use crate::settings::BackupSettings;
+
+/// Maximum number of active operations beyond which requests are refused.
+const ACTIVE_MAX: usize = 1_000;
+
+/// Why a request is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// What is wrong.
+    pub cause: String,
+    /// What the operator can do.
+    pub hint: String,
+}
+
+impl Refusal {
+    pub(crate) fn new(cause: impl Into<String>, hint: impl Into<String>) -> Self {
+        let (cause, hint) = (cause.into(), hint.into());
+        Self { cause, hint }
+    }
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Refusal>;
+
+/// An operation that an operator asks for.
+#[derive(Debug, Clone)]
+pub struct OperationRequest {
+    /// The volume whose repository is meant; empty for the cluster state.
+    pub volume: String,
+    /// Slot of its claim; `None` if it has at most one.
+    pub slot: Option<u64>,
+    /// Name of the target; `None` for the volume's own, or the only one.
+    pub target: Option<String>,
+    /// What is to be done.
+    pub kind: RequestKind,
+}
+
+/// The kinds of requests.
+#[derive(Debug, Clone)]
+pub enum RequestKind {
+    /// Test the target.
+    Check,
+    /// List the snapshots.
+    List,
+    /// Take a backup, by default as the volume's labels say.
+    Backup(Option<Method>),
+    /// Restore a backup.
+    Restore(RestoreRequest),
+}
+
+/// The choices of a restore.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreRequest {
+    /// A prefix of the snapshot's ID; empty for the newest.
+    pub snapshot: String,
+    /// A new volume to restore into.
+    pub new_name: Option<String>,
+    /// The node to restore on; `None` for the node of the volume.
+    pub node: Option<NodeId>,
+    /// An unreachable node that the operator knows to be off.
+    pub abandoned: Option<NodeId>,
+}
+
+/// The actions that start an operation with this ID.
+///
+/// # Errors
+/// If it cannot be done, or would put data at risk.
+pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result<Vec<Action>> {
+    check_capacity(view)?;
+    let slot = slot_of(view, &request.volume, request.slot)?;
+    let source = (request.volume.clone(), slot);
+    let settings = declared(view).remove(&source).and_then(|read| read.ok());
+    let history = History::of(view);
+    let target = target_of(view, &request, settings.as_ref(), (&history, &source))?;
+    let (subject, node, work) = match request.kind {
+        // A check may create the repository.
+        RequestKind::Check if target.is_read_only => {
+            (source, any_manager(view)?, OperationKind::List)
+        }
+        RequestKind::Check => (source, any_manager(view)?, OperationKind::Check),
+        RequestKind::List => (source, any_manager(view)?, OperationKind::List),
+        RequestKind::Backup(method) => {
+            let method = method.or(settings.map(|settings| settings.method));
+            let method = method.unwrap_or(Method::Snapshot(PAUSE_DEFAULT));
+            let (node, retention) = (node_to_back_up(view, &source, target)?, None);
+            (source, node, OperationKind::Backup { method, retention })
+        }
+        RequestKind::Restore(request) => restore(view, source, request)?,
+    };
+    let busy = history.active.get(&subject);
+    let busy = busy.filter(|_| !matches!(work, OperationKind::Check | OperationKind::List));
+    let superseded = busy.map(|other| supersede(view, other)).transpose()?;
+    let operation = Operation {
+        id,
+        meta: Meta::default(),
+        volume: subject.0,
+        slot: subject.1,
+        node,
+        target: target.name().to_owned(),
+        work,
+        phase: Phase::Assigned,
+        outcome: OperationOutcome::default(),
+    };
+    let create = Action::Create(operation.into());
+    Ok(superseded.into_iter().chain([create]).collect())
+}
+
+pub(crate) fn check_capacity(view: &State) -> Result<()> {
+    if view.operations().iter().filter(|o| o.is_active()).count() >= ACTIVE_MAX {
+        let cause = format!("{ACTIVE_MAX} operations are already active");
+        return Err(Refusal::new(cause, "wait for them, or cancel some"));
+    }
+    Ok(())
+}
+
+/// Fails a conflicting operation on a lost node, so that it does not block recovery.
+fn supersede(view: &State, other: &Operation) -> Result<Action> {
+    let mut nodes = other
+        .as_move()
+        .map(|m| m.from)
+        .into_iter()
+        .chain([other.node]);
+    match nodes.find(|node| view.is_node_lost(*node)) {
+        Some(node) => Ok(fail(
+            other,
+            format!("node {} is down", view.node_name(node)),
+        )),
+        None => Err(busy(other)),
+    }
+}
+
+pub(crate) fn busy(other: &Operation) -> Refusal {
+    Refusal::new(
+        format!("a {} of it is already active", other.work.name()),
+        format!("wait for it, or run `swarmctl backup cancel {}`", other.id),
+    )
+}
+
+pub(crate) fn slot_of(view: &State, volume: &str, slot: Option<u64>) -> Result<u64> {
+    let mut slots = view.claims_of(volume).map(|claim| claim.slot);
+    match (slot, slots.next(), slots.next()) {
+        (Some(slot), ..) => Ok(slot),
+        (None, only, None) => Ok(only.unwrap_or(1)),
+        (None, ..) => Err(Refusal::new(
+            format!("volume {volume:?} has a copy for each replica"),
+            "select the replica with --slot",
+        )),
+    }
+}
+
+fn target_of<'a>(
+    view: &'a State,
+    request: &OperationRequest,
+    settings: Option<&BackupSettings>,
+    (history, source): (&History<'_>, &Subject),
+) -> Result<&'a Arc<Target>> {
+    let is_check = matches!(request.kind, RequestKind::Check);
+    let is_usable = |target: &&Arc<Target>| target.is_confirmed || is_check;
+    let hint = "`swarmctl backup target ls` lists the targets";
+    if let Some(name) = request.target.as_ref().or(settings.map(|s| &s.target)) {
+        let missing = || Refusal::new(format!("backup target {name:?} does not exist"), hint);
+        return view.target(name).filter(is_usable).ok_or_else(missing);
+    }
+    let mut all: Vec<_> = view.targets().iter().filter(is_usable).collect();
+    let was_used = |target: &&Arc<Target>| history.latest(source, target.name()).success.is_some();
+    if all.iter().any(was_used) {
+        all.retain(was_used);
+    }
+    match all[..] {
+        [only] => Ok(only),
+        [] => Err(Refusal::new(
+            "the cluster has no backup target",
+            "add one with `swarmctl backup target add NAME LOCATION`",
+        )),
+        _ => Err(Refusal::new(
+            "the cluster has several backup targets",
+            "select one with --target",
+        )),
+    }
+}
+
+fn any_manager(view: &State) -> Result<NodeId> {
+    let none = || Refusal::new("no manager is ready", "try again in a moment");
+    let ready = manager(view, None).filter(|node| !view.is_node_lost(*node));
+    ready.ok_or_else(none)
+}
+
+fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> Result<NodeId> {
+    if target.is_read_only {
+        let cause = format!("backup target {:?} is read-only", target.name());
+        return Err(Refusal::new(cause, "select another one with --target"));
+    }
+    if volume.is_empty() {
+        return any_manager(view);
+    }
+    let claim = view.claim(volume, *slot).ok_or_else(|| {
+        let hint = "check its name and slot; pin a volume that no service uses to its node first";
+        Refusal::new(
+            format!("volume {volume:?} is not claimed on any node"),
+            hint,
+        )
+    })?;
+    check_node(view, claim.node, "bring the node back")
+}
+
+/// Checks that a node is up, and that its agent supports volume operations.
+pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeId> {
+    let name = view.node_name(node);
+    if view.is_node_lost(node) {
+        return Err(Refusal::new(format!("node {name} is unavailable"), hint));
+    }
+    if !view.inventories().contains(node) {
+        return Err(Refusal::new(
+            format!("node {name} does not report its volumes"),
+            "backups and moves need swarmd 0.3.0 or later with a Docker Engine on the node",
+        ));
+    }
+    Ok(node)
+}
+
+fn restore(
+    view: &State,
+    source: Subject,
+    request: RestoreRequest,
+) -> Result<(Subject, NodeId, OperationKind)> {
+    let claim = view.claim(&source.0, source.1);
+    let elsewhere = "select the node to restore on with --node";
+    let unclaimed = || {
+        let cause = format!("volume {:?} is not claimed on any node", source.0);
+        Refusal::new(cause, elsewhere)
+    };
+    let node = request.node.or(claim.map(|claim| claim.node));
+    let node = check_node(view, node.ok_or_else(unclaimed)?, elsewhere)?;
+    let subject = match request.new_name {
+        Some(name) if !volume_claims::holders(view, &name).is_empty() => {
+            let cause = format!("volume {name:?} already exists");
+            return Err(Refusal::new(cause, "remove it, or choose another name"));
+        }
+        Some(name) => (name, 1),
+        None => source.clone(),
+    };
+    let replaced = view.claim(&subject.0, subject.1);
+    check_fence(view, replaced, request.abandoned)?;
+    let mut others = view.claims_of(&subject.0).filter(|c| c.slot != subject.1);
+    let moves = replaced.is_none_or(|claim| claim.node != node);
+    if let Some(other) = others.find(|other| moves && other.node == node) {
+        let (name, slot) = (view.node_name(node), other.slot);
+        let cause = format!("node {name} holds the copy of replica {slot}");
+        return Err(Refusal::new(cause, elsewhere));
+    }
+    if moves {
+        crate::moves::check_constraints(view, &[subject.clone()].into(), node)?;
+    }
+    let work = OperationKind::Restore(Restore {
+        source: source.0,
+        source_slot: source.1,
+        snapshot: request.snapshot,
+        abandoned: request.abandoned,
+    });
+    Ok((subject, node, work))
+}
+
+/// A node that is unreachable may still run the task, and nothing here can stop it.
+fn check_fence(view: &State, claim: Option<&Arc<Claim>>, abandoned: Option<NodeId>) -> Result<()> {
+    let holder = claim.map(|claim| claim.node);
+    if let Some(node) = abandoned.filter(|node| Some(*node) != holder) {
+        let cause = format!("node {} does not hold the volume", view.node_name(node));
+        return Err(Refusal::new(cause, "leave out --abandon"));
+    }
+    let is_down = |node: &NodeId| view.is_node_lost(*node) && view.nodes().contains(*node);
+    match holder.filter(is_down).map(|node| view.node_name(node)) {
+        Some(node) if abandoned.is_none() => Err(Refusal::new(
+            format!("node {node} holds the volume and is unreachable, so its task may still run"),
+            format!("make sure that the machine is off, then add --abandon {node}"),
+        )),
+        _ => Ok(()),
+    }
+}

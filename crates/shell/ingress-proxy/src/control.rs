@@ -1,0 +1,114 @@
+//! The control protocol between a daemon and a proxy, which may be of an older release.
+//!
+//! Each call has a Unix connection of its own. A message is one byte, to which sockets may be
+//! attached, followed by JSON up to the end of the stream.
+
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::Shutdown;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use ingress_routes::{KeyedChain, Table};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::local::Reachable;
+use crate::metrics::ProxyMetrics;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const MESSAGE_BYTES_MAX: u64 = 256 << 20;
+
+/// Buffer size for the file descriptors of all listening sockets.
+const ANCILLARY_BYTES: usize = 128;
+
+/// The purpose of a listening socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Port {
+    Http,
+    Https,
+    Hop,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Call {
+    /// Asks whether the proxy is alive.
+    Ping,
+    /// Asks for the proxy's identity and its listening sockets.
+    Share,
+    /// Replaces the table.
+    Configure {
+        table: Box<Table>,
+        reachable: Reachable,
+        identity: KeyedChain,
+    },
+    /// Replaces the listening sockets with the attached ones.
+    Listen(Vec<Port>),
+    /// Refuses new requests for a task, and asks for the number of open ones.
+    Drain(String),
+    /// Returns the metrics and resets them.
+    TakeFigures,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reply {
+    pub(crate) identity: Option<KeyedChain>,
+    /// The purpose of each attached socket.
+    pub(crate) ports: Vec<Port>,
+    pub(crate) open: usize,
+    pub(crate) problems: Vec<String>,
+    pub(crate) figures: ProxyMetrics,
+}
+
+pub(crate) fn send(
+    mut stream: &UnixStream,
+    message: &impl Serialize,
+    sockets: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    stream.set_write_timeout(Some(CALL_TIMEOUT))?;
+    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
+    let mut ancillary = SendAncillaryBuffer::new(&mut space);
+    if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(sockets)) {
+        return Err(io::Error::other("too many sockets"));
+    }
+    sendmsg(
+        stream,
+        &[IoSlice::new(&[0])],
+        &mut ancillary,
+        SendFlags::NOSIGNAL,
+    )?;
+    stream.write_all(&serde_json::to_vec(message)?)?;
+    stream.shutdown(Shutdown::Write)
+}
+
+pub(crate) fn receive<T: DeserializeOwned>(stream: &UnixStream) -> io::Result<(T, Vec<OwnedFd>)> {
+    stream.set_read_timeout(Some(CALL_TIMEOUT))?;
+    let (mut space, mut first) = ([MaybeUninit::uninit(); ANCILLARY_BYTES], [0]);
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let mut buffers = [IoSliceMut::new(&mut first)];
+    rustix::io::retry_on_intr(|| {
+        recvmsg(
+            stream,
+            &mut buffers,
+            &mut ancillary,
+            RecvFlags::CMSG_CLOEXEC,
+        )
+    })?;
+    let mut sockets = Vec::new();
+    for message in ancillary.drain() {
+        if let RecvAncillaryMessage::ScmRights(attached) = message {
+            sockets.extend(attached);
+        }
+    }
+    let mut json = Vec::new();
+    stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut json)?;
+    // The error of the parser could quote a private key.
+    let message = serde_json::from_slice(&json).map_err(|_| io::ErrorKind::InvalidData)?;
+    Ok((message, sockets))
+}

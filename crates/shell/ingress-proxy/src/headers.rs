@@ -1,0 +1,173 @@
+//! Checks and rewrites the heads of requests and responses.
+//!
+//! Within the proxy, a request has the form of HTTP/1.1: a path, and exactly one `Host` header.
+
+use std::net::IpAddr;
+
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::request::Parts;
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version};
+
+/// Proxies use headers with this prefix among themselves. Clients and tasks cannot set them.
+const HOP_PREFIX: &str = "swarm-hop-";
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+pub(crate) const FORWARDED_PROTO: &str = "x-forwarded-proto";
+
+fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let names = headers.keys().filter(|name| is_unwanted(name.as_str()));
+    for name in names.cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(name).into_iter();
+    let values = values.filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
+
+fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
+    tokens(headers, name).any(|given| given.eq_ignore_ascii_case(token))
+}
+
+/// Removes the headers that concern only one connection.
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let listed: Vec<_> = tokens(headers, CONNECTION)
+        .map(str::to_ascii_lowercase)
+        .collect();
+    remove_where(headers, |name| match name {
+        "connection"
+        | "keep-alive"
+        | "proxy-connection"
+        | "proxy-authorization"
+        | "te"
+        | "transfer-encoding"
+        | "upgrade" => true,
+        _ => name.starts_with(HOP_PREFIX) || listed.iter().any(|listed| listed == name),
+    });
+}
+
+/// Marks a request or a response as the start of a WebSocket.
+pub(crate) fn set_upgrade(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+fn authority(head: &Parts) -> Result<Authority, &'static str> {
+    let mut given = head.headers.get_all(HOST).iter();
+    let (header, None) = (given.next(), given.next()) else {
+        return Err("the request has more than one Host header\n");
+    };
+    let header = header.map(|value| Authority::try_from(value.as_bytes()));
+    let invalid = "the request has no valid host\n";
+    let authority = match (
+        head.uri.authority(),
+        header.transpose().map_err(|_| invalid)?,
+    ) {
+        (Some(target), Some(header)) if *target != header => return Err(invalid),
+        (Some(target), _) => target.clone(),
+        (None, header) => header.ok_or(invalid)?,
+    };
+    let port = authority.as_str().strip_prefix(authority.host());
+    let is_plain = port.is_some_and(|port| port.is_empty() || authority.port_u16().is_some());
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);
+    let is_valid = is_plain && authority.as_str().bytes().all(is_allowed);
+    is_valid.then_some(authority).ok_or(invalid)
+}
+
+/// Returns the size of a request's target and headers in bytes.
+pub(crate) fn size(head: &Parts) -> usize {
+    let target = head.uri.path_and_query().map_or(0, |p| p.as_str().len());
+    let sizes = head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    target + sizes.sum::<usize>()
+}
+
+/// Normalizes a request. Returns its host in lower case, or the reason to reject it.
+pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
+    let authority = authority(head)?;
+    let path = head.uri.path();
+    if head.method == Method::CONNECT || !path.starts_with('/') {
+        return Err("the request has no path\n");
+    }
+    if ingress_routes::path::has_dot_segment(path) {
+        return Err("the path has a dot segment\n");
+    }
+    let headers = &mut head.headers;
+    if headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH) {
+        return Err("the request has conflicting lengths\n");
+    }
+    // Other upgrades, such as h2c, would let a client send requests that no route has matched.
+    let is_websocket = head.version == Version::HTTP_11
+        && has_token(headers, CONNECTION, "upgrade")
+        && has_token(headers, UPGRADE, "websocket");
+    let takes_trailers = has_token(headers, TE, "trailers");
+    remove_hop_by_hop(headers);
+    headers.remove(EXPECT);
+    if is_websocket {
+        set_upgrade(headers);
+    }
+    if takes_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    join(headers, "cookie", b"; ", None);
+    set(headers, "host", authority.as_str());
+    let target = head.uri.path_and_query().cloned();
+    head.uri = target.map(Uri::from).unwrap_or_default();
+    head.version = Version::HTTP_11;
+    head.extensions.clear();
+    Ok(authority.host().trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// Sets a header, unless `text` is an invalid header value.
+pub(crate) fn set(headers: &mut HeaderMap, name: &'static str, text: &str) {
+    if let Ok(value) = HeaderValue::from_str(text) {
+        headers.insert(name, value);
+    }
+}
+
+/// Merges all values of a header into one, and appends `last`.
+fn join(headers: &mut HeaderMap, name: &'static str, separator: &[u8], last: Option<&str>) {
+    let values = headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    let values: Vec<_> = values.chain(last.map(str::as_bytes)).collect();
+    if !values.is_empty()
+        && let Ok(value) = HeaderValue::from_bytes(&values.join(separator))
+    {
+        headers.insert(name, value);
+    }
+}
+
+/// Adds the `X-Forwarded-*` and `X-Real-IP` headers. Keeps existing ones only from a trusted proxy.
+pub(crate) fn forward(headers: &mut HeaderMap, client: IpAddr, is_trusted: bool) {
+    if !is_trusted {
+        // CGI and similar interfaces treat an underscore as a dash.
+        remove_where(headers, |name| {
+            let is_claim = |name: &str| name.starts_with("x-forwarded-") || name == "x-real-ip";
+            name == "forwarded" || (name.starts_with('x') && is_claim(&name.replace('_', "-")))
+        });
+    }
+    let client = client.to_string();
+    join(headers, FORWARDED_FOR, b", ", Some(&client));
+    if !headers.contains_key("x-real-ip") {
+        set(headers, "x-real-ip", &client);
+    }
+    let https = HeaderValue::from_static("https");
+    headers.entry(FORWARDED_PROTO).or_insert(https);
+    if let Some(host) = headers.get(HOST).cloned() {
+        headers.entry("x-forwarded-host").or_insert(host);
+    }
+}
+
+/// Converts a request from the proxy's form to that of HTTP/2.
+pub(crate) fn to_h2(head: &mut Parts) {
+    let host = head.headers.remove(HOST);
+    let mut uri = std::mem::take(&mut head.uri).into_parts();
+    uri.scheme = Some(Scheme::HTTP);
+    uri.authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    head.uri = Uri::from_parts(uri).unwrap_or_default();
+    head.version = Version::HTTP_2;
+}

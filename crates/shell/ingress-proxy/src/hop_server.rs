@@ -1,0 +1,67 @@
+//! The receiving end of a [hop](crate::hop): delivers an entry proxy's request to a local task.
+
+use std::sync::Arc;
+
+use http::header::UPGRADE;
+use http::{HeaderMap, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use ingress_routes::retry::Failure;
+
+use crate::body::{self, Body, Payload};
+use crate::hop::{Destination, FAILURE, RESERVE, TARGET, TICKET};
+use crate::state::Proxy;
+use crate::{headers, upstream};
+
+/// Handles a request from the proxy with the fingerprint `caller`.
+pub(crate) async fn serve(
+    proxy: Arc<Proxy>,
+    caller: Arc<str>,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    // A node may have been removed since it connected.
+    let is_allowed = proxy.view().is_some_and(|view| view.is_entry(&caller));
+    let served = match is_allowed {
+        true => deliver(&proxy, request).await,
+        false => Err(Failure::Unsent),
+    };
+    served.unwrap_or_else(|failure| {
+        let mut response = body::plain(StatusCode::BAD_GATEWAY, "");
+        let word = match failure {
+            Failure::Unsent => "unsent",
+            Failure::Broken => "broken",
+        };
+        headers::set(response.headers_mut(), FAILURE, word);
+        response
+    })
+}
+
+fn destination(headers: &HeaderMap) -> Option<Destination<'_>> {
+    let mut words = headers.get(TARGET)?.to_str().ok()?.split(' ');
+    Some(Destination {
+        task: words.next()?,
+        port: words.next()?.parse().ok()?,
+        h2c: words.next()? == "h2c",
+    })
+}
+
+async fn deliver(proxy: &Proxy, mut request: Request<Incoming>) -> Result<Response<Body>, Failure> {
+    let has_upgrade = request.headers().contains_key(UPGRADE);
+    let upgrade = has_upgrade.then(|| hyper::upgrade::on(&mut request));
+    let (mut head, incoming) = request.into_parts();
+    let admission = match proxy.reservations.redeem(&head.headers) {
+        Some(admission) => admission,
+        None => {
+            let to = destination(&head.headers).ok_or(Failure::Unsent)?;
+            proxy.local_tasks.admit(to.task, to.port, to.h2c).await?
+        }
+    };
+    if head.headers.contains_key(RESERVE) {
+        let (mut response, ticket) = (Response::default(), proxy.reservations.hold(admission));
+        headers::set(response.headers_mut(), TICKET, &ticket);
+        return Ok(response);
+    }
+    headers::normalize(&mut head).map_err(|_| Failure::Unsent)?;
+    let body = Payload::stream(incoming, true).body();
+    let (response, lease) = admission.send(head, body).await?;
+    Ok(upstream::relay(response, upgrade, lease))
+}

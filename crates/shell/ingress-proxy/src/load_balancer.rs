@@ -1,0 +1,98 @@
+//! Load balancing: chooses a request's service and task by sticky cookie, weight and load.
+
+use std::hash::{BuildHasher, RandomState};
+
+use http::HeaderMap;
+use http::header::COOKIE;
+use ingress_routes::Route;
+
+use crate::state::{Endpoint, Pool};
+
+/// The route of one service, with its tasks.
+pub(crate) type ServiceRoute = (Route, Pool);
+
+/// The service and task that were chosen for a request.
+pub(crate) struct Choice<'a> {
+    pub(crate) service: &'a ServiceRoute,
+    /// `None` if the request has to wait for a task of this service.
+    pub(crate) endpoint: Option<&'a Endpoint>,
+    /// Whether the client's cookie names that task already.
+    pub(crate) has_cookie: bool,
+}
+
+fn random() -> usize {
+    RandomState::new().hash_one(()) as usize
+}
+
+fn untried<'a>(pool: &'a Pool, tried: &[String]) -> impl Iterator<Item = &'a Endpoint> {
+    pool.endpoints
+        .iter()
+        .filter(|endpoint| !tried.contains(&endpoint.task))
+}
+
+/// Chooses among the services that share a route. `None` if there are none.
+pub(crate) fn choose<'a>(
+    services: &'a [ServiceRoute],
+    headers: &HeaderMap,
+    tried: &[String],
+) -> Option<Choice<'a>> {
+    by_cookie(services, headers, tried).or_else(|| {
+        let service = by_weight(services, tried)?;
+        Some(Choice {
+            service,
+            endpoint: by_load(&service.1, tried),
+            has_cookie: false,
+        })
+    })
+}
+
+fn by_cookie<'a>(
+    services: &'a [ServiceRoute],
+    headers: &HeaderMap,
+    tried: &[String],
+) -> Option<Choice<'a>> {
+    let mut sticky = services.iter().filter(|(route, _)| route.owner.is_sticky);
+    sticky.find_map(|service| {
+        // Other cookies may hold bytes that are not text.
+        let sent = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
+        let sent: Vec<_> = sent.map(<[u8]>::trim_ascii).collect();
+        let is_named = |endpoint: &&Endpoint| sent.contains(&endpoint.cookie.as_bytes());
+        let endpoint = untried(&service.1, tried).find(is_named)?;
+        (!endpoint.load.failed_recently()).then_some(Choice {
+            service,
+            endpoint: Some(endpoint),
+            has_cookie: true,
+        })
+    })
+}
+
+/// A service with weight 0 gets a request only if no other one can take it.
+fn by_weight<'a>(services: &'a [ServiceRoute], tried: &[String]) -> Option<&'a ServiceRoute> {
+    if let [only] = services {
+        return Some(only);
+    }
+    let can_serve =
+        |(route, pool): &&ServiceRoute| route.is_asleep() || untried(pool, tried).next().is_some();
+    let weight = |service: &ServiceRoute| usize::from(service.0.owner.weight.unwrap_or(1));
+    let able: Vec<_> = services.iter().filter(can_serve).collect();
+    let Some(mut draw) = random().checked_rem(able.iter().copied().map(weight).sum()) else {
+        return able.first().copied().or(services.first());
+    };
+    able.into_iter().find(|service| {
+        let is_hit = draw < weight(service);
+        draw = draw.saturating_sub(weight(service));
+        is_hit
+    })
+}
+
+/// Picks two untried tasks at random, and returns the one with fewer open requests.
+fn by_load<'a>(pool: &'a Pool, tried: &[String]) -> Option<&'a Endpoint> {
+    let (suspects, others): (Vec<_>, Vec<_>) =
+        untried(pool, tried).partition(|m| m.load.failed_recently());
+    let candidates = if others.is_empty() { suspects } else { others };
+    let (count, random) = (candidates.len(), random());
+    let first = random.checked_rem(count)?;
+    let second = (first + 1 + (random / count) % (count - 1).max(1)) % count;
+    let pair = [candidates[first], candidates[second]];
+    pair.into_iter().min_by_key(|endpoint| endpoint.load.open())
+}

@@ -1,0 +1,249 @@
+//! Accepts connections, and serves HTTP/1.1 and HTTP/2 on them.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Request, Response, StatusCode, Version};
+use hyper::body::{Body as _, Incoming};
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use ingress_routes::proxy_protocol::{self, Header};
+use rustls::server::Acceptor;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::activity::{Activity, MonitoredStream, TimeoutKind};
+use crate::body::{self, Body};
+use crate::control::Port;
+use crate::entry::{self, Client};
+use crate::limits::{
+    CONNECTIONS_MAX, HEADER_BYTES_MAX, HEADER_TIMEOUT, SHARED_STREAMS_MAX, SHARED_WINDOW,
+    STALL_TIMEOUT, STREAM_WINDOW, STREAMS_MAX,
+};
+use crate::state::Proxy;
+use crate::upstream::Io;
+use crate::{headers, hop_server, tls};
+
+/// The delay after `accept` fails, most likely because no file descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The window of a client's HTTP/2 connection.
+const CLIENT_WINDOW: u32 = 4 * STREAM_WINDOW;
+
+/// The remote end of a connection.
+#[derive(Clone)]
+enum Caller {
+    Client(Client),
+    /// Another proxy, with its fingerprint.
+    Proxy(Arc<str>),
+}
+
+/// Answers the requests of one connection.
+#[derive(Clone)]
+struct Handler {
+    proxy: Arc<Proxy>,
+    caller: Caller,
+    activity: Arc<Activity>,
+}
+
+/// Serves a port until the proxy retires. Pending connections then stay in the socket's backlog.
+pub(crate) async fn listen(proxy: Arc<Proxy>, port: Port, listener: TcpListener) {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let _listening = proxy.connections.token();
+    let accept = async {
+        while let Ok(permit) = permits.clone().acquire_owned().await {
+            let Ok((stream, from)) = listener.accept().await else {
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let watched = MonitoredStream {
+                stream,
+                activity: Activity::new(),
+                _counted: (permit, proxy.connections.token()),
+                linger: None,
+            };
+            let from = from.ip().to_canonical();
+            tokio::spawn(connection(proxy.clone(), port, watched, from));
+        }
+    };
+    proxy.retired.run_until_cancelled(accept).await;
+}
+
+/// Returns the client IP address. If the PROXY protocol is enabled, a trusted load balancer must
+/// send its header, and no other peer may.
+async fn client_of(proxy: &Proxy, io: &mut MonitoredStream, peer: IpAddr) -> io::Result<IpAddr> {
+    let speaks = |entry: &ingress_routes::Entry| entry.has_proxy_protocol && entry.trusts(peer);
+    if !proxy
+        .view()
+        .is_some_and(|view| view.entry().is_some_and(speaks))
+    {
+        return Ok(peer);
+    }
+    let mut bytes = Vec::new();
+    loop {
+        match proxy_protocol::read(&bytes) {
+            Header::Needs(more) => {
+                let known = bytes.len();
+                bytes.resize(known + more, 0);
+                io.stream.read_exact(&mut bytes[known..]).await?;
+            }
+            Header::Client(client) => return Ok(client.unwrap_or(peer).to_canonical()),
+            Header::Invalid => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}
+
+async fn connection(
+    proxy: Arc<Proxy>,
+    port: Port,
+    mut io: MonitoredStream,
+    peer: IpAddr,
+) -> io::Result<()> {
+    let address = match port {
+        Port::Hop => peer,
+        _ => timeout(HEADER_TIMEOUT, client_of(&proxy, &mut io, peer)).await??,
+    };
+    io.stream.set_nodelay(true)?;
+    // Nothing else ends a tunnel whose client has vanished.
+    SockRef::from(&io.stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(STALL_TIMEOUT))?;
+    let has_tls = port != Port::Http;
+    let mut handler = Handler {
+        proxy,
+        caller: Caller::Client(Client { address, has_tls }),
+        activity: io.activity.clone(),
+    };
+    if !has_tls {
+        Box::pin(serve_http1(io, handler)).await;
+        return Ok(());
+    }
+    let mut io = timeout(
+        HEADER_TIMEOUT,
+        Box::pin(handshake(&handler.proxy, port, io)),
+    )
+    .await??;
+    let session = io.get_ref().1;
+    let is_h2 = session.alpn_protocol() == Some(tls::H2);
+    if port == Port::Hop {
+        let certificate = session.peer_certificates().and_then(<[_]>::first);
+        let certificate = certificate.ok_or(io::ErrorKind::PermissionDenied)?;
+        handler.caller = Caller::Proxy(tls::fingerprint(certificate).into());
+        // Tells the other proxy that its certificate was accepted.
+        io.write_all(&[1]).await?;
+        io.flush().await?;
+    }
+    match is_h2 {
+        true => Box::pin(serve_http2(io, handler)).await,
+        false => Box::pin(serve_http1(io, handler)).await,
+    }
+    Ok(())
+}
+
+async fn handshake(
+    proxy: &Proxy,
+    port: Port,
+    io: MonitoredStream,
+) -> io::Result<Box<TlsStream<MonitoredStream>>> {
+    let local = io.stream.local_addr()?.ip().to_canonical();
+    let begun = LazyConfigAcceptor::new(Acceptor::default(), io).await?;
+    let config = proxy.view().and_then(|view| match port {
+        Port::Hop => Some(view.hop.clone()),
+        _ => view.certificate(begun.client_hello().server_name(), local),
+    });
+    let stream = begun.into_stream(config.ok_or(io::ErrorKind::NotFound)?);
+    stream.await.map(Box::new)
+}
+
+async fn serve_http1(io: impl Io, handler: Handler) {
+    let activity = handler.activity.clone();
+    let mut builder = http1::Builder::new();
+    // `Activity` has the timeout for headers: hyper's would also close idle connections.
+    builder.header_read_timeout(None);
+    match handler.caller {
+        Caller::Client(_) => builder.max_buf_size(HEADER_BYTES_MAX as usize),
+        Caller::Proxy(_) => builder.max_headers(200),
+    };
+    let connection = builder.serve_connection(TokioIo::new(io), handler);
+    tokio::select! {
+        _ = connection.with_upgrades() => {}
+        _ = activity.timed_out(false) => {}
+    }
+}
+
+async fn serve_http2(io: impl Io, handler: Handler) {
+    let (activity, proxy) = (handler.activity.clone(), handler.proxy.clone());
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .initial_stream_window_size(STREAM_WINDOW);
+    match handler.caller {
+        Caller::Client(_) => builder
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(HEADER_BYTES_MAX)
+            .initial_connection_window_size(CLIENT_WINDOW),
+        // Clients that cancel their requests must not end a connection that others share.
+        Caller::Proxy(_) => builder
+            .max_concurrent_streams(SHARED_STREAMS_MAX)
+            .max_header_list_size(2 * HEADER_BYTES_MAX)
+            .initial_connection_window_size(SHARED_WINDOW)
+            .max_pending_accept_reset_streams(usize::MAX)
+            .max_local_error_reset_streams(None),
+    };
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), handler));
+    tokio::select! {
+        _ = connection.as_mut() => return,
+        timed_out = activity.timed_out(true) => if timed_out == TimeoutKind::Slow { return },
+        () = proxy.retired.cancelled() => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    let given_up = async {
+        sleep(HEADER_TIMEOUT).await;
+        activity.timed_out(true).await
+    };
+    tokio::select! {
+        _ = connection => {}
+        _ = given_up => {}
+    }
+}
+
+impl hyper::service::Service<Request<Incoming>> for Handler {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let (busy, proxy, caller) = (
+            self.activity.begin(),
+            self.proxy.clone(),
+            self.caller.clone(),
+        );
+        let is_http1 = request.version() < Version::HTTP_2;
+        let has_body = !request.body().is_end_stream();
+        let is_shared = matches!(caller, Caller::Proxy(_));
+        Box::pin(async move {
+            let mut response = match caller {
+                Caller::Client(client) => entry::serve(proxy.clone(), client, request).await,
+                Caller::Proxy(peer) => hop_server::serve(proxy.clone(), peer, request).await,
+            };
+            // Closing an idle HTTP/1.1 connection could break a request that is just being sent.
+            let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if is_http1 && !is_tunnel && proxy.retired.is_cancelled() {
+                headers::set(response.headers_mut(), "connection", "close");
+            }
+            busy.set_uploading(is_http1 && has_body && !is_tunnel);
+            Ok(response.map(|body| match is_shared {
+                // The entry proxy watches the client that holds up a response.
+                true => body::with_guard(body, busy),
+                false => Body::new(body::MonitoredBody { body, busy }),
+            }))
+        })
+    }
+}

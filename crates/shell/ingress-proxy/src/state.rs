@@ -1,0 +1,280 @@
+//! The state that all connections of a proxy share.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ingress_routes::{Entry, KeyedChain, Matcher, Table, Target};
+use rustls::ServerConfig;
+use rustls::server::ServerSessionMemoryCache;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::access_log::AccessLog;
+use crate::body::BoxError;
+use crate::hop::{HopClient, Reservations};
+use crate::limits::WAITING_MAX;
+use crate::local::LocalTasks;
+use crate::metrics::{Meter, ProxyMetrics};
+use crate::{lock, sticky, tls};
+
+/// How long a task that failed is chosen only if there is no other.
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
+
+/// The state of a proxy process.
+pub(crate) struct Proxy {
+    view: watch::Sender<Option<Arc<View>>>,
+    sessions: Arc<ServerSessionMemoryCache>,
+    pub(crate) local_tasks: LocalTasks,
+    pub(crate) reservations: Reservations,
+    /// Cancelled when the proxy must finish its requests and exit.
+    pub(crate) retired: CancellationToken,
+    pub(crate) connections: TaskTracker,
+    /// Counts the requests that have no route.
+    pub(crate) unmatched: Arc<Meter>,
+    pub(crate) log: AccessLog,
+}
+
+/// A routing table, indexed for lookups. A request keeps the view that it began with.
+pub(crate) struct View {
+    pub(crate) table: Table,
+    pub(crate) identity: KeyedChain,
+    pub(crate) routes: Matcher<Pool>,
+    pub(crate) hop: Arc<ServerConfig>,
+    links: HashMap<String, Arc<HopClient>>,
+    loads: HashMap<String, Arc<Load>>,
+    certificates: HashMap<String, Arc<ServerConfig>>,
+}
+
+/// The tasks of a route.
+pub(crate) struct Pool {
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// Limits the number of requests that wait for a task.
+    pub(crate) waiting: Arc<Semaphore>,
+    pub(crate) meter: Arc<Meter>,
+}
+
+/// A task, as an entry proxy sees it.
+pub(crate) struct Endpoint {
+    pub(crate) task: String,
+    /// `None` for a task of this node.
+    pub(crate) link: Option<Arc<HopClient>>,
+    pub(crate) load: Arc<Load>,
+    /// `NAME=VALUE` for a sticky route, else empty.
+    pub(crate) cookie: String,
+}
+
+/// The load and recent failures of a task, as seen by this proxy.
+#[derive(Default)]
+pub(crate) struct Load {
+    open: AtomicUsize,
+    failed_at: Mutex<Option<Instant>>,
+    /// The numbers of responses and errors since the last collection.
+    outcomes: Mutex<(u64, u64)>,
+}
+
+/// Counts a request as open on its task until it is dropped.
+pub(crate) struct LoadGuard(Arc<Load>);
+
+impl Load {
+    pub(crate) fn count(self: &Arc<Self>) -> LoadGuard {
+        self.open.fetch_add(1, Ordering::Relaxed);
+        LoadGuard(self.clone())
+    }
+
+    pub(crate) fn open(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn record_response(&self, is_error: bool) {
+        let (responses, errors) = &mut *lock(&self.outcomes);
+        *responses += 1;
+        *errors += u64::from(is_error);
+    }
+
+    pub(crate) fn fail(&self) {
+        *lock(&self.failed_at) = Some(Instant::now());
+    }
+
+    pub(crate) fn failed_recently(&self) -> bool {
+        lock(&self.failed_at).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN)
+    }
+}
+
+impl Drop for LoadGuard {
+    fn drop(&mut self) {
+        self.0.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Proxy {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            view: watch::Sender::new(None),
+            sessions: tls::sessions(),
+            local_tasks: LocalTasks::default(),
+            reservations: Reservations::default(),
+            retired: CancellationToken::new(),
+            connections: TaskTracker::new(),
+            unmatched: Meter::new(String::new(), <_>::default(), None),
+            log: AccessLog::default(),
+        })
+    }
+
+    pub(crate) fn view(&self) -> Option<Arc<View>> {
+        self.view.borrow().clone()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Arc<View>>> {
+        self.view.subscribe()
+    }
+
+    pub(crate) fn take_metrics(&self) -> ProxyMetrics {
+        let (view, (log, log_dropped)) = (self.view(), self.log.take());
+        let pools = view.iter().flat_map(|view| view.routes.iter());
+        let meters = pools.map(|(_, pool)| &pool.meter).chain([&self.unmatched]);
+        let loads = view.iter().flat_map(|view| &view.loads);
+        let tasks = loads.filter_map(|(task, load)| {
+            let (responses, errors) = std::mem::take(&mut *lock(&load.outcomes));
+            (responses > 0).then(|| (task.clone(), responses, errors))
+        });
+        ProxyMetrics {
+            routes: meters.filter_map(|meter| meter.take()).collect(),
+            tasks: tasks.collect(),
+            log,
+            log_dropped,
+        }
+    }
+
+    /// Applies a new table, and keeps the connections and counters that are still valid. Returns an
+    /// error message for each unusable certificate.
+    pub(crate) fn configure(
+        &self,
+        table: Table,
+        identity: KeyedChain,
+    ) -> Result<Vec<String>, BoxError> {
+        let old = self.view();
+        let old = old.as_deref().filter(|old| old.identity == identity);
+        let mut links = HashMap::new();
+        for (node, peer) in &table.peers {
+            let known = old.and_then(|old| old.links.get(node));
+            let known = known.filter(|link| link.leads_to(peer)).cloned();
+            let link = known.unwrap_or_else(|| Arc::new(HopClient::new(peer, &identity)));
+            links.insert(node.clone(), link);
+        }
+        let mut loads = HashMap::new();
+        let routes = table.entry.iter().flat_map(|entry| &entry.routes);
+        let routes = Matcher::new(routes.map(|route| {
+            let pool = pool(route, &table.node, &links, &mut loads, old);
+            (route.clone(), pool)
+        }));
+        let (certificates, problems) = self.certificates(&table, old);
+        let callers = table.peers.values().filter(|peer| peer.is_entry);
+        let callers = callers.map(|peer| peer.fingerprint.clone()).collect();
+        self.view.send_replace(Some(Arc::new(View {
+            hop: tls::hop_server(&identity, callers)?,
+            table,
+            identity,
+            routes,
+            links,
+            loads,
+            certificates,
+        })));
+        Ok(problems)
+    }
+
+    fn certificates(
+        &self,
+        table: &Table,
+        old: Option<&View>,
+    ) -> (HashMap<String, Arc<ServerConfig>>, Vec<String>) {
+        let (mut loaded, mut problems) = (HashMap::new(), Vec::new());
+        for (host, pem) in table.entry.iter().flat_map(|entry| &entry.certificates) {
+            let before = old.and_then(|old| old.certificates.get(host)).cloned();
+            let old_pem = old.and_then(|old| old.entry()?.certificates.get(host));
+            let same = before.filter(|_| old_pem == Some(pem));
+            match same.map_or_else(|| tls::public(pem, self.sessions.clone()), Ok) {
+                Ok(config) => drop(loaded.insert(host.clone(), config)),
+                Err(why) => problems.push(format!("cannot use the certificate of {host}: {why}")),
+            }
+        }
+        (loaded, problems)
+    }
+}
+
+fn pool(
+    route: &ingress_routes::Route,
+    own: &str,
+    links: &HashMap<String, Arc<HopClient>>,
+    loads: &mut HashMap<String, Arc<Load>>,
+    old: Option<&View>,
+) -> Pool {
+    let backends = match &route.target {
+        Target::Tasks { backends, .. } => backends.as_slice(),
+        Target::Redirect(_) => &[],
+    };
+    let endpoints = backends.iter().filter_map(|backend| {
+        let link = match backend.node == own {
+            true => None,
+            false => Some(links.get(&backend.node)?.clone()),
+        };
+        let task = backend.task.clone();
+        let known = old.and_then(|old| old.loads.get(&task)).cloned();
+        let load = loads
+            .entry(task.clone())
+            .or_insert(known.unwrap_or_default())
+            .clone();
+        let cookie = route.owner.is_sticky.then(|| sticky::cookie(route, &task));
+        Some(Endpoint {
+            task,
+            link,
+            load,
+            cookie: cookie.unwrap_or_default(),
+        })
+    });
+    let mut before = old
+        .iter()
+        .flat_map(|old| old.routes.find_all(&route.host, &route.path));
+    let before = before.find(|(other, _)| {
+        (&other.host, &other.path, &other.owner.id) == (&route.host, &route.path, &route.owner.id)
+    });
+    let meter = before.map(|(_, pool)| &*pool.meter);
+    let waiting = before.map(|(_, pool)| pool.waiting.clone());
+    Pool {
+        endpoints: endpoints.collect(),
+        meter: Meter::new(route.address(), route.owner.clone(), meter),
+        waiting: waiting.unwrap_or_else(|| Arc::new(Semaphore::new(WAITING_MAX))),
+    }
+}
+
+impl View {
+    pub(crate) fn entry(&self) -> Option<&Entry> {
+        self.table.entry.as_ref()
+    }
+
+    pub(crate) fn is_entry(&self, fingerprint: &str) -> bool {
+        let mut peers = self.table.peers.values();
+        peers.any(|peer| peer.is_entry && peer.fingerprint == fingerprint)
+    }
+
+    /// Returns the certificate for an SNI name. A client that connects to an IP address sends no
+    /// name, and behind NAT that address differs from the local one.
+    pub(crate) fn certificate(
+        &self,
+        name: Option<&str>,
+        local: IpAddr,
+    ) -> Option<Arc<ServerConfig>> {
+        let get = |host: &str| self.certificates.get(host).cloned();
+        let Some(name) = name else {
+            let mut hosts = self.entry()?.certificates.keys();
+            let mut any_address = || get(hosts.find(|host| host.parse::<IpAddr>().is_ok())?);
+            return get(&local.to_string()).or_else(&mut any_address);
+        };
+        let name = name.trim_end_matches('.');
+        get(name).or_else(|| get(&ingress_routes::wildcard_of(name)?))
+    }
+}

@@ -1,0 +1,319 @@
+//! The daemon's side: starts, adopts, configures and replaces proxies. Everything here blocks.
+//!
+//! A proxy has the files `NAME.sock` and `NAME.pid` in one directory. `NAME` begins with the build
+//! of its program. A proxy without a PID file is retired, and still finishes its requests.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ingress_routes::{KeyedChain, Table};
+use socket2::{Domain, Socket, Type};
+
+use crate::control::{self, Call, Port, Reply};
+use crate::launch::{PROGRAM, launch};
+use crate::metrics::ProxyMetrics;
+use crate::unix_socket::with_socket_path;
+use crate::{port_owner, tls};
+
+/// Connections that wait while no proxy accepts them. The kernel may allow fewer.
+const BACKLOG: i32 = 4_096;
+
+/// Where a node's proxy listens.
+#[derive(Debug, Clone, Copy)]
+pub struct Addresses {
+    /// The address for clients; the table has the ports.
+    pub public: IpAddr,
+    /// The address for other proxies.
+    pub hop: SocketAddr,
+}
+
+/// The desired configuration of a node's proxy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProxyConfig {
+    /// The leader's table.
+    pub table: Arc<Table>,
+    /// The addresses of the table's local tasks that take new requests.
+    pub addresses: BTreeMap<String, IpAddr>,
+}
+
+/// The status of a proxy, which the node reports to the leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProxyStatus {
+    /// The fingerprint of its certificate for the hop.
+    pub fingerprint: String,
+    /// Errors with ports and certificates.
+    pub problems: Vec<String>,
+}
+
+/// Keeps one current proxy running.
+pub struct Supervisor {
+    dir: PathBuf,
+    addresses: Addresses,
+    pub(crate) build: String,
+    /// Starts a proxy with its control socket and its PID file.
+    pub(crate) launch: fn(&Path, UnixListener, File) -> io::Result<()>,
+    identity: Option<KeyedChain>,
+    /// The daemon's copies, on which connections queue while a proxy that crashed is restarted.
+    listeners: BTreeMap<Port, TcpListener>,
+    /// Caches the processes that occupy needed ports, because finding one scans all processes.
+    port_owners: BTreeMap<SocketAddr, Option<String>>,
+    /// The current proxy's name, the configuration that it last received, and its errors.
+    applied: Option<(String, ProxyConfig, Vec<String>)>,
+}
+
+fn call(
+    dir: &Path,
+    name: &str,
+    call: &Call,
+    sockets: &[BorrowedFd<'_>],
+) -> io::Result<(Reply, Vec<OwnedFd>)> {
+    let stream = with_socket_path(dir, name, UnixStream::connect)?;
+    control::send(&stream, call, sockets)?;
+    control::receive(&stream)
+}
+
+fn names(dir: &Path) -> Vec<String> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    let name = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".sock")?.into());
+    files.filter_map(name).collect()
+}
+
+fn pid_file(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.pid"))
+}
+
+/// Tells all proxies in `dir` to close their ports, finish their requests and exit.
+pub fn retire_all(dir: &Path) {
+    for name in names(dir) {
+        let _already_retired = fs::remove_file(pid_file(dir, &name));
+    }
+}
+
+/// Tells all proxies in `dir` to refuse new requests for a task, and returns the number of open
+/// ones. A running proxy that does not respond counts as one request.
+pub fn drain_task(dir: &Path, task: &str) -> usize {
+    let drain = Call::Drain(task.to_owned());
+    let open = |name: &String| match call(dir, name, &drain, &[]) {
+        Ok((reply, _)) => reply.open,
+        Err(error) => usize::from(!has_ended(&error)),
+    };
+    names(dir).iter().map(open).sum()
+}
+
+/// Collects and resets the metrics of all proxies in `dir` that respond.
+pub fn take_metrics(dir: &Path) -> Vec<ProxyMetrics> {
+    let take = |name: &String| Some(call(dir, name, &Call::TakeFigures, &[]).ok()?.0.figures);
+    names(dir).iter().filter_map(take).collect()
+}
+
+fn has_ended(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound
+    )
+}
+
+impl Supervisor {
+    /// Creates a supervisor that runs the current executable with the argument `proxy`.
+    pub fn new(dir: PathBuf, addresses: Addresses) -> Self {
+        let program = fs::metadata(PROGRAM).map(|file| (file.len(), file.mtime()));
+        let (size, time) = program.unwrap_or_default();
+        Self {
+            dir,
+            addresses,
+            build: format!("{size:x}.{time:x}-"),
+            launch,
+            identity: None,
+            listeners: BTreeMap::new(),
+            port_owners: BTreeMap::new(),
+            applied: None,
+        }
+    }
+
+    /// Closes the ports, and retires the proxy.
+    pub fn stop(&mut self) {
+        retire_all(&self.dir);
+        self.listeners.clear();
+        self.applied = None;
+    }
+
+    /// Adopts the sockets and the identity of a running proxy, and cleans up after proxies that
+    /// have exited. Returns the names of the running ones.
+    fn discover(&mut self) -> io::Result<Vec<String>> {
+        let (mut running, mut failure) = (names(&self.dir), None);
+        running.retain(|name| {
+            let adopts = self.identity.is_none() && pid_file(&self.dir, name).exists();
+            let request = if adopts { Call::Share } else { Call::Ping };
+            match call(&self.dir, name, &request, &[]) {
+                Ok((reply, sockets)) if adopts => {
+                    self.identity = reply.identity;
+                    let sockets = sockets.into_iter().map(TcpListener::from);
+                    self.listeners.extend(reply.ports.into_iter().zip(sockets));
+                }
+                Err(error) if has_ended(&error) => {
+                    if fs::remove_file(pid_file(&self.dir, name)).is_ok() {
+                        let output = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+                        tracing::warn!(output, "the ingress proxy has ended; restarting it");
+                    }
+                    let _tried_again = fs::remove_file(self.dir.join(format!("{name}.sock")));
+                    return false;
+                }
+                // The proxy must not be retired before it has handed over its sockets.
+                Err(error) if adopts => failure = Some(error),
+                _ => {}
+            }
+            true
+        });
+        failure.map_or(Ok(running), Err)
+    }
+
+    /// Ensures that a proxy of this build runs with the given configuration. Call it periodically.
+    ///
+    /// # Errors
+    /// Fails if the proxy cannot start or does not respond. An older proxy then stays in service.
+    pub fn reconcile(&mut self, desired: &ProxyConfig) -> io::Result<ProxyStatus> {
+        let mut others = self.discover()?;
+        let is_serving = |name: &String| pid_file(&self.dir, name).exists();
+        let own = others
+            .iter()
+            .position(|name| name.starts_with(&self.build) && is_serving(name));
+        let identity = match &self.identity {
+            Some(identity) => identity.clone(),
+            None => tls::generate_identity().map_err(io::Error::other)?,
+        };
+        self.identity = Some(identity.clone());
+        let fingerprint = tls::fingerprint_of(&identity);
+        let (has_other_sockets, mut problems) = self.bind(&desired.table);
+        let name = match own {
+            Some(at) => others.swap_remove(at),
+            None => self.start()?,
+        };
+        let applied = self.applied.take().filter(|(applied, ..)| *applied == name);
+        let must_listen = has_other_sockets || applied.is_none();
+        let proxy_problems = match applied {
+            Some((_, applied, proxy_problems)) if applied == *desired => proxy_problems,
+            _ => {
+                let configure = configuration(desired, identity);
+                for other in &others {
+                    let _it_may_just_end = call(&self.dir, other, &configure, &[]);
+                }
+                call(&self.dir, &name, &configure, &[])?.0.problems
+            }
+        };
+        if must_listen {
+            let (ports, sockets): (_, Vec<_>) = self
+                .listeners
+                .iter()
+                .map(|(port, socket)| (*port, socket.as_fd()))
+                .unzip();
+            call(&self.dir, &name, &Call::Listen(ports), &sockets)?;
+        }
+        for other in others {
+            if fs::remove_file(pid_file(&self.dir, &other)).is_ok() {
+                tracing::info!("replaced the ingress proxy; the old one finishes its requests");
+            }
+        }
+        problems.extend(proxy_problems.iter().cloned());
+        self.applied = Some((name, desired.clone(), proxy_problems));
+        Ok(ProxyStatus {
+            fingerprint,
+            problems,
+        })
+    }
+
+    /// Opens and closes ports. Returns whether any changed, and why some are not open.
+    fn bind(&mut self, table: &Table) -> (bool, Vec<String>) {
+        let mut desired = BTreeMap::from([(Port::Hop, self.addresses.hop)]);
+        if let Some(entry) = &table.entry {
+            let at = |port| SocketAddr::new(self.addresses.public, port);
+            desired.insert(Port::Http, at(entry.http_port));
+            desired.insert(Port::Https, at(entry.https_port));
+        }
+        let before = self.listeners.len();
+        self.listeners.retain(|port, socket| {
+            let both = socket.local_addr().ok().zip(desired.get(port));
+            both.is_some_and(|(bound, desired)| {
+                let are_any = bound.ip().is_unspecified() && desired.ip().is_unspecified();
+                bound == *desired || (are_any && bound.port() == desired.port())
+            })
+        });
+        let (mut has_changed, mut problems) = (self.listeners.len() != before, Vec::new());
+        desired.retain(|port, _| !self.listeners.contains_key(port));
+        let mut known = std::mem::take(&mut self.port_owners);
+        for (port, address) in desired {
+            match listen(address) {
+                Ok(socket) => has_changed |= self.listeners.insert(port, socket).is_none(),
+                Err(why) => {
+                    let port_owner = known.remove(&address);
+                    let port_owner = port_owner.unwrap_or_else(|| port_owner::of(address));
+                    let why = match &port_owner {
+                        Some(program) => format!("{program} listens on it"),
+                        None => why.to_string(),
+                    };
+                    problems.push(format!("cannot open port {}: {why}", address.port()));
+                    self.port_owners.insert(address, port_owner);
+                }
+            }
+        }
+        (has_changed, problems)
+    }
+
+    fn start(&self) -> io::Result<String> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.dir)?;
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let name = format!("{}{:x}", self.build, now.as_micros());
+        let control = with_socket_path(&self.dir, &name, UnixListener::bind)?;
+        (self.launch)(
+            &self.dir,
+            control,
+            File::create(pid_file(&self.dir, &name))?,
+        )?;
+        tracing::info!("started the ingress proxy");
+        Ok(name)
+    }
+}
+
+fn configuration(desired: &ProxyConfig, identity: KeyedChain) -> Call {
+    let reachable = desired.table.tasks.iter().filter_map(|(id, task)| {
+        Some((
+            id.clone(),
+            (*desired.addresses.get(id)?, task.ports.clone()),
+        ))
+    });
+    Call::Configure {
+        table: Box::new(Table::clone(&desired.table)),
+        reachable: reachable.collect(),
+        identity,
+    }
+}
+
+fn listen(mut address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match Socket::new(Domain::for_address(address), Type::STREAM, None) {
+        // The kernel has no IPv6.
+        Err(_) if address.ip().is_unspecified() => {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+            Socket::new(Domain::IPV4, Type::STREAM, None)?
+        }
+        other => other?,
+    };
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}

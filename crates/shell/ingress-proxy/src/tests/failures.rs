@@ -1,0 +1,101 @@
+//! Tests of failing tasks, failing nodes and unknown hosts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ingress_routes::{Backend, Peer, Target};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_rustls::TlsConnector;
+
+use super::{HTTPS, LOCALHOST, Pair, assert_contains};
+use crate::tls;
+
+const EMPTY: &str = "Content-Length: 0\r\n";
+
+impl Pair {
+    /// Makes both tasks send these bytes for each request, and close. Counts the requests.
+    pub(super) async fn answer_with(&mut self, answer: &'static str) -> Arc<AtomicUsize> {
+        let listener = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
+        let own = listener.local_addr().unwrap().port();
+        let count = Arc::new(AtomicUsize::new(0));
+        let counted = count.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let (mut stream, mut head) = (BufReader::new(stream), String::new());
+                while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+                counted.fetch_add(1, Ordering::Relaxed);
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+        });
+        self.route_to(own);
+        count
+    }
+
+    /// Sends the requests of the first route to this port of both tasks.
+    pub(super) fn route_to(&mut self, own: u16) {
+        for task in self.worker.table.tasks.values_mut() {
+            task.ports.insert(own);
+        }
+        self.worker.apply();
+        self.edit(|entry| {
+            if let Target::Tasks { port, .. } = &mut entry.routes[0].target {
+                *port = own;
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn only_an_idempotent_request_without_an_answer_reaches_a_task_again() {
+    let mut pair = Pair::new().await;
+    let seen = pair.answer_with("").await;
+    assert_contains(&pair.ask("POST /", EMPTY).await, " 502 ");
+    assert_eq!(seen.swap(0, Ordering::Relaxed), 1);
+    assert_contains(&pair.ask("GET /", "").await, " 502 ");
+    assert_eq!(seen.load(Ordering::Relaxed), 3);
+    let seen = pair.answer_with("HTTP/1.0 503 Busy\r\n\r\n").await;
+    assert_contains(&pair.ask("GET /", "").await, " 503 ");
+    assert_eq!(seen.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn requests_skip_unreachable_nodes() {
+    let mut pair = Pair::new().await;
+    let refusing = TcpSocket::new_v4().unwrap();
+    refusing.bind((LOCALHOST, 0).into()).unwrap();
+    let silent = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
+    let dead = [
+        ("refusing", refusing.local_addr().unwrap()),
+        ("silent", silent.local_addr().unwrap()),
+    ];
+    for (name, address) in dead {
+        let peer = Peer {
+            address,
+            ..pair.entry.table.peers["worker"].clone()
+        };
+        pair.entry.table.peers.insert(name.to_owned(), peer);
+        pair.edit(|entry| {
+            if let Target::Tasks { backends, .. } = &mut entry.routes[0].target {
+                let (task, node) = (name.to_owned(), name.to_owned());
+                backends.push(Backend { task, node });
+            }
+        });
+    }
+    for _ in 0..30 {
+        assert_contains(&pair.ask("POST /", EMPTY).await, " 200 ");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_host_gets_no_handshake() {
+    let pair = Pair::new().await;
+    // This client accepts the certificate of the known host for any name.
+    let pin = tls::fingerprint_of(&pair.certificate);
+    let client = TlsConnector::from(tls::hop_client(&pair.certificate, &pin, tls::H2).unwrap());
+    for (name, is_served) in [("proxy", true), ("other", false)] {
+        let stream = TcpStream::connect((pair.entry.addresses.public, HTTPS)).await;
+        let opened = client.connect(name.try_into().unwrap(), stream.unwrap());
+        assert_eq!(opened.await.is_ok(), is_served, "{name}");
+    }
+}
