@@ -1,4 +1,4 @@
-//! The record of the areas that have passed. Each has a file, so lanes and branches do not conflict.
+//! Records the areas that have passed. Each has a file, so lanes and branches do not conflict.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -404,7 +404,8 @@ proptest! {
         events in prop::collection::vec(event(), 1..40),
     ) {
         let mut harness = Harness::new();
-        let (mut subscription, mut attached) = (NodeSubscription::new(node(HERE)), NodeNetworks::new(node(HERE)));
+        let mut subscription = NodeSubscription::new(node(HERE));
+        let mut attached = NodeNetworks::new(node(HERE));
         let mut tasks = 0;
         for event in events {
             match event {

@@ -1,9 +1,9 @@
 //! Connects a node to its managers and runs what they assign.
 //!
 //! [`Agent::start`] takes an executor, a connector to the managers and an optional database. It
-//! spawns two tokio tasks: the event loop, which owns the [`task_lifecycle::Worker`], and the session loop,
-//! which maintains a session with a manager. The node's supervisor watches [`Agent::facts`] and
-//! [`Agent::state`].
+//! spawns two tokio tasks: the event loop, which owns the [`task_lifecycle::Worker`], and the
+//! session loop, which maintains a session with a manager. The node's supervisor watches
+//! [`Agent::facts`] and [`Agent::state`].
 //!
 //! The worker decides about tasks, the executor runs them, and [`Connect`] opens connections.
 //! Stopping the agent leaves tasks running. It has no global state, so one process can run many

@@ -184,7 +184,7 @@ fn a_really_full_file_system_stops_writes_and_recovers() {
     );
     let mounted = match mounted {
         Ok(mounted) => mounted,
-        Err(e) => return println!("skipped, a tmpfs cannot be mounted: {e}"),
+        Err(e) => return test_skip::skip(&format!("a tmpfs cannot be mounted: {e}")),
     };
     let log_dir = mounted.point.join("log");
     let (mut log, _) = EngineLog::open(config(&log_dir)).unwrap();
@@ -249,7 +249,7 @@ fn a_power_cut_loses_no_acknowledged_entry() {
     });
     let live = match live {
         Ok(live) => live,
-        Err(e) => return println!("skipped, no loop-mounted file system: {e}"),
+        Err(e) => return test_skip::skip(&format!("no loop-mounted file system: {e}")),
     };
     let log_dir = live.point.join("log");
     for (trial, batches) in [1, 40, 7].into_iter().enumerate() {

@@ -238,7 +238,7 @@ mod tests {
         let (store, run) = (FileStore::new(root.clone()), run());
         match store.write(&run) {
             Err(ExecError::Rejected(why)) if why.contains("not on a tmpfs") => {
-                println!("skipped: /dev/shm is no tmpfs here");
+                test_skip::skip("/dev/shm is not a tmpfs");
                 return;
             }
             other => other.unwrap(),

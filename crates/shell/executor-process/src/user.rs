@@ -110,8 +110,7 @@ mod tests {
 
     #[test]
     fn a_user_brings_its_own_groups_unless_one_is_named() {
-        if !geteuid().is_root() {
-            println!("skipped: needs root");
+        if !test_skip::require_root() {
             return;
         }
         let groups = |user: &str| resolve(user, &["56".to_owned()]).unwrap().unwrap().groups;

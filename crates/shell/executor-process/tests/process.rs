@@ -170,8 +170,7 @@ async fn the_command_sees_its_own_environment_directory_and_limits() {
 
 #[tokio::test]
 async fn the_command_runs_as_its_user() {
-    if !nix::unistd::geteuid().is_root() {
-        println!("skipped: needs root");
+    if !test_skip::require_root() {
         return;
     }
     let node = Node::new();

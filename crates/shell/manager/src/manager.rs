@@ -419,26 +419,18 @@ impl Manager {
                     .max_encoding_message_size(BULK_BYTES_MAX)
             };
         }
-        use rpc::api::ca_server as ca;
-        use rpc::api::control_server as control;
-        use rpc::api::dispatcher_server as dispatcher;
-        use rpc::api::health_server as health;
-        use rpc::api::log_broker_server as log_broker;
-        use rpc::api::logs_server as logs;
-        use rpc::api::node_ca_server as node_ca;
-        use rpc::api::raft_membership_server as raft_membership;
-        use rpc::api::watch_server as watch;
-        use rpc::v1::alerts_server;
-        use rpc::v1::backups_server;
-        use rpc::v1::cluster_server as cluster;
-        use rpc::v1::exec_server as exec;
-        use rpc::v1::image_store_server as images;
-        use rpc::v1::ingress_server;
-        use rpc::v1::networks_server as networks;
-        use rpc::v1::raft_transport_server as raft_transport;
-        use rpc::v1::scaling_server;
-        use rpc::v1::users_server;
-        use rpc::v1::volumes_server as volumes;
+        use rpc::api::{
+            ca_server as ca, control_server as control, dispatcher_server as dispatcher,
+            health_server as health, log_broker_server as log_broker, logs_server as logs,
+            node_ca_server as node_ca, raft_membership_server as raft_membership,
+            watch_server as watch,
+        };
+        use rpc::v1::{
+            alerts_server, backups_server, cluster_server as cluster, exec_server as exec,
+            image_store_server as images, ingress_server, networks_server as networks,
+            raft_transport_server as raft_transport, scaling_server, users_server,
+            volumes_server as volumes,
+        };
         let users = crate::services::users::UsersApi(s.control.clone());
         let volumes_api = crate::volumes::claims::VolumesApi(s.control.clone());
         let (control, store) = (s.control.clone(), self.store.clone());

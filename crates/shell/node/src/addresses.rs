@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn a_node_that_joins_over_ipv6_is_reached_there() {
         if UdpSocket::bind("[::1]:0").is_err() {
-            eprintln!("skipped: needs IPv6");
+            test_skip::skip("needs IPv6");
             return;
         }
         let everywhere = "0.0.0.0:2377".parse().unwrap();

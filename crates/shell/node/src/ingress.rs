@@ -35,7 +35,7 @@ const TABLE_BYTES_MAX: usize = 128 << 20;
 
 /// The leader's configuration for the proxy. Until one arrives, a running proxy is left unchanged.
 #[derive(Clone)]
-enum ProxyConfig {
+enum IngressState {
     Unknown,
     Disabled,
     Table(Arc<Table>),
@@ -57,7 +57,7 @@ fn addresses(listen: SocketAddr) -> Addresses {
 
 /// Runs until it is dropped. The proxy continues after that.
 pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
-    let (config_tx, config) = watch::channel(ProxyConfig::Unknown);
+    let (config_tx, config) = watch::channel(IngressState::Unknown);
     let (report, reported) = watch::channel(None);
     let watch = |channel| watch_config(channel, &config_tx);
     let send = |channel| send_reports(channel, reported.clone());
@@ -73,14 +73,14 @@ pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session)
 
 async fn watch_config(
     channel: Channel,
-    config_tx: &watch::Sender<ProxyConfig>,
+    config_tx: &watch::Sender<IngressState>,
 ) -> Result<(), Status> {
     let mut client = IngressClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
     let mut tables = client.watch(WatchProxyTableRequest {}).await?.into_inner();
     while let Some(message) = tables.message().await? {
         match serde_json::from_slice(&message.json) {
-            _ if message.json.is_empty() => drop(config_tx.send_replace(ProxyConfig::Disabled)),
-            Ok(table) => drop(config_tx.send_replace(ProxyConfig::Table(Arc::new(table)))),
+            _ if message.json.is_empty() => drop(config_tx.send_replace(IngressState::Disabled)),
+            Ok(table) => drop(config_tx.send_replace(IngressState::Table(Arc::new(table)))),
             Err(_) => tracing::error!("cannot read the routes; upgrade this node"),
         }
     }
@@ -106,14 +106,14 @@ async fn send_reports(
 async fn supervise(
     tasks: &Tasks,
     addresses: Addresses,
-    mut config: watch::Receiver<ProxyConfig>,
+    mut config: watch::Receiver<IngressState>,
     report: &watch::Sender<Option<ProxyReport>>,
 ) -> Infallible {
     let supervisor = Arc::new(Mutex::new(Supervisor::new(tasks.dir.clone(), addresses)));
     loop {
         let current = config.borrow_and_update().clone();
-        let ProxyConfig::Table(table) = &current else {
-            if matches!(current, ProxyConfig::Disabled) {
+        let IngressState::Table(table) = &current else {
+            if matches!(current, IngressState::Disabled) {
                 supervisor
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)

@@ -1,6 +1,6 @@
 //! The replicated store: the committed state for readers, the speculative head for the leader's
-//! writers, and the change feeds of both. [`LeaderState`] has the rules. This module adds locking, time
-//! and waiting.
+//! writers, and the change feeds of both. [`LeaderState`] has the rules. This module adds locking,
+//! time and waiting.
 //!
 //! No lock is held across an await. A writer drafts on the head and proposes the encoded
 //! transaction under the same lock, so the log has the order of the drafts. It then releases the

@@ -1,5 +1,5 @@
 //! Limits the network, files and lifetime of an external program, so that a version which behaves
-//! unexpectedly cannot expose the node. It is no defense against a hostile program that runs as
+//! unexpectedly cannot expose the node. It does not stop a hostile program that runs as
 //! root. See `design/external-programs.md`.
 
 mod process_group;

@@ -196,7 +196,8 @@ proptest! {
         history in proptest::collection::vec(operation(of_objects()), 0..6),
         cluster_too in any::<bool>(),
     ) {
-        let touch = if cluster_too { VersionWriters::ClusterToo } else { VersionWriters::OnlyClients };
+        let touch =
+            if cluster_too { VersionWriters::ClusterToo } else { VersionWriters::OnlyClients };
         agrees(&Objects { version_writers: touch }, &history).map_err(TestCaseError::fail)?;
     }
 

@@ -28,7 +28,7 @@ use executor_docker::{ConnectError, DockerConfig, DockerExecutor, EngineAddress,
 use futures_util::future::{FutureExt, join_all};
 use registry::Registry;
 use stub::{HANGS_UP, StubEngine, refusal};
-use support::{Relay, TestNode, docker, engine_is_there, output, shell};
+use support::{Relay, TestNode, docker, output, require_engine, shell};
 use types::container::{
     FileTarget, Healthcheck, Mount, MountKind, PullOptions, TmpfsOptions, Ulimit, VolumeOptions,
 };
@@ -80,14 +80,14 @@ impl Subject for Docker {
 
 #[tokio::test]
 async fn passes_the_conformance_suite() {
-    if engine_is_there() {
+    if require_engine() {
         conformance::check(&Docker(TestNode::new())).await;
     }
 }
 
 #[tokio::test]
 async fn the_container_sees_what_the_spec_says() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -148,7 +148,7 @@ fn check(test: &str) -> Healthcheck {
 
 #[tokio::test]
 async fn a_task_with_a_health_check_starts_when_it_is_healthy_and_ends_when_it_is_not() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -191,7 +191,7 @@ async fn a_task_with_a_health_check_starts_when_it_is_healthy_and_ends_when_it_i
 
 #[tokio::test]
 async fn a_paused_or_finished_task_is_not_unhealthy() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -234,7 +234,7 @@ async fn a_paused_or_finished_task_is_not_unhealthy() {
 
 #[tokio::test]
 async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -289,7 +289,7 @@ async fn secrets_arrive_in_memory_also_with_a_read_only_root() {
 
 #[tokio::test]
 async fn a_port_left_to_the_engine_is_reported_with_its_number() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -315,7 +315,7 @@ async fn a_port_left_to_the_engine_is_reported_with_its_number() {
 
 #[tokio::test]
 async fn errors_name_their_cause() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -347,7 +347,7 @@ async fn errors_name_their_cause() {
 
 #[tokio::test]
 async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -372,7 +372,7 @@ async fn an_unreachable_registry_does_not_stop_an_image_that_is_on_the_node() {
 
 #[tokio::test]
 async fn a_name_conflict_is_rejected_and_keeps_the_other_container() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -389,7 +389,7 @@ async fn a_name_conflict_is_rejected_and_keeps_the_other_container() {
 
 #[tokio::test]
 async fn an_externally_removed_container_is_lost() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -411,7 +411,7 @@ async fn an_externally_removed_container_is_lost() {
 
 #[tokio::test]
 async fn many_starts_at_once_all_succeed() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -438,7 +438,7 @@ async fn many_starts_at_once_all_succeed() {
 
 #[tokio::test]
 async fn detects_an_exit_during_an_engine_outage() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -956,7 +956,7 @@ async fn an_interrupted_pull_is_temporary() {
 
 #[tokio::test]
 async fn a_pinned_image_is_pulled_and_run_when_its_tag_is_gone() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let registry = Registry::open(support::root_file_system().unwrap()).await;

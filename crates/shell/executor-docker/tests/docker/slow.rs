@@ -10,7 +10,7 @@ use executor_docker::{DockerConfig, DockerExecutor, EngineAddress};
 
 use crate::registry::Registry;
 use crate::stub::{HANGS_UP, StubEngine};
-use crate::support::{Relay, TestNode, docker, engine_is_there, root_file_system, shell};
+use crate::support::{Relay, TestNode, docker, require_engine, root_file_system, shell};
 use crate::{skip, within};
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn an_engine_whose_info_hangs_is_described_for_as_long_as_it_answers_pings
 
 #[tokio::test]
 async fn vanished_completes_only_during_an_engine_outage() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let (node, dir) = (TestNode::new(), tempfile::tempdir().unwrap());
@@ -78,7 +78,7 @@ async fn vanished_completes_only_during_an_engine_outage() {
 
 #[tokio::test]
 async fn a_busy_registry_is_asked_again_and_a_refusal_is_final() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let registry = Registry::open(root_file_system().unwrap()).await;
@@ -94,7 +94,7 @@ async fn a_busy_registry_is_asked_again_and_a_refusal_is_final() {
 
 #[tokio::test]
 async fn a_pull_without_progress_is_given_up_and_retried() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     // No other test has this layer, so the engine must ask for it.

@@ -20,17 +20,13 @@ use types::{ContainerSpec, NodeId};
 /// Image of the tests. Imported, so that no registry is needed.
 pub(crate) const IMAGE: &str = "swarmd-test/busybox:1";
 
-/// Whether there is an engine; prints why not. With `CI` set its absence is a failure.
-pub(crate) fn engine_is_there() -> bool {
-    static THERE: OnceLock<bool> = OnceLock::new();
-    *THERE.get_or_init(|| match make_image() {
-        Ok(()) => true,
-        Err(why) if std::env::var_os("CI").is_some() => panic!("no engine to test with: {why}"),
-        Err(why) => {
-            println!("skipped: {why}");
-            false
-        }
-    })
+/// Returns whether an engine is available, and reports the test as skipped otherwise.
+pub(crate) fn require_engine() -> bool {
+    static IMPORT: OnceLock<Result<(), String>> = OnceLock::new();
+    let import = IMPORT.get_or_init(make_image).as_ref();
+    import
+        .inspect_err(|error| test_skip::skip(error.trim()))
+        .is_ok()
 }
 
 fn make_image() -> Result<(), String> {

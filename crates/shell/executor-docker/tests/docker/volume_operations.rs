@@ -8,7 +8,7 @@ use executor_docker::LazyDockerExecutor;
 use types::container::{Mount, MountKind};
 
 use crate::stub::{HANGS_UP, StubEngine};
-use crate::support::{TestNode, TestVolume, docker, engine_is_there, shell};
+use crate::support::{TestNode, TestVolume, docker, require_engine, shell};
 use crate::{skip, within};
 
 fn test_volume() -> TestVolume {
@@ -69,7 +69,7 @@ async fn errors(volumes: &dyn Volumes) -> [String; 7] {
 
 #[tokio::test]
 async fn creates_lists_and_removes_volumes_idempotently() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let (volume, node) = (test_volume(), TestNode::new());
@@ -92,7 +92,7 @@ async fn creates_lists_and_removes_volumes_idempotently() {
 
 #[tokio::test]
 async fn finds_pauses_and_resumes_the_users_of_a_volume() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let (volume, node) = (test_volume(), TestNode::new());

@@ -4,7 +4,7 @@ use executor::{Executor, TaskRun};
 use types::Driver;
 use types::container::{Mount, MountKind, VolumeOptions};
 
-use crate::support::{TestNode, TestVolume, docker, engine_is_there, shell};
+use crate::support::{TestNode, TestVolume, docker, require_engine, shell};
 use crate::{run_to_end, within};
 
 const MUST_EXIST: &str = "swarm.volume.must-exist";
@@ -37,7 +37,7 @@ async fn why_it_waits(executor: &dyn Executor, run: &TaskRun) -> String {
 
 #[tokio::test]
 async fn a_volume_that_must_exist_is_awaited_and_never_created() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();
@@ -79,7 +79,7 @@ async fn a_volume_that_must_exist_is_awaited_and_never_created() {
 
 #[tokio::test]
 async fn a_volume_with_other_driver_options_is_reported_and_not_used() {
-    if !engine_is_there() {
+    if !require_engine() {
         return;
     }
     let node = TestNode::new();

@@ -16,7 +16,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 use wire::swarm::v1 as pb;
 
-use super::{ProxyConfig, access_log};
+use super::{IngressState, access_log};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -174,12 +174,12 @@ impl Traffic {
     pub(super) async fn collect(
         &self,
         dir: &Path,
-        mut config: watch::Receiver<ProxyConfig>,
+        mut config: watch::Receiver<IngressState>,
     ) -> Infallible {
         loop {
             let table = match &*config.borrow_and_update() {
-                ProxyConfig::Table(table) => Some(table.clone()),
-                ProxyConfig::Unknown | ProxyConfig::Disabled => None,
+                IngressState::Table(table) => Some(table.clone()),
+                IngressState::Unknown | IngressState::Disabled => None,
             };
             let Some(entry) = table.as_ref().and_then(|table| table.entry.as_ref()) else {
                 *self.inner() = Inner::default();
