@@ -1,5 +1,5 @@
 //! The keep-alive process, which a daemon starts during a graceful shutdown so that a short absence
-//! does not affect its tasks. See `design/operations.md`.
+//! does not affect its tasks. See decision 0050.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};

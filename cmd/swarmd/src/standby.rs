@@ -36,7 +36,7 @@ struct Daemon {
     lock: Option<StateDir>,
     /// The start that waits for the unlock key.
     locked: Option<(Locked, StartOptions)>,
-    /// The last node's vault, so that this process asks for the unlock key only once.
+    /// The last node's key store, so that this process asks for the unlock key only once.
     vault: Option<KeyStore>,
 }
 

@@ -175,7 +175,7 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-data",
         about: "volumes, backups and moves, on hosts",
         covers: "volume-claims volume-operations volume-runner sandbox \
-                 crates/api/control/src/volumes",
+                 crates/api/control/src/volume",
         runs: CLUSTERS,
         steps: CLUSTER_TESTS,
     },

@@ -27,8 +27,8 @@ pub trait NetworkSink: Send + Sync {
     /// unavailable.
     fn state(&self) -> Option<&watch::Sender<Option<NodeNetworks>>>;
 
-    /// Watches the [`Attached::version`] that has been applied to the kernel. Returns `None` while
-    /// networking is unavailable.
+    /// Watches the [`NodeNetworks::version`] that has been applied to the kernel. Returns `None`
+    /// while networking is unavailable.
     fn applied(&self) -> Option<watch::Receiver<u64>>;
 }
 

@@ -1,6 +1,6 @@
 //! A manager: gRPC services and leader controllers over the replicated cluster state.
 //!
-//! A manager is a raft member with the cluster state in memory, which [`manager_store`] holds.
+//! A manager is a raft member with the cluster state in memory, which [`replicated_store`] holds.
 //! Every manager serves reads and forwards what only the leader may do. Services and
 //! controllers are in one crate because they share the log broker and the load statistics.
 //!

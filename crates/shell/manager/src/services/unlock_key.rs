@@ -26,7 +26,7 @@ pub(crate) fn add_to_join_response(state: &State, answer: &mut MetadataMap) {
     }
 }
 
-/// Applies the encryption settings of a join response to the local vault.
+/// Applies the encryption settings of a join response to the local key store.
 pub(crate) fn save_from_join_response(
     answer: &MetadataMap,
     vault: &KeyStore,
