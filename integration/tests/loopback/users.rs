@@ -276,3 +276,26 @@ fn a_deployment_does_not_give_privileges_to_the_image_that_a_deployer_chose() ->
     site.ok(&format!("root service rm shop_agent; {deploy}"))
         .map(drop)
 }
+
+#[test]
+fn a_deployers_unchanged_deployment_with_a_login_keeps_the_rollback_target() -> Result<()> {
+    let site = Site::new()?;
+    site.ok(r#"mkdir -p docker; root user token ci > ci.token
+        echo '{"auths":{"a.test":{"username":"u","password":"p"}}}' > docker/config.json"#)?;
+    site.eventually("as ci user whoami")?;
+    // Without tasks, no update is in progress when the next deployment starts.
+    let deploy = |tag: u8| {
+        site.ok(&format!(
+            "echo 'services: {{api: {{image: \"a.test/a:{tag}\", deploy: {{replicas: 0}}}}}}' >a.yml
+            as ci stack deploy --detach --with-registry-auth --resolve-image never -c a.yml shop"
+        ))
+    };
+    deploy(1)?;
+    assert!(deploy(2)?.contains("updated service"));
+    assert!(deploy(2)?.contains("unchanged service"));
+    assert!(
+        site.ok("root service inspect shop_api")?
+            .contains("a.test/a:1")
+    );
+    Ok(())
+}

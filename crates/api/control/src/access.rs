@@ -32,6 +32,7 @@ use wire::swarm::v1::exec_input::Input;
 use wire::{api, swarm::v1 as pb};
 
 pub use self::attempt::{EditOutcome, Replay, attempt};
+pub(crate) use self::files::is_redundant_update;
 pub use self::mask::{Masked, mask_event, masked, masked_commit};
 pub use self::ownership::authorize;
 use crate::error::ControlError;

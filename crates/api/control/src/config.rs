@@ -35,7 +35,8 @@ pub fn create(
 
 /// Changes the labels of a config; nothing else of it can change.
 pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Result<Arc<Config>> {
-    let mut config = Config::clone(crud::find(draft.state().configs(), id)?);
+    let old = crud::find(draft.state().configs(), id)?;
+    let mut config = Config::clone(old);
     validate::counts(&spec, Some(&config.spec))?;
     let given = ConfigSpec {
         annotations: config.spec.annotations.clone(),
@@ -49,6 +50,9 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: ConfigSpec) -> Re
     )?;
     config.meta.version = version;
     config.spec.annotations = spec.annotations;
+    if crate::access::is_redundant_update(draft.state(), &**old, &config) {
+        return Ok(old.clone());
+    }
     crud::update(draft, config, State::configs)
 }
 

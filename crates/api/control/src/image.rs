@@ -2,7 +2,7 @@
 //!
 //! No call deletes an image that a service runs or can roll back to.
 
-pub(crate) mod registry_login;
+pub mod registry_login;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

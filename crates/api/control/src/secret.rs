@@ -31,7 +31,8 @@ pub fn create(
 
 /// Changes the labels of a secret; nothing else of it can change.
 pub fn update(draft: &mut Draft, id: &str, version: u64, spec: SecretSpec) -> Result<Arc<Secret>> {
-    let mut secret = Secret::clone(crud::find(draft.state().secrets(), id)?);
+    let old = crud::find(draft.state().secrets(), id)?;
+    let mut secret = Secret::clone(old);
     validate::counts(&spec, Some(&secret.spec))?;
     let given = SecretSpec {
         annotations: secret.spec.annotations.clone(),
@@ -50,6 +51,9 @@ pub fn update(draft: &mut Draft, id: &str, version: u64, spec: SecretSpec) -> Re
     )?;
     secret.meta.version = version;
     secret.spec.annotations = spec.annotations;
+    if crate::access::is_redundant_update(draft.state(), &**old, &secret) {
+        return Ok(old.clone());
+    }
     crud::update(draft, secret, State::secrets)
 }
 

@@ -111,24 +111,40 @@ impl ServiceUpdate {
 }
 
 /// Updates a service, or rolls it back to its previous spec.
-///
-/// The result may go to a deployer, so it has no registry login that the caller did not send.
 pub fn update(draft: &mut Draft, update: ServiceUpdate, now: Timestamp) -> Result<Arc<Service>> {
-    let sent = registry_login::of(&update.spec).filter(|_| !update.rollback);
-    let sent = sent.map(str::to_owned);
-    let mut service = Arc::unwrap_or_clone(apply_update(draft, update, now)?);
-    if registry_login::of(&service.spec) != sent.as_deref() {
-        service.spec = registry_login::hidden(&service.spec);
-    }
+    apply_update(draft, update, now, orchestrator::revise)
+}
+
+/// Like [`update`], for a caller who cannot read registry logins. The result has none.
+pub fn update_as_deployer(
+    draft: &mut Draft,
+    update: ServiceUpdate,
+    now: Timestamp,
+) -> Result<Arc<Service>> {
+    let mut service = Arc::unwrap_or_clone(apply_update(draft, update, now, revise_or_refresh)?);
+    service.spec = registry_login::hidden(&service.spec);
     service.previous_spec = service.previous_spec.as_ref().map(registry_login::hidden);
     Ok(Arc::new(service))
 }
 
-/// Like [`update`], but returns the service as it is stored.
-pub(crate) fn apply_update(
+/// Keeps the rollback target and the update status if at most the login changes, because deployers
+/// send theirs with every deployment. Comparing the two logins would confirm a guessed password.
+fn revise_or_refresh(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
+    let status = service.update_status.as_ref();
+    if status.is_none_or(|status| status.state == UpdateState::Completed)
+        && registry_login::is_refresh(&service.spec, &spec)
+    {
+        (service.spec, service.spec_version) = (Arc::new(spec), service.meta.version);
+    } else {
+        orchestrator::revise(service, spec, now);
+    }
+}
+
+fn apply_update(
     draft: &mut Draft,
     mut update: ServiceUpdate,
     now: Timestamp,
+    revise: fn(&mut Service, ServiceSpec, Timestamp),
 ) -> Result<Arc<Service>> {
     let old = crud::find(draft.state().services(), &update.id)?.clone();
     let mut service = Service::clone(&old);
@@ -142,7 +158,7 @@ pub(crate) fn apply_update(
         registry_login::resolve(Some(&old), &mut update.spec);
         check_update(draft.state(), &old, &update.spec)?;
         warn(draft.state(), Some(old.id), &update.spec);
-        orchestrator::revise(&mut service, update.spec, transaction_time);
+        revise(&mut service, update.spec, transaction_time);
     }
     service.job_status = orchestrator::job_after_update(&old, &service.spec, now);
     crud::update(draft, service, State::services)

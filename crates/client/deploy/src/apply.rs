@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use docker_cli::spec::options;
+use docker_cli::spec::{mode, options};
 use manager_client::client::{Client, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::wait::{self, Target, WaitArgs};
@@ -13,6 +13,7 @@ use wire::api::{self, NetworkSpec};
 
 use crate::order::{self, Node};
 use crate::plan::{Action, Plan, exact_match};
+use crate::preserve::refreshes_login;
 
 impl Plan {
     /// Creates and updates the objects that differ, then waits as `wait` specifies. A job that an
@@ -139,7 +140,9 @@ impl Plan {
         let (action, spec) = self.decide(Some(client), at, before.as_ref()).await?;
         let (done, service) = match before {
             None => ("created", service::create(client, spec).await?),
-            Some(same) if action == Action::Keep => ("unchanged", same),
+            Some(same) if action == Action::Keep && !needs_login(&same, &spec) => {
+                ("unchanged", same)
+            }
             Some(other) => {
                 let request = api::UpdateServiceRequest {
                     service_id: other.id,
@@ -148,7 +151,11 @@ impl Plan {
                     ..<_>::default()
                 };
                 let attempt = format!("update service {name}");
-                ("updated", service::update(client, &attempt, request).await?)
+                let done = match action {
+                    Action::Keep => "unchanged",
+                    Action::Create | Action::Update => "updated",
+                };
+                (done, service::update(client, &attempt, request).await?)
             }
         };
         out::print(&format!("{done} service {name}"))?;
@@ -157,6 +164,13 @@ impl Plan {
             ..Target::of(&service)
         })
     }
+}
+
+/// Returns whether to send the login to a service that is otherwise unchanged. A job without a
+/// schedule does not get it, because any update would start its run again.
+fn needs_login(service: &api::Service, spec: &api::ServiceSpec) -> bool {
+    refreshes_login(service, spec)
+        && (!mode::is_job(spec.mode.as_ref()) || options::read(spec).0.schedule.is_some())
 }
 
 /// Creates a network, but not as attachable if the leader is too old for that: many stack files ask

@@ -23,7 +23,7 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::files::{self, File};
-use crate::preserve::{Kept, is_up_to_date, keep, names_same_image};
+use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
 use crate::{check, conflicts, remove};
 
 /// A valid id for an object that does not exist.
@@ -356,9 +356,11 @@ impl Plan {
             (Action::Update, false)
         } else if mode::is_job(spec.mode.as_ref()) && !is_scheduled {
             // An update runs a job again, and would cut off a run that is under way.
-            let runs = progress(client, before)
-                .await
-                .is_some_and(|p| p.phase() == Phase::Converging);
+            // A run without a running task may be waiting for the new login.
+            let runs = progress(client, before).await.is_some_and(|p| {
+                p.phase() == Phase::Converging
+                    && (p.tasks_running > 0 || !refreshes_login(before, &spec))
+            });
             (if runs { Action::Keep } else { Action::Update }, false)
         } else if is_compose
             && !is_scheduled

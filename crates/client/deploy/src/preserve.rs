@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::hash::Hash;
 
 use compose::{EXTERNAL_LABEL, IMAGE_LABEL, PLATFORM_LABEL, STACK_LABEL};
+use control::image::registry_login;
 use docker_cli::spec::build::container_mut;
 use manager_client::error::Result;
 use wire::api::update_status::UpdateState;
@@ -115,9 +116,18 @@ pub(crate) fn normalized(spec: &ServiceSpec) -> Option<types::ServiceSpec> {
 /// retried.
 pub(crate) fn is_up_to_date(service: &Service, spec: &ServiceSpec) -> bool {
     let update = service.update_status.as_ref();
+    let is_equal =
+        normalized(spec).is_some_and(|new| Some(new) == service.spec.as_ref().and_then(normalized));
     update.is_none_or(|update| update.state() == UpdateState::Completed)
-        && normalized(spec)
-            .is_some_and(|new| Some(new) == service.spec.as_ref().and_then(normalized))
+        && (is_equal || refreshes_login(service, spec))
+}
+
+/// Returns whether the only difference is a login that may equal the service's hidden one.
+pub(crate) fn refreshes_login(service: &Service, spec: &ServiceSpec) -> bool {
+    let old = service.spec.as_ref().and_then(normalized);
+    let old = old.filter(registry_login::is_hidden);
+    old.zip(normalized(spec))
+        .is_some_and(|(old, new)| old != new && registry_login::is_refresh(&old, &new))
 }
 
 fn keep_order<T: Clone, K: Eq + Hash>(old: &[T], new: &mut Vec<T>, normalized: impl Fn(&T) -> K) {

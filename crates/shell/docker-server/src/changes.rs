@@ -31,7 +31,11 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
         now: manager::clock::now(),
     };
     let control = cx.control()?;
-    Ok(Box::pin(call(control, input.call(change)?, &state)).await?)
+    let mut prepared = input.call(change)?;
+    if let Call::UpdateService(update) = &mut prepared {
+        cx.reader_of(&cx.manager()?).restore_registry_login(update);
+    }
+    Ok(Box::pin(call(control, prepared, &state)).await?)
 }
 
 async fn call(

@@ -61,6 +61,12 @@ impl Reader {
         Ok(self.masks.visible(state, principal))
     }
 
+    /// Puts the stored registry login back into an update that was built from the masked state.
+    /// The request is then for the leader only, and must not be shown to the peer.
+    pub fn restore_registry_login(&self, request: &mut wire::api::UpdateServiceRequest) {
+        control::image::registry_login::restore(&self.store.state(), request);
+    }
+
     /// Returns the store itself, if nothing is hidden from the peer.
     pub fn unrestricted(&self) -> Option<Arc<ReplicatedStore>> {
         let principal = self.principal(&self.store.state()).ok()?;

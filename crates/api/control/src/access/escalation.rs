@@ -30,7 +30,7 @@ struct Content<'a> {
 }
 
 /// Returns why the tasks of a spec have more access than the deployers of a stack could give them.
-fn privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Option<String> {
+pub(super) fn privilege(state: &State, stack: &Stack, spec: &ServiceSpec) -> Option<String> {
     // These parts give a task no access to its node or to the data of other stacks.
     let mut spec = spec.clone();
     (spec.annotations.labels, spec.endpoint, spec.options) = <_>::default();

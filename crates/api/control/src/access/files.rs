@@ -14,7 +14,7 @@ use types::{Config, Secret};
 use super::{is_within, label_of, owner};
 
 /// A secret or a config.
-pub(super) trait File: Record {
+pub(crate) trait File: Record {
     fn ids(owned: &Owned) -> &BTreeSet<Self::Id>;
     fn ids_mut(owned: &mut Owned) -> &mut BTreeSet<Self::Id>;
 }
@@ -47,10 +47,19 @@ fn deployer_could_create(stack: &Stack, file: &impl File) -> bool {
     is_within(stack.name(), file.name()) && file.meta().created_at >= stack.meta.created_at
 }
 
-/// Returns the stack with which an admin has shared the file.
+/// Returns the stack with which an admin has shared the file. A file that was ever updated may have
+/// got its label later, so it is not shared.
 pub(super) fn shared_with<'a>(state: &'a State, file: &impl File) -> Option<&'a Arc<Stack>> {
     let stack = state.stack(label_of(file)?)?;
-    (deployer_could_create(stack, file) && recorded_in(state, file).is_none()).then_some(stack)
+    let is_original = file.meta().updated_at == file.meta().created_at;
+    (is_original && deployer_could_create(stack, file) && recorded_in(state, file).is_none())
+        .then_some(stack)
+}
+
+/// Returns whether an update leaves a shared file as it is. Deployments send such updates, and
+/// writing one would make the file count as a deployer's.
+pub(crate) fn is_redundant_update<T: File + PartialEq>(state: &State, old: &T, new: &T) -> bool {
+    old == new && shared_with(state, old).is_some()
 }
 
 /// Returns whether the deployers of a stack may use the file.

@@ -73,3 +73,13 @@ pub(super) fn is_used_outside(state: &State, stack: &Stack, repository: &str) ->
     let mut services = state.services().iter();
     services.any(|s| !stack.owned.services.contains(&s.id) && refers_to(&s.spec, repository))
 }
+
+/// Returns a hint for deployers if a repository is named after their stack, but only an admin has
+/// pushed it and no service uses it. `--adopt` does not help then.
+pub(super) fn sharing_hint(state: &State, stack: &Stack, repository: &str) -> Option<String> {
+    let is_unused = named_after(state, repository)?.id == stack.id
+        && stack_of(state, repository).is_none()
+        && !is_used_outside(state, stack, repository);
+    let stack = stack.name();
+    is_unused.then(|| format!("hint: ask an admin to deploy the image to stack {stack} once"))
+}

@@ -177,7 +177,7 @@ impl Authorizer<'_> {
         }
     }
 
-    /// Like [`Self::place`], but leaves the files that admins share out of the record.
+    /// Like [`Self::assign_stack`], but leaves the files that admins share out of the record.
     fn assign_file_stack<T: File>(&mut self, diff: &Diff<T>) -> Result<Option<String>> {
         let (before, file) = (self.before, diff.latest());
         let shared = |file: &Option<Arc<T>>| files::shared_with(before, file.as_deref()?);
@@ -185,7 +185,7 @@ impl Authorizer<'_> {
             (Some(stack), _) if !self.principal.has(stack) => {
                 return not_yours(T::KIND.name(), file.name());
             }
-            // The file loses its label, and must not lose its stack.
+            // A relabeled file is no longer shared, and must not lose its stack.
             (Some(stack), None) if diff.new.is_some() => {
                 record(self.draft, stack.name(), |o| {
                     _ = T::ids_mut(o).insert(file.id())
@@ -193,18 +193,7 @@ impl Authorizer<'_> {
                 stack
             }
             (Some(stack), _) => stack,
-            (None, Some(stack)) if !self.principal.is_confined() => {
-                if diff.old.is_some() {
-                    return Err(ControlError::Precondition(format!(
-                        "the new label would give {} {:?} to the deployers of stack {}\nhint: \
-                         remove it and create it with the label, or use a different name",
-                        T::KIND,
-                        file.name(),
-                        stack.name()
-                    )));
-                }
-                stack
-            }
+            (None, Some(stack)) if !self.principal.is_confined() => stack,
             (None, _) => return self.assign_stack(diff, T::ids, T::ids_mut),
         };
         Ok(Some(stack.name().to_owned()))

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use cluster_state::{Record, State};
 use types::access::Stack;
-use types::image::{self, Manifest};
+use types::image::{self, ImageKind, Manifest};
 
-use super::escalation::privileged_users;
+use super::escalation::{privilege, privileged_users};
 use super::images::{self, image_of, repository_of};
 use super::{Principal, Result, forbid};
+
+const ADOPT_HINT: &str =
+    "hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK --adopt";
 
 /// Returns the stack that owns the repository after a deployer's push.
 pub(super) fn authorize<'a>(
@@ -42,10 +45,12 @@ pub(super) fn require_writable<'a>(
     let name = repository.trim_start_matches(image::PREFIX);
     let stack = images::recorded_in(state, repository).or_else(|| claimant(state, repository));
     let Some(stack) = stack.filter(|stack| principal.has(stack)) else {
+        let own = images::named_after(state, repository).filter(|stack| principal.has(stack));
+        let hint = own.and_then(|stack| images::sharing_hint(state, stack, repository));
+        let hint = hint.as_deref().unwrap_or(ADOPT_HINT);
         return forbid(format!(
             "image {name:?} does not belong to any of your stacks; name a new image STACK-NAME\n\
-             hint: if an admin has deployed the stack, ask them to run: swarmctl stack grant STACK \
-             --adopt"
+             {hint}"
         ));
     };
     match privileged_users(state, stack, repository).next() {
@@ -77,6 +82,12 @@ pub(super) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<
     let stack = images::recorded_in(state, &repository)?;
     let services = privileged_users(state, stack, &repository);
     let specs = services.flat_map(|s| std::iter::once(&s.spec).chain(&s.previous_spec));
+    // A previous spec without privileges may be a deployer's, and its tag would become trusted.
+    let specs = specs.filter(|spec| {
+        let stored = crate::image::named(state, image_of(spec));
+        stored.is_none_or(|image| image.kind != ImageKind::Tagged)
+            || privilege(state, stack, spec).is_some()
+    });
     let in_use: BTreeSet<_> = specs.map(|spec| image_of(spec)).collect();
     let mut references = images::pushed_to(state, &repository).map(|image| image.reference());
     let is_clean = references.all(|r| r == pushed.reference() || in_use.contains(r.as_str()));

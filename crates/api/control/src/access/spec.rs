@@ -337,6 +337,10 @@ fn image(state: &State, stack: &Stack, reference: &str) -> Verdict {
         repository,
         stack,
     )
+    .map_err(|why| match images::sharing_hint(state, stack, repository) {
+        Some(hint) => format!("{why}\n{hint}"),
+        None => why,
+    })
 }
 
 fn run(options: &RunOptions) -> Verdict {

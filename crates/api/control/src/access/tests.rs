@@ -166,12 +166,19 @@ impl World {
         let old = visible.services().by_name(name).next().unwrap();
         let mut update = service::ServiceUpdate::to(old, ServiceSpec::clone(&old.spec));
         edit(&mut update.spec);
-        self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
+        self.send(who, update)
     }
 
     fn roll_back(&mut self, who: &Principal, name: &str) -> Result<Arc<Service>> {
         let update = service::ServiceUpdate::roll_back(&self.service(name));
-        self.edit(who, |d, _| service::update(d, update, Timestamp::ZERO))
+        self.send(who, update)
+    }
+
+    fn send(&mut self, who: &Principal, update: service::ServiceUpdate) -> Result<Arc<Service>> {
+        self.edit(who, |d, _| match who.is_confined() {
+            true => service::update_as_deployer(d, update, Timestamp::ZERO),
+            false => service::update(d, update, Timestamp::ZERO),
+        })
     }
 
     fn push(&mut self, who: &Principal, name: &str, content: u8) -> Result<String> {

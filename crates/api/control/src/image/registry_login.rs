@@ -5,9 +5,13 @@
 
 use std::sync::Arc;
 
+use cluster_state::State;
 use registry_auth::{is_same_registry, registry_of, server_address};
 use types::container::PullOptions;
 use types::{ContainerSpec, Service, ServiceSpec};
+use wire::api::{self, task_spec::Runtime};
+
+use crate::{crud, service};
 
 /// `{"hidden":true}` in base64. An engine would read it as an anonymous login.
 const PLACEHOLDER: &str = "eyJoaWRkZW4iOnRydWV9";
@@ -32,6 +36,32 @@ pub(crate) fn hidden(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
         container.pull_options = Some(PullOptions { registry_auth });
     }
     spec
+}
+
+/// Returns whether a spec has the placeholder instead of its login.
+pub fn is_hidden(spec: &ServiceSpec) -> bool {
+    of(spec) == Some(PLACEHOLDER)
+}
+
+/// Returns whether both specs have a login, and are equal apart from it.
+pub fn is_refresh(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let masked = |spec: &ServiceSpec| hidden(&Arc::new(spec.clone()));
+    of(old).is_some() && masked(old) == masked(new)
+}
+
+/// Resolves the placeholder in a request that a manager is about to forward, because a leader of
+/// 0.3.0 would store it. `state` is unmasked. An invalid request is left for the leader to reject.
+pub fn restore(state: &State, request: &mut api::UpdateServiceRequest) {
+    if let Ok(old) = crud::find(state.services(), &request.service_id)
+        && let Ok(mut spec) = service::spec(request.spec.clone())
+        && is_hidden(&spec)
+        && let Some(task) = request.spec.as_mut().and_then(|spec| spec.task.as_mut())
+        && let Some(Runtime::Container(container)) = &mut task.runtime
+    {
+        resolve(Some(old), &mut spec);
+        let resolved = spec.task.container().and_then(|c| c.pull_options.as_ref());
+        container.pull_options = resolved.map(Into::into);
+    }
 }
 
 /// Replaces the placeholder in a new spec with the stored login, and drops a login that is for a

@@ -126,7 +126,7 @@ fn draft(
                 true => service::ServiceUpdate::roll_back(old),
                 false => service::ServiceUpdate::to(old, spec.clone()),
             };
-            service::apply_update(&mut draft, update, now)
+            service::update(&mut draft, update, now)
         }
     };
     let old = old.map(AsRef::as_ref);

@@ -248,7 +248,7 @@ fn relabeling_a_config_does_not_change_its_stack() {
         assert_eq!(readers(&world), [from == "shop", from == "blog"]);
         let (id, version) = (old.id.to_string(), old.meta.version);
         let updated = world.edit(&ADMIN, |d, _| config::update(d, &id, version, spec(to)));
-        assert_eq!(updated.is_ok(), from != "other");
+        assert_eq!(label_of(&*updated.unwrap()), Some(to));
         assert_eq!(readers(&world), [from == "shop", from == "blog"]);
     }
 }
@@ -304,4 +304,72 @@ fn an_admins_image_joins_a_stack_by_deployment_and_not_by_name() {
         .unwrap();
     world.remove(&shop, "shop_web");
     world.push(&shop, "shop-web:latest", 4).unwrap();
+}
+
+#[test]
+fn an_update_without_a_change_leaves_a_file_to_its_admin() {
+    for is_secret in [true, false] {
+        let mut world = World::new();
+        let agent = world.create_file(&ADMIN, is_secret);
+        let state = world.state.clone();
+        let resend = |d: &mut Draft, _: &mut SeededEntropy| {
+            for old in state.secrets().by_name("shop_file") {
+                secret::update(d, &old.id.to_string(), old.meta.version, old.spec.clone())?;
+            }
+            for old in state.configs().by_name("shop_file") {
+                config::update(d, &old.id.to_string(), old.meta.version, old.spec.clone())?;
+            }
+            Ok(())
+        };
+        world.edit(&ADMIN, resend).unwrap();
+        world.create(&ADMIN, agent).unwrap();
+    }
+}
+
+#[test]
+fn the_hint_for_an_admins_unused_image_works() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    let image = world.push(&ADMIN, "shop-web:latest", 1).unwrap();
+    let hint = "deploy the image to stack shop once";
+    forbidden(world.create(&shop, in_shop("shop_web", &image)), hint);
+    forbidden(world.push(&shop, "shop-web:latest", 2), hint);
+    world.create(&ADMIN, in_shop("shop_web", &image)).unwrap();
+    let next = world.push(&ADMIN, "shop-web:latest", 3).unwrap();
+    world.create(&shop, in_shop("shop_next", &next)).unwrap();
+    world.push(&shop, "shop-web:latest", 2).unwrap();
+}
+
+#[test]
+fn an_admin_deploys_a_new_build_and_config_over_those_of_an_earlier_release() {
+    let mut world = World::new();
+    let mut spec = world.create_file(&ADMIN, true);
+    container_mut(&mut spec).image = world.push(&ADMIN, IMAGE, 1).unwrap();
+    world.create(&ADMIN, spec.clone()).unwrap();
+    let own = |o: &mut Owned| {
+        o.images.insert("swarmd.internal/shop-agent".into());
+        o.secrets
+            .insert(container_mut(&mut spec).secrets[0].secret_id);
+    };
+    world
+        .edit(&ADMIN, |d, _| ownership::record(d, "shop", own))
+        .unwrap();
+
+    let mut with_config = world.create_file(&ADMIN, false);
+    let mut config = container_mut(&mut with_config).configs.remove(0);
+    config.target = ConfigTarget::File(FileTarget::named("config"));
+    container_mut(&mut spec).configs.push(config);
+    container_mut(&mut spec).image = world.push(&ADMIN, IMAGE, 2).unwrap();
+    world.redeploy(spec).unwrap();
+}
+
+#[test]
+fn an_admins_push_does_not_trust_the_tag_in_a_deployers_previous_spec() {
+    let (mut world, shop) = (World::new(), deployer("shop"));
+    let theirs = world.push(&shop, "shop-agent:next", 1).unwrap();
+    world.create(&shop, in_shop(AGENT, &theirs)).unwrap();
+    world.redeploy(privileged(IMAGE)).unwrap();
+    world.push(&ADMIN, IMAGE, 2).unwrap();
+    rejected(world.redeploy(privileged(&theirs)));
+    let renamed = world.push(&ADMIN, "shop-monitor:latest", 2).unwrap();
+    world.redeploy(privileged(&renamed)).unwrap();
 }

@@ -113,3 +113,50 @@ fn no_response_to_a_deployer_contains_a_login() {
     let plan = crate::service::plan::of(&visible, rollback, Timestamp::ZERO).unwrap();
     assert!(!leaks(plan.encode_to_vec()));
 }
+
+#[test]
+fn the_response_to_an_admin_is_the_stored_service() {
+    let mut world = with_login(LOGINS[0]);
+    let updated = world.update(&ADMIN, "shop_api", |spec| spec.task.force_update = 1);
+    assert_eq!(updated.unwrap(), world.service("shop_api"));
+}
+
+#[test]
+fn a_deployers_login_alone_does_not_replace_the_previous_spec() {
+    for login in LOGINS {
+        let (mut world, shop) = (with_login(LOGINS[0]), deployer("shop"));
+        let first = world.service("shop_api").spec.clone();
+        move_to(&mut world, &shop, "a.test/api:2");
+        world
+            .update(&shop, "shop_api", |spec| set_login(spec, login))
+            .unwrap();
+        assert_eq!(
+            registry_login::of(&world.service("shop_api").spec),
+            Some(login)
+        );
+        world.roll_back(&shop, "shop_api").unwrap();
+        assert_eq!(world.service("shop_api").spec, first);
+    }
+}
+
+#[test]
+fn a_forwarded_update_has_the_login_only_for_its_registry() {
+    for login in LOGINS {
+        for (image, expected) in [("a.test/api:2", Some(login)), ("b.test/api", None)] {
+            let world = with_login(login);
+            let stored = world.service("shop_api");
+            let mut spec = Arc::unwrap_or_clone(registry_login::hidden(&stored.spec));
+            container_mut(&mut spec).image = image.to_owned();
+            let mut request = api::UpdateServiceRequest {
+                service_id: stored.id.to_string(),
+                spec: Some((&spec).into()),
+                ..<_>::default()
+            };
+            registry_login::restore(&world.state, &mut request);
+            assert_eq!(
+                registry_login::of(&service::spec(request.spec).unwrap()),
+                expected
+            );
+        }
+    }
+}

@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
 use wire::api;
 
+use control::access::Principal;
 use control::filter::CommonFilters;
 use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
@@ -193,6 +194,7 @@ impl Control for ControlApi {
         let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
         let (id, spec) = (request.service_id, service::spec(request.spec).or_status()?);
+        let login = transport::current_login()?;
         self.edit(|draft| {
             let update = service::ServiceUpdate {
                 id,
@@ -201,7 +203,12 @@ impl Control for ControlApi {
                 rollback,
             };
             let now = draft.state().time();
-            let updated = service::update(draft, update, now)?;
+            let updated = match Principal::of(draft.state(), login, replicated_store::clock::now())
+            {
+                Ok(Principal::Unrestricted) => service::update(draft, update, now)?,
+                // The masked state, on which a rejected edit is replayed, has no users.
+                _ => service::update_as_deployer(draft, update, now)?,
+            };
             Ok(api::UpdateServiceResponse {
                 service: Some(service::to_api(&updated)),
             })
