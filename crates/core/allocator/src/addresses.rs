@@ -160,7 +160,7 @@ pub(crate) struct AddressPool {
     allocated_to: BTreeMap<Holder, u128>,
     /// The tasks that were given an address.
     users: BTreeMap<u128, Vec<User>>,
-    /// All lower addresses are taken.
+    /// Where the search for a free address resumes. All lower addresses are taken.
     searched: u128,
     /// Whether a search found the pool exhausted, so that later ones can be skipped.
     is_full: bool,

@@ -59,7 +59,7 @@ impl PortsInUse {
     /// The service that a port is allocated to.
     fn holder(&self, view: &State, (protocol, port): (Protocol, u32)) -> Option<ServiceId> {
         let mut found = view.services_publishing(protocol, port..=port);
-        let found = found.find(|(_, service)| has(service, (protocol, port)));
+        let found = found.find(|(_, service)| owns_port(service, (protocol, port)));
         let found = found.map(|(_, service)| service.id);
         found.or_else(|| self.taken.get(&(protocol, port)).copied())
     }
@@ -68,7 +68,7 @@ impl PortsInUse {
     fn highest(&self, view: &State, protocol: Protocol) -> Option<(Protocol, u32)> {
         let found = view.services_publishing(protocol, DYNAMIC_PORTS);
         let mut found = found.map(|(port, service)| ((protocol, port), service));
-        let found = found.rfind(|(key, service)| has(service, *key));
+        let found = found.rfind(|(key, service)| owns_port(service, *key));
         let taken = self.taken.range(dynamic(protocol)).next_back();
         found.map(|(key, _)| key).max(taken.map(|(key, _)| *key))
     }
@@ -177,7 +177,7 @@ fn is_among(ports: &[PortConfig], key: (Protocol, u32)) -> bool {
 }
 
 /// Whether a service was given a port of the mesh.
-fn has(service: &Service, key: (Protocol, u32)) -> bool {
+fn owns_port(service: &Service, key: (Protocol, u32)) -> bool {
     service.endpoint.iter().any(|e| is_among(&e.ports, key))
 }
 

@@ -58,7 +58,8 @@ pub struct Allocator {
     refresh: BTreeMap<ServiceId, Timestamp>,
     /// Services whose update is not over.
     updating: BTreeSet<ServiceId>,
-    /// Shared only while a plan is made.
+    /// The index of addresses in use. The address pools share it only during a plan, so updating it
+    /// between plans needs no copy.
     pub(crate) claims: Arc<Claims>,
 }
 
@@ -118,7 +119,7 @@ impl Allocator {
             }
             Change::Node(diff) => {
                 self.nodes.insert(diff.latest().id);
-                // The tasks that were kept on a node count again when it returns.
+                // When a node returns, the tasks that stayed on it can satisfy dependencies again.
                 if diff
                     .old
                     .iter()
@@ -237,7 +238,7 @@ impl Allocator {
         let nodes = std::mem::take(&mut self.nodes).into_iter();
         let nodes = nodes.filter_map(|id| view.nodes().get(id));
         for node in nodes.filter(|node| mesh::needs_address(node, mesh.id)) {
-            // There are addresses for 16,382 nodes; any further one opens no ports.
+            // Allocation fails beyond 16,382 nodes. Such a node stays out of the routing mesh.
             if let Ok(node) = cache.addresses.attach_node(view, mesh, node) {
                 plan.push(Step::unguarded(Action::Update(Object::from(node))));
             }

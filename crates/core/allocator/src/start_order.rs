@@ -124,7 +124,7 @@ fn missing_tasks(
         ServiceMode::ReplicatedJob {
             total_completions, ..
         } => Some(total_completions),
-        // Every node that fits has a task as soon as the orchestrator has seen it.
+        // The orchestrator creates a task on every eligible node, so count the slots with tasks.
         ServiceMode::Global | ServiceMode::GlobalJob => {
             let open: BTreeSet<_> = live.iter().map(|t| SlotKey::of(t)).collect();
             Some(have + open.len() as u64).filter(|n| *n > 0)

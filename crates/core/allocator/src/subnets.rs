@@ -112,7 +112,8 @@ pub fn allocate_network(
     })
 }
 
-/// The MTU of a new network whose packets get more headers than VXLAN's over IPv4.
+/// Returns a lower MTU for a new network if encryption or IPv6 between the nodes adds more header
+/// bytes than VXLAN over IPv4. Returns `None` if the default MTU fits.
 fn reduced_mtu(view: &State, spec: &NetworkSpec) -> Option<u16> {
     let mode = view.cluster().map(|cluster| cluster.traffic_encryption);
     let mut hosts = view.nodes().iter().filter_map(|node| node.data_path_ip());
@@ -163,7 +164,7 @@ fn choose_ipv6(view: &State, entropy: &mut dyn Entropy) -> Subnet {
     loop {
         let bits = (0xfd << 120) | (u128::from(entropy.below(1 << 40)) << 80);
         let drawn = Subnet::of(Ipv6Addr::from_bits(bits).into(), 64);
-        // No network has more than a /32, so nearly every draw is free.
+        // Existing subnets are at most a /32 of this /8, so a collision is rare and the loop ends.
         if let Some(Ok(subnet)) = drawn.map(|subnet| check_free(view, subnet)) {
             return subnet;
         }

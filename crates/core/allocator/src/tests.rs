@@ -140,7 +140,7 @@ fn host_port(target: u32, published: u32) -> PortConfig {
 }
 
 #[test]
-fn a_task_without_ports_passes_at_once() {
+fn task_without_ports_is_allocated_immediately() {
     let mut harness = Harness::new();
     let service = harness.service("web", Vec::new());
     let task = harness.task(service);

@@ -34,17 +34,17 @@ pub const REPLACED_LABEL: &str = "swarm.replaced";
 /// The kind of object that an affinity matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key {
-    /// `service`: names and ids of services that have tasks there.
+    /// `service`: the names and IDs of the services that have tasks on the node.
     Service,
-    /// `task` or `container`: tasks there, by id, `SERVICE.SLOT` or full name.
+    /// `task` or `container`: the node's tasks, by ID, `SERVICE.SLOT` or full name.
     Task,
-    /// `volume`: named volumes that services with tasks there mount.
+    /// `volume`: the named volumes of the services that have tasks on the node.
     Volume,
     /// `image`: images that the node reports, with or without a tag.
     Image,
-    /// `service.labels.NAME`: that label of services that have tasks there.
+    /// `service.labels.NAME`: the label `NAME` of the services that have tasks on the node.
     ServiceLabel(String),
-    /// `container.labels.NAME`: that label of the containers of tasks there.
+    /// `container.labels.NAME`: the label `NAME` of the containers of the node's tasks.
     ContainerLabel(String),
 }
 
@@ -58,7 +58,7 @@ pub fn parse(text: &str) -> Result<Affinity, ParseError> {
 
 impl ExpressionKey for Key {
     const KIND: &'static str = "affinity";
-    /// `container` is classic Swarm's word.
+    /// `container` is an alias of `task`, for compatibility with classic Swarm.
     const FIXED: &'static [(&'static str, Self)] = &[
         ("service", Self::Service),
         ("task", Self::Task),

@@ -21,7 +21,8 @@ const REGEX_SIZE_MAX: usize = 64 << 10;
 /// Deepest nesting of groups in a regular expression.
 const REGEX_NEST_MAX: u32 = 32;
 
-/// Longer strings never match a regular expression. Nothing else limits what nodes report.
+/// The maximum length of a string that a regular expression can match, in bytes. It bounds the
+/// matching time, because nodes can report attributes of any length.
 const REGEX_TEXT_LEN_MAX: usize = 4 << 10;
 
 /// How a value is compared.
@@ -154,7 +155,7 @@ impl<K, V> Expression<K, V> {
         self.operator
     }
 
-    /// Whether it only ranks nodes.
+    /// Whether the expression is soft, which means that it ranks nodes but excludes none.
     pub fn is_soft(&self) -> bool {
         self.strength == Strength::Soft
     }

@@ -32,13 +32,13 @@ pub(crate) fn without_tag(image: &str) -> &str {
 /// Returns the names under which a node may report an image: by digest first, then by tag.
 pub fn reported(reference: &str) -> impl Iterator<Item = String> {
     let pinned = reference.split_once('@');
-    let by_digest =
-        pinned.map(|(name, digest)| format!("{}@{digest}", without_tag(explicit(name))));
+    let by_digest = pinned
+        .map(|(name, digest)| format!("{}@{digest}", without_tag(strip_default_prefix(name))));
     by_digest.into_iter().chain(tagged(reference))
 }
 
 /// Strips the default registry and repository.
-fn explicit(name: &str) -> &str {
+fn strip_default_prefix(name: &str) -> &str {
     let implied = IMPLIED.iter().find_map(|prefix| name.strip_prefix(prefix));
     implied.unwrap_or(name)
 }
@@ -49,7 +49,7 @@ fn tagged(reference: &str) -> Option<String> {
         Some((name, _)) => (name, true),
         None => (reference, false),
     };
-    let name = explicit(name);
+    let name = strip_default_prefix(name);
     if name.is_empty() {
         return None;
     }

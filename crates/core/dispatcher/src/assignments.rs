@@ -109,7 +109,7 @@ impl AssignmentSet {
                 if self.dirty.is_empty() {
                     return None;
                 }
-                self.changed(view, node, &mut message);
+                self.add_dirty_tasks(view, node, &mut message);
             }
             AssignmentKind::Incremental
         };
@@ -132,7 +132,7 @@ impl AssignmentSet {
         })
     }
 
-    fn changed(&mut self, view: &State, node: NodeId, message: &mut Message) {
+    fn add_dirty_tasks(&mut self, view: &State, node: NodeId, message: &mut Message) {
         for _ in 0..ASSIGNMENTS_TASKS_MAX {
             let Some((id, why)) = self.dirty.pop_first() else {
                 break;
@@ -143,7 +143,7 @@ impl AssignmentSet {
                 Some(task) if why == Dirty::Task || !self.sent.contains(&id) => {
                     self.send_task(view, task, message);
                 }
-                Some(task) => self.hold(view, task, message),
+                Some(task) => self.sync_dependencies(view, task, message),
                 None if self.sent.remove(&id) => {
                     self.release(id, message);
                     let gone = AssignmentChange::Remove(ItemId::Task(id));
@@ -155,7 +155,7 @@ impl AssignmentSet {
     }
 
     fn send_task(&mut self, view: &State, task: &Arc<Task>, message: &mut Message) {
-        self.hold(view, task, message);
+        self.sync_dependencies(view, task, message);
         debug_assert!(
             is_for_node(task),
             "a node sees only what was committed to it"
@@ -166,7 +166,7 @@ impl AssignmentSet {
     }
 
     /// Acquires the dependencies of an active task, or releases those of a finished one.
-    fn hold(&mut self, view: &State, task: &Task, message: &mut Message) {
+    fn sync_dependencies(&mut self, view: &State, task: &Task, message: &mut Message) {
         if !task.is_active() {
             self.release(task.id, message);
             return;

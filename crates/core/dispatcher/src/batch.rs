@@ -116,7 +116,7 @@ impl Batcher {
         self.in_flight.remove(&id)
     }
 
-    /// The log refused a batch: wait before the next one.
+    /// Delays the next batch, after the raft log has refused one.
     pub(crate) fn back_off(&mut self, now: Timestamp) {
         self.not_before = self.not_before.max(now.plus(REFUSED_PAUSE));
     }

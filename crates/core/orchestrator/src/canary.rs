@@ -31,7 +31,8 @@ pub(crate) fn limit_to_canaries(
         return UpdatePlan::status(service);
     }
     update_plan.slots.truncate(remaining);
-    // A slot that is emptied now would be filled with the previous spec again.
+    // Stopping an outdated task without a node is pointless during a hold, because its slot would
+    // be refilled with the previous spec.
     update_plan.unplaced.truncate(if service.is_canary_held() {
         0
     } else {

@@ -1,8 +1,9 @@
 //! The constraint enforcer: evicts tasks from nodes that no longer fit them, for example because a
 //! label was removed, or a node returned with less memory or without a device.
 //!
-//! - A task that an update has not reached may also stay under its original constraints, because
-//!   the update replaces it in turn. The same applies to paused updates, and to jobs.
+//! - A task that an update has not reached yet may stay if its node satisfies the task's original
+//!   constraints, because the update will replace it. Tasks of paused updates and of jobs may stay
+//!   on the same condition.
 //! - For a global service, the orchestrator stops the task on a node that violates the constraints.
 //! - A rollback can make tasks current again that were checked against a different spec when their
 //!   node changed, so they are checked again.
@@ -172,7 +173,8 @@ fn eligibility_changed(old: &Node, new: &Node) -> bool {
 /// A task that no longer fits its node.
 struct Eviction<'a> {
     task: &'a Arc<Task>,
-    /// The older tasks that hold the resources it needs. If one of them ends, it may stay.
+    /// The older tasks that hold the resources which `task` needs. They guard the eviction, because
+    /// `task` may fit if one of them ends.
     crowded_by: Vec<&'a Arc<Task>>,
 }
 

@@ -25,7 +25,7 @@ impl Deadline {
     /// Returns the deadline of a slot in the selected run.
     pub(crate) fn of(service_view: &ServiceView<'_>, key: SlotKey) -> Option<Self> {
         let run = service_view.run?;
-        // The lowest slot is filled first.
+        // In a replicated job, slot 0 is filled first, so it has the run's first task.
         let key = key.node().map_or(SlotKey::Number(0), SlotKey::Node);
         let all = records(service_view.view, service_view.service.id, key).into_iter();
         let of_run = all.filter(|t| t.job_iteration == Some(run));

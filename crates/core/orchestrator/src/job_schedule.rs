@@ -26,8 +26,8 @@ use crate::update_plan::UpdatePlan;
 /// seconds, and must not cause a miss.
 pub const ON_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The failed attempts in a slot after which a run yields to the next one. A single failure must
-/// not cost a long run its progress.
+/// The number of failed attempts in a slot after which the slot no longer blocks the next run. It
+/// is above 1 so that a single failure does not abandon a long run.
 const FAILURES_MIN: usize = 2;
 
 /// The state of a job run.
@@ -66,7 +66,8 @@ pub(crate) fn keeps_failing(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> 
     failures >= kept.clamp(1, FAILURES_MIN)
 }
 
-/// Whether an outdated task is replaced because it is still held back, or cannot start.
+/// Whether an outdated task of a scheduled job is replaced with one from the current spec. That
+/// happens if the task is still held at `Ready`, or reports an error before it starts.
 pub(crate) fn is_corrected(service_view: &ServiceView<'_>, task: &Task) -> bool {
     let is_stuck = task.status.state < TaskState::Starting && !task.status.err.is_empty();
     retries_with_current_spec(service_view) && (task.desired_state == TaskState::Ready || is_stuck)
@@ -193,7 +194,8 @@ pub(crate) fn next(service_view: &ServiceView<'_>, run: RunState) -> UpdatePlan 
     let after = handled_until(service);
     let last_due = calendar.last_until(service_view.now);
     let Some(due) = last_due.filter(|due| *due > after) else {
-        // Attempts that take long could otherwise cover every due time.
+        // No new run is due. If this run blocked the last due time and is now failing, start the
+        // next run anyway. Otherwise, slow failing attempts could block every due time.
         let was_blocking = |due| tasks_of_run(service_view).any(|t| t.meta.created_at < due);
         if run == RunState::Failing && last_due.is_some_and(was_blocking) {
             let mut next = Service::clone(service);

@@ -16,6 +16,14 @@
 //! needs no handling: the stage remembers the guards of its latest plan and observes the
 //! conflicting change. If a whole plan is discarded, as when leadership is lost, discard the stage
 //! too.
+//!
+//! # Terms
+//!
+//! - A *slot* is one replica's position in a service, which one task fills at a time.
+//! - The *records* of a slot are its stored tasks, including those that have ended.
+//! - A task is *wanted* until it is asked to stop, and *outdated* if an update must replace it.
+//! - A *standby* is a replacement task that pulls its image while the old task still runs.
+//! - A *run* is one iteration of a job.
 
 mod budget;
 mod canary;

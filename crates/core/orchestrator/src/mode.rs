@@ -104,13 +104,12 @@ pub(crate) fn missing(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
 
 /// Returns the slots to remove when a replicated service is scaled down.
 ///
-/// The order is SwarmKit's. Running slots sort before the others, then by number. Each slot with
-/// one placed task is then ranked within its node, and the lowest ranks are kept. So the most
-/// crowded nodes lose tasks first, and unplaced slots and those in transition go before them. Slots
-/// that will never run a task again go first of all.
+/// Slots that will never run a task again are removed first. The rest follows SwarmKit: next come
+/// slots that have no node or more than one task, then slots on the nodes with the most replicas.
+/// Within a node, slots that are not running go first, then higher slot numbers.
 ///
-/// A service with claims gives up its highest slots instead. Scaling up fills the lowest ones, so
-/// scaling down and up again never exchanges a slot's data for an empty volume.
+/// A service with volume claims gives up its highest slots instead. Scaling up fills the lowest
+/// ones, so scaling down and up again never exchanges a slot's data for an empty volume.
 pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Vec<SlotKey> {
     let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
         return Vec::new();
@@ -118,10 +117,10 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
     if slot_index.held() <= replicas {
         return Vec::new();
     }
-    let mut ranked: Vec<Ranked> = Slot::read_all(service_view)
+    let mut ranked: Vec<ScaleDownRank> = Slot::read_all(service_view)
         .iter()
         .filter(|slot| slot_index.holds(slot.key))
-        .map(|slot| Ranked::of(service_view, slot))
+        .map(|slot| ScaleDownRank::of(service_view, slot))
         .collect();
     let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
     if volume_claims::has_claims(&service_view.service.spec) {
@@ -141,7 +140,7 @@ pub(crate) fn surplus(service_view: &ServiceView<'_>, slot_index: &SlotIndex) ->
     ranked.into_iter().skip(keep).map(|r| r.key).collect()
 }
 
-struct Ranked {
+struct ScaleDownRank {
     key: SlotKey,
     /// Whether its last task ended and will not be restarted.
     ended: bool,
@@ -150,7 +149,7 @@ struct Ranked {
     copy: Option<u64>,
 }
 
-impl Ranked {
+impl ScaleDownRank {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> Self {
         let live: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
         let single = match live.as_slice() {

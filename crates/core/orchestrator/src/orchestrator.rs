@@ -56,7 +56,7 @@ pub struct Orchestrator {
 }
 
 /// Tasks by service, each with its slot number.
-type Grouped<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
+type TasksByService<'a> = BTreeMap<ServiceId, Vec<(u64, &'a Arc<Task>)>>;
 
 impl Orchestrator {
     /// Creates the stage. Its first plan reconciles every service.
@@ -191,8 +191,8 @@ impl Orchestrator {
 
     /// Groups all tasks by service for the first plan. One scan is several times faster than a
     /// lookup per service, and also finds the tasks of removed services.
-    fn initial_scan<'a>(&mut self, view: &'a State) -> Grouped<'a> {
-        let mut grouped = Grouped::new();
+    fn initial_scan<'a>(&mut self, view: &'a State) -> TasksByService<'a> {
+        let mut grouped = TasksByService::new();
         if std::mem::take(&mut self.fresh) {
             for task in view.tasks().iter() {
                 if let Some(service) = task.service_id {
@@ -270,7 +270,7 @@ impl Orchestrator {
             }
             self.fill(&service_view, &slot_index, work);
             let untouched = work.budget.left() == remaining;
-            // A run that keeps failing ends too, or their number would grow with every due time.
+            // Also close a run that keeps failing, or each due time would add another open run.
             let over = job_schedule::is_over(&service_view, &slot_index)
                 || RunState::of(&service_view, &slot_index, untouched) == RunState::Failing;
             for step in job_schedule::close(&service_view).filter(|_| over) {
@@ -300,7 +300,8 @@ impl Orchestrator {
                     self.dirty.insert(id, Dirty::Slots(slots));
                     return;
                 }
-                // Otherwise the node would be sent the whole task again, only to delete it.
+                // Delete a finished task directly. Marking it for removal would send the whole task
+                // to its node once more.
                 if task.desired_state == TaskState::Shutdown && task.status.state.is_terminal() {
                     reaper::delete(task, &mut work.budget);
                     continue;
@@ -450,7 +451,7 @@ struct Work<'a> {
     now: Timestamp,
     entropy: &'a mut dyn Entropy,
     budget: Budget,
-    grouped: Grouped<'a>,
+    grouped: TasksByService<'a>,
 }
 
 impl Work<'_> {
@@ -492,7 +493,7 @@ fn task_matters(diff: &Diff<Task>) -> bool {
     };
     let (was, is) = (old.status.state, new.status.state);
     let crossed = |state| was < state && is >= state;
-    // An update replaces unschedulable tasks last.
+    // Becoming unschedulable matters, because an update replaces unschedulable tasks last.
     old.desired_state != new.desired_state
         || old.node_id != new.node_id
         || (was != is && is >= TaskState::Running)

@@ -141,7 +141,8 @@ impl Reaper {
             }
             Change::Node(diff) if diff.new.is_none() => {
                 self.slots.extend(diff.old.iter().map(|n| {
-                    // Services are filled in by `plan`, which sees the tasks of the node.
+                    // The affected services are not known here. `ServiceId::MIN` is a placeholder
+                    // that `mark_removed_nodes` resolves from the node's tasks.
                     (ServiceId::MIN, SlotKey::Node(n.id))
                 }));
             }
@@ -164,7 +165,7 @@ impl Reaper {
         while !budget.is_spent()
             && let Some((service, key)) = self.slots.pop_first()
         {
-            for task in disposable(view, service, key, now) {
+            for task in deletable_records(view, service, key, now) {
                 delete(task, &mut budget);
             }
         }
@@ -251,13 +252,14 @@ fn is_scaled_to_zero(service: &Service) -> bool {
 }
 
 /// Returns the records to delete from a slot.
-fn disposable(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<&Arc<Task>> {
+fn deletable_records(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) -> Vec<&Arc<Task>> {
     let mut all = records(view, id, key);
     all.sort_by_key(|t| age(t));
     let (mut out, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|t| is_removable(view, t));
     let limit = retention(view).unwrap_or(usize::MAX);
     let service = view.services().get(id);
-    // People stop a crash loop by scaling to 0, and look for its error and its output next.
+    // Keep the last failed task. Users stop a crash loop by scaling to 0, and then look for the
+    // task's error and logs.
     if limit > 0
         && service.is_some_and(|s| is_scaled_to_zero(s))
         && let Some(last) = out.iter().rposition(|t| t.status.has_failed())
@@ -298,7 +300,7 @@ fn excess<'a>(
 ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
     let beyond = records.len().saturating_sub(limit);
     if beyond > 0 {
-        let needed = needed(service_view, &records);
+        let needed = needed_records(service_view, &records);
         records.truncate(beyond);
         records.retain(|t| has_ended(t) && !needed.contains(&t.id));
     } else {
@@ -324,13 +326,16 @@ fn has_ended(task: &Task) -> bool {
 }
 
 /// Returns the records that decisions depend on. `tasks` is oldest first.
-fn needed(service_view: Option<&ServiceView<'_>>, tasks: &[&Arc<Task>]) -> BTreeSet<TaskId> {
+fn needed_records(
+    service_view: Option<&ServiceView<'_>>,
+    tasks: &[&Arc<Task>],
+) -> BTreeSet<TaskId> {
     let mut needed = BTreeSet::new();
     // The restart delay of a waiting task depends on its predecessor.
     let is_held = |t: &&Arc<Task>| t.desired_state < TaskState::Running;
     let newest = 1 + usize::from(tasks.last().is_some_and(is_held));
     needed.extend(tasks.iter().rev().take(newest).map(|t| t.id));
-    // The slot keeps its addresses; a task that has none yet takes those of the one before.
+    // Keep the newest task that has network addresses, because the slot's next task inherits them.
     let addressed = tasks.iter().rev().find(|t| !t.networks.is_empty());
     needed.extend(addressed.map(|t| t.id));
     // The deadline of a run counts from its first task.
@@ -374,9 +379,9 @@ fn attempts<'a>(tasks: &'a [&Arc<Task>]) -> impl Iterator<Item = TaskId> + 'a {
         .map(|t| t.id)
 }
 
-/// Returns the task that decides whether the slot's update fails, and the task that it replaced. If
-/// the update's first task was stopped before it ran, that is included too. Without it, its
-/// successor would appear to have filled an empty slot.
+/// Returns the records that an unfinished update needs in a slot: the last outdated task, and the
+/// new task that decides whether the update fails. If the first new task was stopped before it ran,
+/// it is kept too; otherwise its successor would appear to have filled an empty slot.
 fn monitored_by_update(service_view: &ServiceView<'_>, tasks: &[&Arc<Task>]) -> Vec<TaskId> {
     if !is_updating(service_view.service) {
         return Vec::new();

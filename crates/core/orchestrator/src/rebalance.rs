@@ -4,8 +4,9 @@
 //! of the slot, and the slot reconciler completes it. Moves in progress are not recorded, because a
 //! new leader can read them from the slots.
 //!
-//! The update policy's parallelism limits how many slots of a service may be unsettled for any
-//! reason, so a service that is short of tasks is not rebalanced.
+//! A slot is *unsettled* until its task has been running for a while. The update policy's
+//! parallelism limits how many slots of a service may be unsettled for any reason, so a service
+//! that is short of tasks is not rebalanced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -260,8 +261,8 @@ impl<'a> Work<'a> {
 // === impl MoveBudget ===
 
 impl MoveBudget {
-    /// A slot is settled when one task fills it and has run for the delay and the monitor period
-    /// of the update policy.
+    /// Computes the budget as the update parallelism minus the number of unsettled slots. A slot is
+    /// settled when its only task has run for the update delay and the monitor period.
     fn of(service_view: &ServiceView<'_>) -> Self {
         let ServiceMode::Replicated { replicas } = service_view.service.spec.mode else {
             return Self::default();

@@ -23,7 +23,8 @@ const CRASH_LOOP_MIN: usize = 3;
 /// The maximum backoff factor. The default task history is too short to show a longer loop.
 const BACKOFF_FACTOR_MAX: u32 = 8;
 
-/// The minimum delay. It prevents a hot loop when no history is kept to detect one.
+/// The minimum restart delay. It limits the restart rate if the task history is too short to reveal
+/// a crash loop.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The minimum delay in a crash loop.
@@ -32,11 +33,12 @@ const LOOP_DELAY_MIN: Duration = Duration::from_secs(1);
 /// The backoff limit. A longer configured delay serves as a schedule and is left unchanged.
 const BACKOFF_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// A task that outlived its maximum delay by this much was not in a crash loop.
+/// An exit counts towards a crash loop if the task lived no longer than its largest possible
+/// restart delay plus this margin.
 const EARLY_EXIT: Duration = Duration::from_secs(10);
 
-/// How many consecutive rejections are retried on another node immediately. The default history
-/// holds one more, so a task that every node rejects is detected as a loop.
+/// How many consecutive rejections are retried on another node immediately. The default task
+/// history keeps one more rejection than this, which is enough to detect that the limit is passed.
 const QUICK_REJECTIONS_MAX: usize = 3;
 
 /// An existing or planned task whose start time is to be computed.
@@ -129,7 +131,7 @@ pub(crate) fn delay(
     };
     let failed = |t: &&Arc<Task>| t.status.has_failed();
     let earlier = || slot.tasks().filter(before).rev().take_while(ended_quickly);
-    backed_off(
+    backoff_delay(
         base,
         earlier().count(),
         earlier().take_while(failed).count(),
@@ -158,7 +160,7 @@ fn on_another_node<'t>(
 }
 
 /// Returns the delay after `ends` consecutive early exits, of which `failures` were failures.
-fn backed_off(base: Duration, ends: usize, failures: usize) -> Duration {
+fn backoff_delay(base: Duration, ends: usize, failures: usize) -> Duration {
     debug_assert!(failures <= ends, "failures are among the ends");
     if ends < CRASH_LOOP_MIN {
         return base;
@@ -194,7 +196,8 @@ pub(crate) fn start_at(
     let after_delay = candidate
         .created_at
         .plus(delay(service_view, candidate, slot));
-    // A standby is created long before its predecessor is asked to stop.
+    // A standby is created long before its predecessor is asked to stop, so its wait counts from
+    // the predecessor's last change instead.
     let since = |old: &Task| match standby::may_follow(service_view, old, candidate.spec) {
         true => candidate.created_at.max(old.meta.updated_at),
         false => candidate.created_at,
@@ -224,18 +227,18 @@ mod tests {
 
     #[test]
     fn the_delay_doubles_from_the_third_failure_in_a_row_up_to_eight_times() {
-        let secs = |n| backed_off(Duration::from_secs(5), n, n).as_secs();
+        let secs = |n| backoff_delay(Duration::from_secs(5), n, n).as_secs();
         assert_eq!([1, 2, 3, 4, 5, 6, 60].map(secs), [5, 5, 10, 20, 40, 40, 40]);
-        assert_eq!(backed_off(Duration::ZERO, 2, 2), Duration::ZERO);
-        assert_eq!(backed_off(Duration::ZERO, 3, 3), Duration::from_secs(2));
+        assert_eq!(backoff_delay(Duration::ZERO, 2, 2), Duration::ZERO);
+        assert_eq!(backoff_delay(Duration::ZERO, 3, 3), Duration::from_secs(2));
     }
 
     #[test]
     fn tasks_that_succeed_and_delays_used_as_a_schedule_are_not_slowed_down() {
         let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
-        assert_eq!(backed_off(Duration::ZERO, 9, 0), second);
-        assert_eq!(backed_off(5 * second, 9, 0), 5 * second);
-        assert_eq!(backed_off(hour, 9, 9), hour);
+        assert_eq!(backoff_delay(Duration::ZERO, 9, 0), second);
+        assert_eq!(backoff_delay(5 * second, 9, 0), 5 * second);
+        assert_eq!(backoff_delay(hour, 9, 9), hour);
     }
 
     #[test]

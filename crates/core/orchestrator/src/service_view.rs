@@ -126,9 +126,11 @@ impl<'a> ServiceView<'a> {
         known.copied().unwrap_or_else(found)
     }
 
-    /// Whether the task's replacement uses the task's own spec, because only the update may move a
-    /// slot to the new one. If only the placement differs, this holds until the update ends. After
-    /// that, a misplaced task is the result of a node change.
+    /// Whether the task's replacement uses the task's own spec instead of the current one. A
+    /// restart must not move a slot to a new spec, because that is the update's job.
+    ///
+    /// If only the placement differs, the own spec is used only until the update ends. A task that
+    /// violates the placement after that does so because its node changed.
     pub(crate) fn restarts_with_own_spec(&self, task: &Task) -> bool {
         match self.difference(task) {
             Difference::Hard => true,
@@ -174,13 +176,13 @@ impl<'a> ServiceView<'a> {
 
     /// Whether the task's node is down or removed.
     pub(crate) fn is_lost(&self, task: &Task) -> bool {
-        task.node_id.is_some() && gone(self.node_of(task))
+        task.node_id.is_some() && is_node_gone(self.node_of(task))
     }
 
     /// Whether a task stays although its node is down, because no replacement could run anywhere
     /// else. If the node was only cut off, the task then continues without a restart.
     pub(crate) fn is_kept(&self, task: &Task) -> bool {
-        let may_return = |node: &Node| gone(Some(node)) && !drains(node);
+        let may_return = |node: &Node| is_node_gone(Some(node)) && !drains(node);
         let has_node = || node_fit::has_available_node(self.view, &self.service.spec.task);
         self.node_of(task).is_some_and(may_return)
             && !self.service.spec.mode.is_global()
@@ -206,7 +208,7 @@ impl<'a> ServiceView<'a> {
             };
         }
         let node = self.node_of(task);
-        if task.node_id.is_some() && gone(node) && !self.is_kept(task) {
+        if task.node_id.is_some() && is_node_gone(node) && !self.is_kept(task) {
             TaskCondition::Lost
         } else if node.is_some_and(drains) {
             TaskCondition::Leaving
@@ -274,7 +276,7 @@ impl<'a> ServiceView<'a> {
 }
 
 /// Whether a node is down or removed.
-fn gone(node: Option<&Node>) -> bool {
+fn is_node_gone(node: Option<&Node>) -> bool {
     node.is_none_or(|n| n.status.state == NodeState::Down)
 }
 

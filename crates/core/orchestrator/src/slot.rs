@@ -24,7 +24,8 @@ pub(crate) struct Slot<'a> {
 impl<'a> Slot<'a> {
     fn new(service_view: &ServiceView<'a>, key: SlotKey, mut records: Vec<&'a Arc<Task>>) -> Self {
         if runs_overlap(service_view.service) {
-            // Keep the tasks from an earlier policy that forbade overlap. They count as past.
+            // Ignore overlapping runs. The current run still sees tasks that were created while
+            // overlap was forbidden, because it must stop them.
             let left = |t: &Task| service_view.is_current_run() && !runs_beside_others(t);
             records.retain(|t| t.job_iteration == service_view.run || left(t));
         }

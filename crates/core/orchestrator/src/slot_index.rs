@@ -40,10 +40,10 @@ pub(crate) enum Outdated {
 pub(crate) struct SlotUpdate {
     /// The update's first task that was not stopped before it ran.
     pub(crate) task: TaskId,
-    /// Whether it belongs to the current update.
+    /// Whether `task` belongs to the current update.
     pub(crate) present: bool,
-    /// When that task started running. Its record loses this when it ends, so a new leader treats
-    /// the exit as an early one.
+    /// When `task` started running. The task's record loses this time when the task ends, so a new
+    /// leader assumes that the task exited within the monitor period.
     pub(crate) ran_at: Option<Timestamp>,
     pub(crate) progress: Progress,
     /// Whether the task exited during the monitor period without having completed its work.
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_had_a_task_come_before_new_ones() {
+    fn vacant_slots_are_filled_before_new_ones() {
         let mut slot_index = SlotIndex::default();
         for n in [1, 2, 4, 7] {
             slot_index.put(SlotKey::Number(n), held());

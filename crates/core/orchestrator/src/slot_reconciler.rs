@@ -20,11 +20,12 @@ use crate::slot::{Slot, age, ended_by_itself, reached_at, version_after};
 use crate::slot_step::SlotStep;
 use crate::standby;
 
-/// How long the new task of a move may wait for a node. It was created because one had capacity.
+/// How long the replacement of a moving task may wait for a node. The wait is short because a
+/// rebalance starts a move only if a node has capacity.
 const MOVE_UNPLACED_MAX: Duration = Duration::from_secs(60);
 
-/// The longest that an old task runs alongside its successor. A monitor period of an hour is meant
-/// for updates, and must not delay a drain.
+/// The longest time that an old task runs alongside its running successor. The overlap normally
+/// lasts for the monitor period, but a long monitor period must not delay a node drain.
 const OVERLAP_MAX: Duration = Duration::from_secs(30);
 
 /// The result of reconciling a slot.
@@ -106,14 +107,14 @@ impl SlotReconciler<'_, '_> {
             let ended = task.status.state.is_terminal();
             match scheduled {
                 // The runs of a schedule are kept as history.
-                true if !ended || job_schedule::is_of_open_run(task) => self.leave(task),
+                true if !ended || job_schedule::is_of_open_run(task) => self.stop_if_wanted(task),
                 false if !ended => self.step.remove(task),
                 _ => {}
             }
         }
     }
 
-    fn leave(&mut self, task: &Task) {
+    fn stop_if_wanted(&mut self, task: &Task) {
         if self.service_view.is_wanted(task) {
             self.step.stop(task);
         }
@@ -214,14 +215,14 @@ impl SlotReconciler<'_, '_> {
         Some(keeper)
     }
 
-    /// Stops the old tasks. With stop-first, that is immediate, or once a standby is prepared. With
-    /// start-first, it waits until the new task runs; running old tasks also wait for its
-    /// monitoring.
+    /// Stops the `old` tasks once `new` can take over. With stop-first, that is immediately, or
+    /// when a standby is prepared. With start-first, `new` must be running, and an old task that is
+    /// running also continues while `new` is monitored.
     fn take_over<'t>(&mut self, new: &Task, old: impl Iterator<Item = &'t Arc<Task>>) {
         if self.service_view.view.predecessor(new).is_some() {
             let is_awaited = standby::is_awaited(new, self.slot);
             for task in old {
-                // A drain does not wait for a pull.
+                // On a draining node, stop the old task even if the standby is still pulling.
                 if !is_awaited || self.service_view.is_leaving(task) {
                     self.step.stop_beside(task, new);
                 }
@@ -363,7 +364,8 @@ impl SlotReconciler<'_, '_> {
         if replaces && is_done(last) && outdated.status.state == TaskState::Running {
             self.step.stop(outdated);
         }
-        // A paused update makes no more standbys, so that an old task that exits returns as it was.
+        // A paused update creates no more standbys. If the old task exits, it is then restarted
+        // with its old spec instead of being replaced by a standby.
         let stands_by =
             || !self.service_view.is_paused() && standby::is_needed(self.service_view, outdated);
         if !replaces || !(starts_first || stands_by()) || !may_restart(last, self.slot) {
@@ -406,8 +408,8 @@ fn move_deadline(new: &Task) -> Timestamp {
     new.meta.created_at.plus(timeout)
 }
 
-/// Whether an outdated task is moving to another node with start-first. An update must wait,
-/// because it would stop the new task, which would then be recreated.
+/// Whether an outdated task is moving to another node with start-first. An update must wait for the
+/// move. Otherwise it would stop the replacement, and the move would create another one.
 pub(crate) fn is_moving(service_view: &ServiceView<'_>, slot: &Slot<'_>) -> bool {
     let runs = |t: &Task| t.status.state == TaskState::Running;
     let wanted = || slot.tasks().filter(|t| service_view.is_wanted(t));

@@ -94,7 +94,7 @@ impl SlotSummary {
 impl Outdated {
     fn of(service_view: &ServiceView<'_>, slot: &Slot<'_>, newest: &Task) -> Self {
         let wanted: Vec<_> = slot.tasks().filter(|t| service_view.is_wanted(t)).collect();
-        // Such a slot is emptied and refilled, which its restart policy may forbid.
+        // An update empties and refills an `Unplaced` slot, so the restart policy must allow that.
         if !wanted.is_empty()
             && wanted.iter().all(|t| is_unschedulable(t))
             && may_restart(newest, slot)
@@ -160,7 +160,8 @@ impl SlotUpdate {
             ran_at,
         );
         if let (Progress::Done { at }, true) = (&mut progress, is_done(first)) {
-            // There is nothing left to monitor: only the delay separates it from the next slot.
+            // The task completed, so there is nothing left to monitor. Move the time back so that
+            // the next slot waits only for the update delay.
             let config = service_view.update_config();
             let spared = monitored(&config).saturating_sub(config.delay);
             *at = reached_at(first).minus(spared).min(*at);

@@ -98,7 +98,8 @@ pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
 pub fn rescale(service: &mut Service, replicas: u64) {
     Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas };
     service.spec_version = service.meta.version;
-    // A spec without autoscaling keeps its own number, since nothing would wake it from zero.
+    // Give the rollback target the new count only if it is autoscaled too. Otherwise a rollback
+    // could leave the service at zero replicas, with no autoscaler to scale it up.
     if let Some(previous) = &mut service.previous_spec
         && let Some(policy) = previous.options.autoscale
     {
@@ -121,7 +122,8 @@ fn carry_over_settings(previous: &mut ServiceSpec, old: &ServiceSpec, new: &Serv
         &new.annotations,
     );
     keep(&mut previous.mode, &old.mode, &new.mode);
-    // The bounds were checked against the volumes and routes of the new spec only.
+    // Clamp the count to the previous spec's own autoscaling bounds. The new bounds were validated
+    // only against the volumes and routes of the new spec.
     if let (Some(policy), ServiceMode::Replicated { replicas }) =
         (previous.options.autoscale, &mut previous.mode)
     {

@@ -37,8 +37,9 @@ pub(crate) fn node(service_view: &ServiceView<'_>, old: &Task) -> Option<NodeId>
     in_place::keeps_node(had, has).then_some(node.id)
 }
 
-/// Whether the predecessor must keep running. It stops for a prepared standby, and for one that may
-/// need its resources, unless that version was already rejected in this slot.
+/// Whether the old task must keep running while it waits for `standby`. The wait ends when the
+/// standby is prepared. It also ends if the standby cannot be placed and may need the old task's
+/// resources, unless a task with the standby's spec was already rejected in this slot.
 pub(crate) fn is_awaited(standby: &Task, slot: &Slot<'_>) -> bool {
     let was_rejected = || {
         let mut alike = slot.tasks().filter(|t| t.spec() == standby.spec());

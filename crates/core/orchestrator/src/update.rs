@@ -27,9 +27,11 @@ use crate::update_plan::UpdatePlan;
 /// are what Kubernetes gives a rollout.
 pub const UNPLACED_DEADLINE: Duration = Duration::from_secs(600);
 
-/// Returns how long an update's new task may take to start, unless the service overrides it. `old`
-/// are its predecessors, oldest first. It may need the resources of the last one, so at least half
-/// of the default remains after that one must have stopped.
+/// Returns how long an update's new task may take to start. The service's progress deadline
+/// overrides the default.
+///
+/// `old` lists the task's predecessors, oldest first. The new task may need the resources of the
+/// last one, so the default is extended to leave at least half of it after the wait for that task.
 pub(crate) fn progress_timeout(
     service_view: &ServiceView<'_>,
     placed: bool,
@@ -60,7 +62,7 @@ pub(crate) fn next(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> Up
             catch_up(service_view, slot_index)
         }
         UpdateState::Unknown if slot_index.needs_update() => {
-            begin(service_view, UpdateState::Updating, "update in progress")
+            start_update(service_view, UpdateState::Updating, "update in progress")
         }
         UpdateState::Unknown | UpdateState::Paused | UpdateState::RollbackPaused => {
             UpdatePlan::default()
@@ -77,7 +79,7 @@ pub(crate) fn next_of_job(service_view: &ServiceView<'_>, run: RunState) -> Upda
     }
 }
 
-fn begin(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> UpdatePlan {
+fn start_update(service_view: &ServiceView<'_>, state: UpdateState, message: &str) -> UpdatePlan {
     let mut service = Service::clone(service_view.service);
     service.update_status = Some(UpdateStatus {
         state,
@@ -94,7 +96,7 @@ fn advance(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePlan
     let status = service_view.service.update_status.as_ref();
     if let Some(status) = status.filter(|s| !s.started_at.is_set()) {
         // A requested rollback has no start time yet, which is needed to identify its tasks.
-        return begin(service_view, status.state, &status.message);
+        return start_update(service_view, status.state, &status.message);
     }
     let config = service_view.update_config();
     if let Some(reason) = failure(service_view, slot_index, &config) {
@@ -137,7 +139,7 @@ fn catch_up(service_view: &ServiceView<'_>, slot_index: &SlotIndex) -> UpdatePla
     if !slot_index.is_outdated() {
         return UpdatePlan::default();
     }
-    // A stuck task is not reported here, so it must not block the others.
+    // Nothing fails or pauses for a stuck task here, so it must not count towards the parallelism.
     let may_run = |(deadline, key): &(Timestamp, SlotKey)| {
         let slot = Slot::read(service_view, *key);
         *deadline > service_view.now && !slot.newest().is_some_and(|t| is_unschedulable(t))
@@ -164,7 +166,7 @@ fn select_slots(
     let unplaced = slot_index
         .unplaced()
         .take(crate::budget::ACTIONS_PER_PLAN_MAX);
-    // Any earlier, unschedulable slots would compete for capacity with the slots in flight.
+    // Update unschedulable slots last, or they would compete for capacity with the slots in flight.
     let is_last = slot_index.in_update_order().next().is_none() && waiting == 0;
     UpdatePlan {
         unplaced: unplaced.filter(|_| is_last).collect(),

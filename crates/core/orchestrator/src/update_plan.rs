@@ -17,7 +17,7 @@ pub(crate) struct UpdatePlan {
 }
 
 impl UpdatePlan {
-    /// Writes the service.
+    /// Returns a plan that only stores the changed service.
     pub(crate) fn status(service: Service) -> Self {
         Self {
             status: Some(Step::unguarded(Action::Update(Object::from(service)))),
@@ -25,7 +25,7 @@ impl UpdatePlan {
         }
     }
 
-    /// Plans again at the given time.
+    /// Returns a plan that changes nothing, and asks to plan again at `until`.
     pub(crate) fn wait(until: Option<Timestamp>) -> Self {
         Self {
             wake_at: until,

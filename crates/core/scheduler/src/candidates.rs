@@ -1,7 +1,8 @@
 //! Finds the candidate nodes for a group of identical tasks.
 //!
 //! There are two methods with the same result. A large group scans all feasible nodes once. A small
-//! group walks the sorted ranking of its class and stops when it has enough nodes.
+//! group walks the sorted ranking of its class (all tasks with the same requirements) and stops
+//! when it has enough nodes.
 //!
 //! Nodes that run the group's service, or a service that its affinities match, rank differently for
 //! the group than for its class. These *exceptions* are evaluated separately. A recurring group
@@ -28,8 +29,9 @@ use crate::spread::{Candidate, Leaf, Order, Rank, Tree, order};
 /// Visiting a node through the ranking costs about four times as much as in a sequential scan.
 const RANKED_VISIT_COST: usize = 4;
 
-/// Nodes that have the image are treated as exceptions up to this number, plus one per task. If
-/// more nodes have it, the ranking soon reaches some of them.
+/// The nodes that already have the task's image (its *holders*) are treated as exceptions if there
+/// are at most this many, plus one per task. If there are more, a walk through the ranking soon
+/// reaches enough holders anyway.
 const HOLDERS_FEW: usize = 64;
 
 /// Random draws per task before the search falls back to a full scan.
@@ -56,7 +58,7 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Nodes for `tasks` tasks, by preference and rank.
+    /// Finds the candidates for `tasks` tasks, and arranges them by placement preference and rank.
     pub(crate) fn tree(&mut self, index: &mut NodeIndex, tasks: usize) -> Tree {
         let found = self.first_ranked(index, tasks);
         if !self.class.reqs.spread.is_empty() {
@@ -93,11 +95,16 @@ impl Search<'_> {
     /// Ranks a node, if it has capacity.
     fn candidate(&self, index: &NodeIndex, pos: NodePos) -> Option<Candidate> {
         let service_tasks = index.service_tasks(self.key.service, pos);
-        self.counted(index, pos, service_tasks)
+        self.candidate_with_count(index, pos, service_tasks)
     }
 
     /// Like [`Self::candidate`], given the number of the service's active tasks on the node.
-    fn counted(&self, index: &NodeIndex, pos: NodePos, service_tasks: u32) -> Option<Candidate> {
+    fn candidate_with_count(
+        &self,
+        index: &NodeIndex,
+        pos: NodePos,
+        service_tasks: u32,
+    ) -> Option<Candidate> {
         let limit = self.class.reqs.max_replicas;
         let below = limit == 0 || u64::from(service_tasks) < limit;
         let fits = below && self.has_capacity(index, pos);
@@ -114,7 +121,7 @@ impl Search<'_> {
             while counts.next_if(|(at, _)| *at < pos).is_some() {}
             let here = counts.next_if(|(at, _)| *at == pos);
             let service_tasks = here.map_or(0, |(_, count)| *count);
-            found.extend(self.counted(index, *pos, service_tasks));
+            found.extend(self.candidate_with_count(index, *pos, service_tasks));
         }
         found
     }
@@ -250,9 +257,13 @@ impl Search<'_> {
         let mut entropy = SeededEntropy::new(self.seed);
         for leaf in 0..self.class.leaf_count() {
             let more = match self.strategy {
-                Strategy::Random => {
-                    self.drawn(index, ranking.lists(leaf), tasks, exceptions, &mut entropy)?
-                }
+                Strategy::Random => self.draw_candidates(
+                    index,
+                    ranking.lists(leaf),
+                    tasks,
+                    exceptions,
+                    &mut entropy,
+                )?,
                 Strategy::Spread | Strategy::Binpack => {
                     let stop = StopCondition::new(tasks, by_image);
                     self.sorted(index, ranking.sorted(leaf), stop, exceptions)
@@ -263,13 +274,13 @@ impl Search<'_> {
         Some(found)
     }
 
-    /// Nodes that hold the image, if they are few.
+    /// Returns the nodes that have the image, if they are few enough to treat as exceptions.
     fn few_holders(&self, tasks: usize) -> Option<&BTreeSet<NodePos>> {
         let holders = self.holders.as_deref();
         holders.filter(|h| h.len() <= tasks + HOLDERS_FEW)
     }
 
-    /// The best nodes in order until there are enough.
+    /// Collects candidates in ranking order, skipping the exceptions, until `stop` is reached.
     fn sorted<'f>(
         &self,
         index: &NodeIndex,
@@ -296,7 +307,7 @@ impl Search<'_> {
 
     /// Draws random nodes until there is one per task, or returns `None` after too many draws.
     /// Nodes that satisfy more soft expressions are used up first.
-    fn drawn<'f>(
+    fn draw_candidates<'f>(
         &self,
         index: &NodeIndex,
         lists: impl Iterator<Item = &'f [NodePos]>,
@@ -366,9 +377,10 @@ struct StopCondition {
     /// nodes have the image.
     by_image: bool,
     good: usize,
-    /// The level at which there were as many nodes as tasks.
+    /// The level at which the walk had found one node without a failure penalty for each task.
     boundary: Option<Level>,
-    /// Good nodes before the boundary, and those on it that hold the image.
+    /// The number of counted nodes that no later node can outrank: all nodes of earlier levels, and
+    /// the nodes of the current level that have the image.
     sure: usize,
     /// The level of the node counted last.
     last: Option<Level>,
@@ -408,8 +420,8 @@ impl StopCondition {
     }
 }
 
-/// Returns a node's next time in a race of random clocks, given its previous time (initially 0).
-/// The node with the earliest time gets the task.
+/// Returns a node's next score for the `random` strategy: its previous score `before` (initially 0)
+/// plus a random interval. The node with the lowest score gets the task.
 ///
 /// Intervals are exponentially distributed (piecewise linear between powers of two). That
 /// distribution is memoryless, so every node is equally likely to be next.

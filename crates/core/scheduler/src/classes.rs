@@ -20,14 +20,14 @@ use crate::requirements::Requirements;
 use crate::resolved_affinities::ResolvedAffinities;
 use crate::spread::{order, path};
 
-/// The number of classes without pending tasks that stay cached for the next restart of their
-/// service. 64 verdict lists of 100,000 nodes take 32 MiB.
+/// The maximum number of idle classes (classes without pending tasks). They stay cached because a
+/// restart of a task needs its class again. At 100,000 nodes, 64 classes take 32 MiB.
 const IDLE_CLASSES_MAX: usize = 64;
 
 /// The number of recent idle classes that also keep their ranking: 5 MiB each at 100,000 nodes.
 const IDLE_RANKINGS_MAX: usize = 8;
 
-/// The branch of a vacant position.
+/// The placeholder in `Class::leaves` for an index position that has no node.
 const NO_LEAF: LeafId = LeafId::MAX;
 
 /// Identifies a class. IDs are not reused.
@@ -52,7 +52,8 @@ pub(crate) struct Class {
     constraints: Constraints,
     /// Affinities to what runs on a node.
     pub(crate) affinities: ResolvedAffinities,
-    /// The number of unsatisfied static soft expressions per position. Empty if the class has none.
+    /// For each node position, the number of soft constraints and soft image affinities that the
+    /// node does not satisfy. Empty if the class has no such expressions.
     misses: Vec<u8>,
     tasks: usize,
     verdicts: Vec<Verdict>,
@@ -76,7 +77,7 @@ pub(crate) struct Unschedulable {
     pub(crate) verdicts: Vec<Verdict>,
     /// When the pending reason was last computed.
     pub(crate) reported_at: Timestamp,
-    /// Whether the reason has changed since.
+    /// Whether the pending reason has changed since `reported_at`.
     pub(crate) stale: bool,
 }
 
@@ -317,8 +318,8 @@ impl Unschedulable {
         std::mem::replace(&mut self.verdicts[at], verdict) != verdict
     }
 
-    /// Counts the nodes that each filter rejects. A node without a rejection must be at its replica
-    /// limit.
+    /// Counts the nodes that each filter rejects. The verdicts cover every filter except the
+    /// replica limit, so that limit must be what excludes a node whose verdict is `Fits`.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for verdict in &self.verdicts {
@@ -370,7 +371,7 @@ impl Classes {
         }
     }
 
-    /// The class of a task, whether or not it waits.
+    /// Returns the ID of a task's class, creating the class if necessary. Does not add the task.
     pub(crate) fn id_of(&mut self, task: &Task) -> ClassId {
         let shared = task.networks.is_empty();
         if let Some(recent) = self.last.as_ref().filter(|r| shared && r.is_like(task)) {

@@ -33,7 +33,7 @@ pub const RANKED_MAX: usize = 5;
 /// The filter results and ranking for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// Task.
+    /// The task that is explained.
     pub task: TaskId,
     /// The task's node, if it has one.
     pub node: Option<NodeId>,
@@ -51,11 +51,11 @@ pub struct Explanation {
     pub nearest: Option<Nearest>,
     /// The preemptions in progress for this task.
     pub preemptions: Vec<PendingPreemption>,
-    /// How nodes are ranked for it.
+    /// The strategy that ranks nodes for the task.
     pub strategy: Strategy,
-    /// Priority of its service.
+    /// The priority of the task's service.
     pub priority: u8,
-    /// Why it waits, if its volumes are the cause.
+    /// The reason why the task is pending, if its volumes are the cause.
     pub volume_reason: Option<String>,
 }
 
@@ -79,7 +79,7 @@ pub struct Nearest {
     pub example: Example,
     /// The unsatisfied constraint or affinity, as the user wrote it.
     pub expression: Option<String>,
-    /// The label, with its value, that would make a constraint hold there.
+    /// The node label, as name and value, that would make the node satisfy the constraint.
     pub label: Option<(String, String)>,
 }
 
@@ -90,7 +90,7 @@ pub struct Filtered {
     pub filter: Filter,
     /// The number of nodes for which this is the first failing filter.
     pub nodes: usize,
-    /// Some of them.
+    /// Up to [`EXAMPLES_MAX`] of the rejected nodes.
     pub examples: Vec<Example>,
 }
 
@@ -149,9 +149,9 @@ pub struct Ranked {
     pub weight: u32,
     /// Whether the node reports the image, or `None` if no node does. Breaks ties.
     pub holds_image: Option<bool>,
-    /// Active tasks of the service there.
+    /// The number of the service's active tasks on the node.
     pub service_tasks: u32,
-    /// All active tasks there.
+    /// The number of all active tasks on the node.
     pub tasks: u32,
 }
 
@@ -213,12 +213,13 @@ struct Explainer<'a> {
     coming: Vec<PendingPreemption>,
     strategy: Strategy,
     image: Option<String>,
-    /// Active tasks of the service in each branch of the preferences, without this one.
+    /// The number of the service's other active tasks in each branch of the placement preferences.
     branches: BTreeMap<Vec<String>, u64>,
     suitable: Vec<(Score, Ranked)>,
 }
 
-/// The first failing filter, then the available thousandths of the missing resource.
+/// How close a rejected node comes to fitting; higher is closer. Consists of the first failing
+/// filter, then the free amount of the insufficient resource in thousandths of the request.
 type Closeness = (Filter, i64);
 
 /// The sort key of a node: the tasks in its branches, then its rank.
@@ -302,7 +303,7 @@ impl<'a> Explainer<'a> {
             hostname: node.hostname().to_owned(),
             branches: path.into_iter().zip(counts.iter().copied()).collect(),
             failures: penalty(self.failures.of(spec_key(self.task)), node.id),
-            missed: self.missed(node),
+            missed: self.unmet_soft_expressions(node),
             weight: usage.weight(&self.reqs, node),
             holds_image: held.map(|image| images::held(node).any(|i| i == image)),
             service_tasks,
@@ -347,7 +348,7 @@ impl<'a> Explainer<'a> {
     }
 
     /// Soft expressions that do not hold on a node.
-    fn missed(&self, node: &Node) -> Vec<String> {
+    fn unmet_soft_expressions(&self, node: &Node) -> Vec<String> {
         let constraints = self.constraints.constraints.iter().flatten();
         let constraints = constraints
             .filter(|c| c.is_soft() && !constraint::matches(c, node))
@@ -644,7 +645,7 @@ fn image(view: &State, task: &Task) -> Option<String> {
     images::reported(&task.spec().container()?.image).find(is_held)
 }
 
-/// Active tasks of the service, without this one, in each branch of its preferences.
+/// Counts the service's active tasks, except `task`, in each branch of its placement preferences.
 fn branches(view: &State, task: &Task, reqs: &Requirements) -> BTreeMap<Vec<String>, u64> {
     let mut branches = BTreeMap::new();
     let Some(service) = task.service_id.filter(|_| !reqs.spread.is_empty()) else {

@@ -1,8 +1,9 @@
 //! Recent failures of a service's spec version on a node.
 //!
-//! A node where the same spec keeps failing is ranked last, so that a broken disk or a missing
-//! driver on one machine does not draw every restart to it. A rejection counts at once: the node
-//! said that it cannot run the spec.
+//! A node where the same spec keeps failing is ranked last (it has a *penalty*). Otherwise a node
+//! with a broken disk or a missing driver would stay the least loaded, and attract every restart.
+//! One rejected task is enough for a penalty, because the node reported that it cannot run the
+//! spec.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +17,8 @@ const FAILURE_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 /// The number of failures at which a node is penalized, as in SwarmKit.
 pub(crate) const FAILURES_MIN: u32 = 5;
 
-/// Failures remembered; beyond it the oldest are forgotten early. 100,000 are 333 a second for
-/// five minutes, far more than nodes can report while they still make progress.
+/// The maximum number of recorded failures. Beyond it, the oldest are dropped before they expire.
+/// It allows for 333 failures per second, far more than a working cluster reports.
 const FAILURES_MAX: usize = 100_000;
 
 /// A service's spec version.
@@ -27,7 +28,7 @@ pub(crate) type SpecKey = (Option<ServiceId>, Option<u64>);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     failures: u32,
-    /// How many of them are rejections.
+    /// The number of failures that are rejections.
     rejections: u32,
 }
 

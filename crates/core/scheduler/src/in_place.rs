@@ -3,7 +3,8 @@
 
 use types::ServiceSpec;
 
-/// False if the update is meant to move the task, or if its volumes decide where it runs.
+/// Whether the replacement for a task of spec `had` should stay on the same node under spec `has`.
+/// Returns `false` if the update changes how nodes are chosen, or if volumes decide the node.
 pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
     let preferences = |spec: &ServiceSpec| {
         let placement = spec.task.placement.as_ref();
@@ -20,7 +21,8 @@ pub fn keeps_node(had: &ServiceSpec, has: &ServiceSpec) -> bool {
     same_preferences && !volume_claims::has_claims(has) && mounts(had) == mounts(has)
 }
 
-/// Whether a task of one spec is replaced by a standby of the other, at this feature level.
+/// Whether an update from spec `had` to spec `has` pulls the new image before it stops the old
+/// task. `level` is the cluster's feature level.
 pub fn pulls_first(level: u32, had: &ServiceSpec, has: &ServiceSpec) -> bool {
     fn image(spec: &ServiceSpec) -> Option<&str> {
         spec.task.container().map(|container| &*container.image)

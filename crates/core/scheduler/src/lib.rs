@@ -5,6 +5,15 @@
 //! of a service spec, [`explain`] reports why a task fits or not, and [`rebalance`] proposes moves.
 //!
 //! This crate reads no clock, does no I/O and never modifies the cluster state.
+//!
+//! # Terms
+//!
+//! - A *class* is a set of tasks with identical requirements, which fit on the same nodes.
+//! - A *group* is the pending tasks of one class that share a service and a spec version.
+//! - A *branch* is the nodes that have the same values for the labels that a service spreads over.
+//! - A *soft expression* is a constraint or affinity with `~`. It ranks nodes, but excludes none.
+//! - A *nomination* reserves capacity for a task until the tasks that it preempts have ended.
+//! - A *standby* is a replacement task that pulls its image while its *predecessor* still runs.
 
 mod affinities;
 mod candidates;

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::Change;
 use types::{NodeId, Task, TaskId, TaskState};
 
-/// The inputs of the latest pinning decision for a task.
+/// What the latest review of a task depended on. A review decides to which node, if any, the task's
+/// volumes pin it.
 #[derive(Debug, Default)]
 pub(crate) struct Review {
     /// Nodes whose availability or capacity may change the result.

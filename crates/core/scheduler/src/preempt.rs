@@ -152,7 +152,7 @@ impl Preemption<'_> {
         below.tasks > 0 && self.suffices(node, usage, below)
     }
 
-    /// Whether there is enough CPU and memory once a share of them is free.
+    /// Whether the node has enough CPU and memory for the task once `freed` has been released.
     fn suffices(&self, node: &Node, usage: &NodeUsage, freed: Share) -> bool {
         let Some(described) = &node.description else {
             return true;
@@ -271,7 +271,7 @@ impl Nomination {
         for victim in victims {
             step.guards.push(Guard::task(victim));
             let service = victim.service_id.and_then(|id| view.services().get(id));
-            // The victim's priority may be raised before the step is applied.
+            // Guard the victim's service, whose priority may be raised before the step is applied.
             let service = service.map(|s| Guard::service(s));
             let service = service.filter(|guard| !step.guards.contains(guard));
             step.guards.extend(service);

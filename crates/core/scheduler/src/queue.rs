@@ -64,22 +64,22 @@ pub(crate) struct Group {
 /// What a task waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wait {
-    /// A node.
+    /// The task needs the scheduler to choose a node.
     Node,
-    /// The validation of its preassigned node.
+    /// The task's node is fixed, and the scheduler must check that the task fits there.
     Check(NodeId),
-    /// Its shutdown: it was cancelled before it was assigned.
+    /// The task was cancelled before it was assigned, and must be marked as shut down.
     End,
-    /// An operator: its volumes conflict.
+    /// The task's volumes conflict, which an operator must resolve.
     Operator,
 }
 
-/// The restriction that volumes put on a task, which then bypasses its group.
+/// The restriction that volumes put on a task. A restricted task is not scheduled in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumePin {
-    /// It runs on this node or waits.
+    /// The task can run only on this node.
     Node(NodeId),
-    /// No node can run it.
+    /// No node can run the task.
     Blocked,
 }
 

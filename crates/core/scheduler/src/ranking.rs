@@ -1,7 +1,14 @@
-//! A sorted list of the nodes that have capacity for a class of tasks.
+//! Keeps the nodes that can take a task sorted from best to worst, so that the scheduler can place
+//! a few tasks without scanning every node.
 //!
-//! Before each use, only the nodes in the index's change log are sorted again. Criteria that depend
-//! on the service (its tasks, affinities and failures) are applied by the candidate search.
+//! Tasks with identical requirements form a *class* and share one ranking. That ranking ignores
+//! whatever differs between services: where their tasks run, their affinities and their recent
+//! failures. The search in `candidates.rs` applies those criteria afterwards.
+//!
+//! Nodes are ranked separately in each *branch*, which is the set of nodes that have the same
+//! values for the labels in the placement preferences. Without preferences, there is one branch.
+//!
+//! The [`NodeIndex`] logs which nodes change, so a refresh has to sort only those nodes again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,42 +17,46 @@ use types::options::Strategy;
 use crate::index::{NodeIndex, NodePos};
 use crate::spread::Order;
 
-/// Names a branch of the placement preferences within a class.
+/// Identifies a branch within a class. It is a leaf in the tree of placement preferences.
 pub(crate) type LeafId = u32;
 
 /// The sort key of a node. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RankEntry {
-    /// Its branch.
+    /// The branch that the node belongs to.
     pub(crate) leaf: LeafId,
-    /// The number of unsatisfied soft expressions.
+    /// The number of soft constraints and soft affinities that the node does not satisfy.
     pub(crate) misses: u8,
-    /// The strategy's score for a service without tasks on the node. For `random`, the node's index
-    /// in its list.
+    /// The score that the strategy gives the node. The `random` strategy has no scores, and uses
+    /// the first number to store the node's index in its list in `Ranking::lists`.
     pub(crate) order: Order,
-    /// The node.
+    /// The position of the node in the [`NodeIndex`].
     pub(crate) pos: NodePos,
 }
 
-/// The nodes that have capacity for a class.
+/// The nodes that have capacity for one more task of a class, in order of preference.
 #[derive(Debug)]
 pub(crate) struct Ranking {
     strategy: Strategy,
     entries: Vec<Option<RankEntry>>,
     sorted: BTreeSet<RankEntry>,
-    /// For `random`: unordered nodes, by branch and number of unsatisfied soft expressions.
+    /// The lists from which the `random` strategy draws nodes, used instead of `sorted`. There is
+    /// one unordered list for each pair of `leaf` and `misses`.
     lists: BTreeMap<(LeafId, u8), Vec<NodePos>>,
     /// The offset up to which the change log was applied.
     read: u64,
 }
 
-/// The content of a ranking, independent of its history.
+/// The sorted entries and the lists of a ranking, in a form that does not depend on the order of
+/// earlier updates.
 #[cfg(test)]
 pub(crate) type Content = (Vec<RankEntry>, BTreeMap<(LeafId, u8), BTreeSet<NodePos>>);
 
 impl Ranking {
-    /// Builds or updates a ranking. `rank_entry` returns a node's sort key, or `None` if it is
-    /// full.
+    /// Updates the entries of the nodes that changed since the last refresh. Builds a new ranking
+    /// instead if none exists, the strategy differs, or the change log no longer has all changes.
+    ///
+    /// `rank_entry` returns a node's sort key, or `None` if the node cannot take a task.
     pub(crate) fn refresh(
         ranking: &mut Option<Self>,
         strategy: Strategy,
@@ -79,7 +90,7 @@ impl Ranking {
             lists: BTreeMap::new(),
             read,
         };
-        if ranking.draws() {
+        if ranking.is_random() {
             for (pos, entry) in (0..).zip(entries) {
                 ranking.put(pos, entry);
             }
@@ -90,7 +101,7 @@ impl Ranking {
         ranking
     }
 
-    /// Nodes of a branch in order.
+    /// Iterates over the nodes of a branch, best first. Yields nothing for the `random` strategy.
     pub(crate) fn sorted(&self, leaf: LeafId) -> impl Iterator<Item = &RankEntry> {
         let first = RankEntry {
             leaf,
@@ -109,7 +120,7 @@ impl Ranking {
         lists.map(|(_, positions)| positions.as_slice())
     }
 
-    fn draws(&self) -> bool {
+    fn is_random(&self) -> bool {
         self.strategy == Strategy::Random
     }
 
@@ -122,7 +133,7 @@ impl Ranking {
         if self.entries.len() <= at {
             self.entries.resize(at + 1, None);
         }
-        if self.draws() {
+        if self.is_random() {
             return self.put_in_list(pos, entry);
         }
         if self.entries[at] == entry {

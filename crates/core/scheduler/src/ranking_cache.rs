@@ -1,8 +1,11 @@
-//! An LRU cache of rankings for groups that cannot use the ranking of their class, such as a
-//! service that runs on every node and keeps replacing tasks.
+//! An LRU cache of node rankings for individual groups (identical pending tasks of one service).
 //!
-//! Building a ranking costs more than a full scan, so a group gets one only if it recurs before
-//! many nodes have changed.
+//! A group normally uses the ranking shared by all tasks with the same requirements, and evaluates
+//! separately each node that already runs its service. That saves nothing if the service runs on
+//! most nodes, so such a group can get a ranking of its own.
+//!
+//! Building a ranking costs more than a full scan, so a group gets one only if it is scheduled
+//! again before many nodes have changed.
 
 use std::collections::BTreeMap;
 

@@ -116,30 +116,30 @@ pub enum MoveCause {
     Branch {
         /// The source node's label value, and the number of the service's tasks on nodes with it.
         from: (String, u64),
-        /// The same for the target node.
+        /// The target node's label value, and the number of the service's tasks on nodes with it.
         to: (String, u64),
     },
     /// The number of unsatisfied soft expressions on the two nodes.
     SoftExpressions {
-        /// On the node it leaves.
+        /// The count on the source node.
         from: u64,
-        /// On the node it goes to.
+        /// The count on the target node.
         to: u64,
     },
     /// Tasks of the service on the two nodes, and how many there are in all.
     Service {
-        /// On the node it leaves.
+        /// The count on the source node.
         from: u64,
-        /// On the node it goes to.
+        /// The count on the target node.
         to: u64,
         /// On all nodes.
         all: u64,
     },
     /// All tasks on the two nodes.
     Nodes {
-        /// On the node it leaves.
+        /// The count on the source node.
         from: u64,
-        /// On the node it goes to.
+        /// The count on the target node.
         to: u64,
     },
 }
@@ -245,7 +245,7 @@ fn with_affinity(view: &State) -> BTreeSet<ServiceId> {
     with_affinity
 }
 
-/// Position of a node among all.
+/// The index of a node in `NodeLoads::nodes`.
 type NodePos = usize;
 
 /// The projected usage of all nodes.
@@ -276,21 +276,22 @@ struct ServiceTasks<'a> {
     waiting: Vec<&'a Arc<Task>>,
 }
 
-/// How deep two nodes are compared.
+/// The criteria by which two nodes are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Depth {
-    /// By branches and by tasks of the service.
+    /// Only the criteria of the service: its tasks per branch and node, and its soft expressions.
     Service,
-    /// Then by all tasks.
+    /// The criteria of the service, then the total number of tasks on each node.
     Nodes,
 }
 
 /// A move under consideration.
 #[derive(Debug, Clone, Copy)]
 struct CandidateMove {
-    /// The first level at which the two nodes differ; branches come first.
+    /// The index of the first criterion in which the two nodes differ. The order is: each placement
+    /// preference, soft expressions, the service's tasks, all tasks.
     level: usize,
-    /// The target node's advantage at that level.
+    /// The target node's advantage in that criterion.
     gain: Reverse<u64>,
     from: NodePos,
     to: NodePos,
@@ -584,7 +585,7 @@ impl<'a> ServiceTasks<'a> {
         branches
     }
 
-    /// Tasks of the service in the branches around a node, widest first.
+    /// Counts the service's tasks in each branch that contains a node, outermost branch first.
     fn levels(&self, branches: &Branches<'_>, at: NodePos) -> Vec<u64> {
         let path = &self.paths[at];
         let tasks = |depth| branches.get(&path[..depth]).copied().unwrap_or(0);
@@ -677,8 +678,8 @@ impl<'a> ServiceTasks<'a> {
         let levels = |at| self.levels(branches, at).into_iter().skip(shared);
         let mut pairs: Vec<(u64, u64)> = levels(from).zip(levels(to)).collect();
         let service = self.service;
-        // Unlike task counts, misses do not drop when the task leaves. Offset the subtraction
-        // below.
+        // The loop below subtracts the moving task from each count of the source node. Unsatisfied
+        // soft expressions do not drop when the task leaves, so add 1 to compensate.
         pairs.push((self.misses[from] + 1, self.misses[to]));
         pairs.push((node_loads.here(service, from), node_loads.here(service, to)));
         if depth == Depth::Nodes {

@@ -29,7 +29,7 @@ pub(crate) struct Requirements {
     pub(crate) generic: Vec<(String, i64)>,
     /// Plugins of the engine.
     pub(crate) plugins: Vec<Plugin>,
-    /// Publishes ports in the routing mesh.
+    /// Whether the task publishes ports in the routing mesh.
     pub(crate) is_in_mesh: bool,
     /// Constraint expressions as written.
     pub(crate) constraints: Vec<String>,
@@ -39,13 +39,13 @@ pub(crate) struct Requirements {
     pub(crate) strategy: Option<Strategy>,
     /// Platforms of which one must match, as (os, architecture); empty is any.
     pub(crate) platforms: Vec<(String, String)>,
-    /// Ports of the node.
+    /// The host ports that must be free on the node.
     pub(crate) ports: Vec<HostPort>,
     /// The maximum number of the service's active tasks per node, or 0 for unlimited.
     pub(crate) max_replicas: u64,
     /// Labels to spread over, most important first.
     pub(crate) spread: Vec<Key>,
-    /// Mounts a volume of the cluster.
+    /// Whether the task mounts a cluster volume.
     pub(crate) cluster_volumes: bool,
     /// What its run options need, if it has any.
     pub(crate) run: Option<Box<RunRequirements>>,
@@ -108,17 +108,17 @@ impl Requirements {
         all
     }
 
-    /// The GPUs that it takes.
+    /// Returns the GPUs that the task requests.
     pub(crate) fn gpus(&self) -> Option<&Gpus> {
         self.run.as_ref()?.gpus.as_ref()
     }
 
-    /// Whether it takes generic resources, of which GPUs are one kind.
+    /// Whether the task requests generic resources, of which GPUs are one kind.
     pub(crate) fn takes_units(&self) -> bool {
         !self.generic.is_empty() || self.gpus().is_some()
     }
 
-    /// Whether it needs no more resources and no other ports than `other`.
+    /// Whether `self` needs no more resources and no other ports than `other`.
     pub(crate) fn fits_in(&self, other: &Self) -> bool {
         self.nano_cpus <= other.nano_cpus
             && self.memory_bytes <= other.memory_bytes

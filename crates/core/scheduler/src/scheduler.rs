@@ -75,7 +75,7 @@ struct Cycle<'a> {
     exhausted: BTreeMap<ClassId, Arc<str>>,
     /// Classes whose groups are placed one task at a time.
     serial: BTreeSet<ClassId>,
-    /// Groups that had their turn.
+    /// The groups that this plan has already tried to place.
     tried: BTreeSet<GroupKey>,
     /// The cluster's settings.
     options: ClusterOptions,
@@ -223,7 +223,8 @@ impl Scheduler {
         let pos = match &diff.new {
             Some(node) => Some(self.index.set_node(node)),
             None => {
-                // Another node may reuse its position before the next plan.
+                // Mark the node's tasks for a retry now. `wake` finds changed nodes by position,
+                // and another node may reuse this position before the next plan.
                 self.queue.set_unchecked(diff.latest().id);
                 self.pins.node_changed(diff.latest().id);
                 self.index.remove_node(diff.latest().id)
@@ -395,7 +396,8 @@ impl Scheduler {
             return;
         }
         if !kept {
-            // The capacity may be free now. Let higher-priority groups try first in the next plan.
+            // A nomination was released, so its capacity may be free now. Let higher-priority
+            // groups try first in the next plan.
             return;
         }
         if self.try_preempt(key, &tasks[done..], cycle) {
@@ -524,8 +526,8 @@ impl Scheduler {
         true
     }
 
-    /// A failure penalty prevents preemption on a node. Its expiry causes no change event, so the
-    /// retry needs a timer.
+    /// Sets a timer to retry a spec when its first failure penalty expires. The penalty prevents
+    /// preemption on a node, and its expiry causes no change event that would trigger a retry.
     fn retry_after_penalty(&mut self, spec: SpecKey) {
         let at = self.failures.penalty_expiry(spec);
         self.penalized.extend(at.map(|at| (spec, at)));

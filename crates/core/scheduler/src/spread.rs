@@ -22,7 +22,7 @@ pub(crate) struct Rank {
     pub(crate) misses: u32,
     /// The strategy's score.
     pub(crate) order: Order,
-    /// The node does not hold the image.
+    /// Whether the node would have to pull the image.
     pub(crate) pulls: bool,
 }
 
@@ -121,7 +121,7 @@ enum Branch {
 }
 
 impl Tree {
-    /// One leaf: no preferences.
+    /// Builds a tree with a single leaf, for a service without placement preferences.
     pub(crate) fn flat(candidates: Vec<Candidate>) -> Self {
         Self {
             branches: vec![leaf(candidates)],
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn more_failures_than_fit_still_rank_last() {
+    fn saturated_failure_count_ranks_last() {
         let with = |failures| {
             let rank = Rank {
                 failures,

@@ -232,7 +232,7 @@ fn ingress_port_creates_network_and_node_addresses() {
 }
 
 #[test]
-fn a_subnet_is_not_chosen_where_a_node_has_a_route_while_another_is_left() {
+fn prefers_subnets_outside_node_routes() {
     for (routes, chosen) in [
         ("10.0.0.0/16 10.0.3.0/24 10.1.0.250/32", "10.1.1.0/24"),
         ("10.0.0.0/8 10.0.0.0/24 nonsense", "10.0.1.0/24"),

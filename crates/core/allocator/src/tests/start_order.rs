@@ -255,7 +255,7 @@ fn a_global_job_of_which_one_node_failed_for_good_is_not_completed() {
 }
 
 #[test]
-fn a_condition_that_the_mode_cannot_meet_says_which_one_can() {
+fn impossible_condition_suggests_a_valid_one() {
     let mut harness = Harness::new();
     harness.declare(job("migrate", 1));
     harness.declare(replicas("db", 1));
@@ -312,7 +312,7 @@ fn a_scheduled_job_is_waited_for_until_its_first_run_and_waits_itself_in_each_ru
 }
 
 #[test]
-fn taking_the_dependency_out_of_the_spec_lets_the_tasks_go() {
+fn removing_dependency_unblocks_tasks() {
     let mut harness = Harness::new();
     let web = harness.declare(depending("web", &["db"]));
     let task = harness.slot_task(web, 1, None);

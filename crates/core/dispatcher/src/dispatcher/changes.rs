@@ -61,7 +61,7 @@ impl Dispatcher {
         self.reconcile(id, cx);
     }
 
-    /// A node was removed from the cluster.
+    /// Ends the session and clears the timers of a node that was removed from the cluster.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.end_session(node, &CallError::NoSuchNode(node));
         self.nodes.remove(&node);

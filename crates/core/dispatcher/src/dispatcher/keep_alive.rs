@@ -31,12 +31,13 @@ impl Dispatcher {
             }
             Some(Presence::Present(_) | Presence::Awaited) => None,
             Some(Presence::Away { since, .. }) => Some(*since),
-            // Its tasks were already rescheduled.
+            // The node is already down or unknown, so it is too late to keep its tasks.
             Some(Presence::Absent | Presence::Lost { .. }) | None => {
                 return Err(CallError::NotRegistered);
             }
         };
-        // Without a daemon no task can stop or start, which would block a drain or a slot.
+        // Without a daemon, no task can stop or start. Do not wait for a node that is draining or
+        // has a starting task, because the drain or the task's slot would be blocked.
         let is_starting =
             |t: &Arc<Task>| t.is_runnable() && t.is_active() && t.status.state < TaskState::Running;
         let is_awaited = absence == Absence::TasksRun
@@ -50,15 +51,19 @@ impl Dispatcher {
             self.heartbeats.set(id, cx.now.plus(grace(period)));
             self.reconcile(id, cx);
         } else if let Some(since) = since {
-            // A quick restart gets as much time as it would without a keep-alive process.
+            // Stop extending the deadline. The daemon still gets one grace period from when it
+            // stopped, as it would without a keep-alive process.
             self.heartbeats
                 .set(id, since.plus(grace(period)).max(cx.now));
         }
         Ok(Answer::Heartbeat { period })
     }
 
-    /// A clone that leaves must not take the original down. A node whose machine is not known has
-    /// no session, and can be removed as it is.
+    /// Marks a node as down because it has left the cluster.
+    ///
+    /// The call must come from the node's known machine, so that a clone with the same node ID
+    /// cannot mark the original as down. If no machine is known, the call is rejected too; the node
+    /// can then be removed without it.
     fn left(&mut self, id: NodeId, machine: u64, cx: Context<'_>) -> Result<(), CallError> {
         if self.nodes.get(&id).and_then(Entry::machine) != Some(machine) {
             return Err(CallError::NotRegistered);

@@ -41,7 +41,7 @@ pub struct Dispatcher {
     began_at: Timestamp,
     /// The earliest deadline for workers after a recovery.
     recovery_deadline: Timestamp,
-    /// Nodes whose managers do not answer.
+    /// The manager nodes that do not respond to the leader.
     silent: BTreeSet<NodeId>,
     /// The heartbeat deadline of each node.
     heartbeats: Timers<NodeId>,
@@ -101,8 +101,9 @@ impl Dispatcher {
         this
     }
 
-    /// Extends the deadlines of workers, because the cluster was restored or forced `ago` before
-    /// this leader took over. The deadlines of managers do not change.
+    /// Extends the registration deadlines of workers after the cluster was restored from a backup
+    /// or re-created by force. `ago` is the time from that recovery until this leader took over.
+    /// The deadlines of managers do not change.
     pub fn extend_after_recovery(&mut self, ago: Duration, view: &State) {
         let left = limits::RECOVERY_GRACE.saturating_sub(ago);
         self.recovery_deadline = self.began_at.plus(left);

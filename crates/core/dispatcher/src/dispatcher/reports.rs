@@ -198,7 +198,8 @@ fn is_change(task: &Task, status: &TaskStatus) -> bool {
             || known.ports != status.ports)
 }
 
-/// A standalone container is never orphaned: it returns with its node, and has no other record.
+/// Whether a task is orphaned when its node stays down. The task of a standalone container is not,
+/// because the container returns with its node and the task is its only record.
 pub(super) fn can_be_orphaned(task: &types::Task) -> bool {
     task.is_active() && !task.is_standalone()
 }

@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(120);
 const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
 
 /// Five replicas, of which two are held at `v2`. No task history is kept.
-fn held(order: UpdateOrder) -> Cluster {
+fn held_canary(order: UpdateOrder) -> Cluster {
     let mut spec = replicated(5);
     spec.update = Some(UpdateConfig {
         order,
@@ -47,7 +47,7 @@ fn edit(c: &mut Cluster, change: impl FnOnce(&mut Service)) {
 #[test]
 fn a_canary_holds_through_failures_and_leaders_until_it_is_promoted() {
     for order in ORDERS {
-        let mut c = held(order);
+        let mut c = held_canary(order);
         let ids: Vec<_> = c.running().iter().map(|task| task.id).collect();
         ids.into_iter().for_each(|id| c.fail(id));
         assert_eq!(versions(&mut c), [3, 2, 0]);
@@ -64,9 +64,9 @@ fn a_canary_holds_through_failures_and_leaders_until_it_is_promoted() {
 }
 
 #[test]
-fn scaling_neither_adds_canaries_nor_ends_their_trial() {
+fn scaling_keeps_canary_limit_and_hold() {
     for order in ORDERS {
-        let mut c = held(order);
+        let mut c = held_canary(order);
         edit(&mut c, |service| rescale(service, 8));
         assert_eq!(versions(&mut c), [6, 2, 0]);
         for (replicas, expected) in [(1, [0, 1, 0]), (0, [0, 0, 0]), (4, [2, 2, 0])] {
@@ -80,7 +80,7 @@ fn scaling_neither_adds_canaries_nor_ends_their_trial() {
 #[test]
 fn unpromoted_canary_is_not_a_rollback_target() {
     for order in ORDERS {
-        let mut c = held(order);
+        let mut c = held_canary(order);
         c.update(|spec| set_image(spec, "v3"));
         assert_eq!(versions(&mut c), [3, 0, 2]);
         let step = abort(&c.state, c.get(), c.now, "because of errors").unwrap();
@@ -94,8 +94,8 @@ fn unpromoted_canary_is_not_a_rollback_target() {
 }
 
 #[test]
-fn deploying_the_old_version_again_ends_the_trial() {
-    let mut c = held(UpdateOrder::StopFirst);
+fn redeploying_old_version_ends_canary_update() {
+    let mut c = held_canary(UpdateOrder::StopFirst);
     c.update(|spec| set_image(spec, "v1"));
     assert_eq!(versions(&mut c), [5, 0, 0]);
     assert_eq!(c.update_state(), UpdateState::Completed);

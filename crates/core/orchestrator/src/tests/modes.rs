@@ -11,7 +11,7 @@ use types::task::RestartCondition;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_replicated_service_fills_the_lowest_slots_and_spreads_nothing_else() {
+fn replicated_service_fills_lowest_slots_once() {
     let mut c = Cluster::new(3, replicated(5));
     c.settle();
     assert_eq!(c.slots_running(), [1, 2, 3, 4, 5]);
@@ -189,7 +189,7 @@ fn a_global_service_has_one_task_on_every_node_that_takes_tasks() {
 }
 
 #[test]
-fn records_of_a_global_service_go_with_their_node() {
+fn removing_node_deletes_its_global_tasks() {
     let mut c = Cluster::new(2, spec(ServiceMode::Global));
     c.settle();
     c.remove_node(0);
@@ -293,7 +293,7 @@ fn a_job_never_has_more_tasks_than_its_concurrency_and_reruns_those_of_lost_node
 }
 
 #[test]
-fn lowering_a_job_below_what_runs_shrinks_it() {
+fn lowering_job_concurrency_stops_surplus_tasks() {
     let mut c = Cluster::new(2, job(6, 6));
     c.settle();
     c.update(|s| s.mode = job(2, 3).mode);

@@ -84,12 +84,12 @@ fn update() -> impl Strategy<Value = UpdateConfig> {
     })
 }
 
-/// Without standbys and with them.
+/// Generates a feature level that lacks standby tasks, or one that has them.
 fn level() -> impl Strategy<Value = u32> {
     prop::sample::select(vec![types::level::OLDEST, types::level::NEWEST])
 }
 
-fn happen(c: &mut Cluster, event: &Event) {
+fn apply_event(c: &mut Cluster, event: &Event) {
     match event {
         Event::Fail(n) => {
             let running = c.in_state(TaskState::Running);
@@ -207,7 +207,7 @@ fn history_keeps_running_task_older_than_its_failed_successors() {
         Event::Drain(0),
         Event::Wait(8_000),
     ] {
-        happen(&mut c, &event);
+        apply_event(&mut c, &event);
     }
     heal(&mut c);
     check_converged(&mut c, 2);
@@ -242,7 +242,7 @@ proptest! {
         c.set_history_and_level(history, level);
         c.settle();
         for event in &events {
-            happen(&mut c, event);
+            apply_event(&mut c, event);
         }
         heal(&mut c);
         check_converged(&mut c, history);
@@ -268,7 +268,7 @@ proptest! {
         c.settle();
         c.update(|s| set_image(s, "v9"));
         for event in events.iter().filter(|e| !matches!(e, Event::Update(_) | Event::Scale(_))) {
-            happen(&mut c, event);
+            apply_event(&mut c, event);
         }
         prop_assert!(c.leader.monitor.slots_in_flight_max <= config.parallelism as usize);
     }

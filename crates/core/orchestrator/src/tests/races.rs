@@ -289,7 +289,7 @@ fn immediate_rollback_keeps_the_old_task() {
 }
 
 #[test]
-fn a_replacement_that_ends_at_once_costs_the_old_task_nothing() {
+fn old_task_survives_immediate_failure_of_replacement() {
     let (mut c, old, new) = taken_over();
     let plan = c.plan();
     c.fail(new);
@@ -351,7 +351,7 @@ fn a_job_slot_that_completes_before_its_replacement_starts_is_not_run_again() {
     c.settle();
     let second = c.in_state(TaskState::Ready)[0].clone();
     assert_eq!(second.desired_state, TaskState::Ready, "it is held");
-    // The first one ignores its stop, and has been waited for.
+    // The first task does not stop, and its replacement's wait for it times out.
     c.now = c.now.plus(types::defaults::OLD_TASK_WAIT_MAX);
     let plan = c.plan();
     let complete = c.report(&first, TaskState::Complete);

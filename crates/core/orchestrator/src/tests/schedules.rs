@@ -170,7 +170,7 @@ fn an_earlier_run_that_is_over_is_not_begun_again_when_more_completions_are_aske
 }
 
 #[test]
-fn tasks_of_as_many_finished_runs_as_asked_for_are_kept_besides_the_newest_run() {
+fn keeps_newest_run_and_configured_history() {
     for (history, limit) in [(0, 5), (2, 5), (2, 0), (2, -1)] {
         let spec = job("* * * * *", |s| s.history = history);
         let mut c = cluster(spec, Behaviour::Completes);
@@ -191,7 +191,7 @@ fn tasks_of_as_many_finished_runs_as_asked_for_are_kept_besides_the_newest_run()
 }
 
 #[test]
-fn history_that_is_shortened_goes_at_once() {
+fn lowering_history_deletes_old_runs_immediately() {
     let mut c = cluster(job("* * * * *", |s| s.history = 4), Behaviour::Completes);
     c.run(5 * MINUTE + SECOND);
     assert_eq!(by_run(&c, TaskState::Complete).len(), 5);

@@ -294,7 +294,7 @@ fn changing_only_the_number_of_replicas_replaces_nothing() {
 }
 
 #[test]
-fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
+fn credential_and_placement_changes_replace_only_affected_tasks() {
     let mut c = service(3, |_| {});
     c.update(|s| {
         let container = s.task.container_mut().unwrap();
@@ -317,7 +317,7 @@ fn pull_credentials_and_placement_replace_only_what_they_matter_to() {
 }
 
 #[test]
-fn affinities_strategy_and_priority_reach_the_tasks_that_wait_and_no_others() {
+fn scheduling_option_changes_replace_only_pending_tasks() {
     let mut c = service(2, |u| u.parallelism = 0);
     c.leader.placer.full = true;
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
@@ -433,7 +433,7 @@ fn update_waits_for_long_stop_grace_periods() {
 }
 
 #[test]
-fn a_task_that_was_given_longer_to_stop_is_waited_for_when_that_is_rolled_back() {
+fn rollback_keeps_longer_grace_period_of_stopping_task() {
     let mut c = Cluster::new(1, replicated(1));
     c.run(30 * SECOND);
     let old = c.running()[0].id;

@@ -1,5 +1,8 @@
 //! Schedules tasks whose node is already fixed: global tasks, standbys, and tasks that a volume
 //! pins. Each is assigned to that node or gets a pending reason. It can preempt only on that node.
+//!
+//! A *standby* is a replacement task that pulls its image while the old task, its *predecessor*,
+//! still runs.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -72,7 +75,8 @@ impl Scheduler {
             return false;
         }
         if self.awaits_earlier_standby(&pending, pos, cycle) {
-            // No reason is stated, because a refusal would stop the predecessor.
+            // Write no pending reason. The orchestrator would conclude that the standby does not
+            // fit, and stop the predecessor.
             return true;
         }
         pending.affinities.resolve(cycle.view);
@@ -84,7 +88,7 @@ impl Scheduler {
         let is_standby = cycle.view.predecessor(task).is_some();
         let state = self.index.entry(pos).node.as_ref().map(|n| n.status.state);
         if is_standby && state == Some(NodeState::Unknown) {
-            // A new leader has not heard from the node yet. A refusal would stop the predecessor.
+            // A new leader has not heard from the node yet. As above, write no pending reason.
             return true;
         }
         let capacity = match failed {

@@ -28,7 +28,7 @@ fn image(spec: &mut ServiceSpec, image: &str) {
     }
 }
 
-fn holding(n: u64, images: &str) -> Node {
+fn node_with_images(n: u64, images: &str) -> Node {
     let mut node = node(n);
     let described = Arc::make_mut(node.description.as_mut().unwrap());
     let labels = &mut described.engine.labels;
@@ -197,8 +197,8 @@ fn images_that_nodes_hold_attract_and_repel() {
     ] {
         let nodes = [
             node(1),
-            holding(2, "redis:7 busybox:latest"),
-            holding(3, "busybox:latest"),
+            node_with_images(2, "redis:7 busybox:latest"),
+            node_with_images(3, "busybox:latest"),
         ];
         let mut world = World::with(nodes);
         world.create(service(1, |s| affinity(s, &[text])));
@@ -215,7 +215,7 @@ fn image_locality_breaks_ties() {
         for nodes in [3u64, 300] {
             let of = |n| {
                 if holders.contains(&n) {
-                    holding(n, "redis:7")
+                    node_with_images(n, "redis:7")
                 } else {
                     node(n)
                 }
@@ -237,7 +237,7 @@ fn image_locality_breaks_ties() {
 
 #[test]
 fn removed_image_no_longer_breaks_ties() {
-    let mut world = World::with([node(1), holding(2, "redis:7")]);
+    let mut world = World::with([node(1), node_with_images(2, "redis:7")]);
     world.create(service(1, |s| image(s, "redis:7")));
     world.edit_node(2, |n| n.description = node(2).description);
     let task = world.pending(1, 1)[0];
@@ -299,7 +299,7 @@ fn soft_expressions_rank_within_the_branch_that_a_preference_chooses() {
 }
 
 #[test]
-fn an_unreadable_affinity_is_satisfied_nowhere() {
+fn malformed_affinity_rejects_all_nodes() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |s| {
         affinity(s, &["nonsense"]);

@@ -105,7 +105,7 @@ fn a_placed_task_shows_how_the_nodes_ranked_for_it() {
 }
 
 #[test]
-fn ports_maximum_and_failures_are_explained() {
+fn explains_port_conflicts_and_failures() {
     let mut world = World::with([node(1), node(2)]);
     world.create(service(1, |s| {
         publish(s, 80);
@@ -155,7 +155,7 @@ fn an_unknown_task_has_no_explanation() {
 }
 
 #[test]
-fn affinities_are_explained_and_the_nearest_miss_is_named() {
+fn explains_affinities_and_reports_nearest_node() {
     let mut world = World::with((1..=3).map(node));
     world.create(service(1, |s| {
         place(s, |p| {
@@ -193,7 +193,7 @@ fn affinities_are_explained_and_the_nearest_miss_is_named() {
 }
 
 #[test]
-fn the_nearest_miss_is_the_node_that_is_least_short() {
+fn nearest_node_has_smallest_shortage() {
     let mut world = World::with((1..=3).map(node));
     world.edit_node(2, |n| {
         let described = std::sync::Arc::make_mut(n.description.as_mut().unwrap());

@@ -9,7 +9,7 @@ use types::{Availability, Driver, GenericResource, Node, NodeState, ServiceSpec}
 use crate::tests::fixtures::*;
 
 /// Schedules one task, and returns its node and its pending reason.
-fn one(
+fn schedule_one(
     nodes: impl IntoIterator<Item = Node>,
     edit: impl FnOnce(&mut ServiceSpec),
 ) -> (Option<u64>, String) {
@@ -20,7 +20,7 @@ fn one(
     (world.node_of(task), world.err(task).to_owned())
 }
 
-fn described(n: u64, edit: impl FnOnce(&mut NodeDescription)) -> Node {
+fn node_with(n: u64, edit: impl FnOnce(&mut NodeDescription)) -> Node {
     let mut node = node(n);
     edit(Arc::make_mut(node.description.as_mut().unwrap()));
     node
@@ -41,34 +41,37 @@ fn a_node_that_does_not_answer_or_is_not_active_gets_no_task() {
     let mut drained = node(4);
     drained.spec.availability = Availability::Drain;
     let all = [down.clone(), unknown, paused, drained, node(5)];
-    assert_eq!(one(all.clone(), |_| {}).0, Some(5));
+    assert_eq!(schedule_one(all.clone(), |_| {}).0, Some(5));
     assert_eq!(
-        one(all.into_iter().take(4), |_| {}),
+        schedule_one(all.into_iter().take(4), |_| {}),
         no_node("2 nodes not ready; 2 nodes not available for new tasks")
     );
-    assert_eq!(one([down], |_| {}), no_node("1 node not ready"));
-    assert_eq!(one([], |_| {}), no_node("the cluster has no nodes"));
+    assert_eq!(schedule_one([down], |_| {}), no_node("1 node not ready"));
+    assert_eq!(
+        schedule_one([], |_| {}),
+        no_node("the cluster has no nodes")
+    );
 }
 
 #[test]
 fn filters_by_reservations() {
-    let small = |n| described(n, |d| d.resources.nano_cpus = CPU);
+    let small = |n| node_with(n, |d| d.resources.nano_cpus = CPU);
     assert_eq!(
-        one([small(1), node(2)], |s| reserve(s, 2 * CPU, 0)).0,
+        schedule_one([small(1), node(2)], |s| reserve(s, 2 * CPU, 0)).0,
         Some(2)
     );
     assert_eq!(
-        one([small(1), node(2)], |s| reserve(s, 5 * CPU, 0)),
+        schedule_one([small(1), node(2)], |s| reserve(s, 5 * CPU, 0)),
         no_node("insufficient resources on 2 nodes")
     );
     assert_eq!(
-        one([node(1)], |s| reserve(s, 0, 9 * GIB)),
+        schedule_one([node(1)], |s| reserve(s, 0, 9 * GIB)),
         no_node("insufficient resources on 1 node")
     );
     let mut silent = node(1);
     silent.description = None;
-    assert_eq!(one([silent.clone()], |_| {}).0, Some(1));
-    assert_eq!(one([silent], |s| reserve(s, 1, 0)).0, None);
+    assert_eq!(schedule_one([silent.clone()], |_| {}).0, Some(1));
+    assert_eq!(schedule_one([silent], |s| reserve(s, 1, 0)).0, None);
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn pending_reason_sorts_filters_by_rejections() {
         place(s, |p| p.constraints = vec!["node.labels.rack==a".into()]);
     };
     assert_eq!(
-        one(nodes, ask),
+        schedule_one(nodes, ask),
         no_node(
             "insufficient resources on 3 nodes; scheduling constraints not satisfied on 1 node"
         )
@@ -88,7 +91,7 @@ fn pending_reason_sorts_filters_by_rejections() {
 }
 
 fn gpus(n: u64, names: &[&str]) -> Node {
-    described(n, |d| {
+    node_with(n, |d| {
         d.resources.generic = names
             .iter()
             .map(|name| GenericResource::Named {
@@ -107,7 +110,7 @@ fn ask_generic(spec: &mut ServiceSpec, kind: &str, value: i64) {
 }
 
 #[test]
-fn named_units_are_handed_out_once_and_come_back() {
+fn named_resources_are_exclusive_until_task_ends() {
     let mut world = World::with([gpus(1, &["a", "b", "c"])]);
     world.create(service(1, |s| ask_generic(s, "gpu", 2)));
     let tasks = world.pending(1, 2);
@@ -132,7 +135,7 @@ fn named_units_are_handed_out_once_and_come_back() {
 
 #[test]
 fn counted_units_are_never_exceeded() {
-    let fpgas = described(1, |d| {
+    let fpgas = node_with(1, |d| {
         let kind = "fpga".into();
         d.resources.generic = vec![GenericResource::Discrete { kind, value: 5 }];
     });
@@ -141,11 +144,14 @@ fn counted_units_are_never_exceeded() {
     let tasks = world.pending(1, 3);
     world.settle();
     assert_eq!(world.spread(&tasks), [(1, 2)].into());
-    assert_eq!(one([node(1)], |s| ask_generic(s, "fpga", 1)).0, None);
+    assert_eq!(
+        schedule_one([node(1)], |s| ask_generic(s, "fpga", 1)).0,
+        None
+    );
 }
 
 fn with_plugins(n: u64, plugins: &[(&str, &str)]) -> Node {
-    described(n, |d| {
+    node_with(n, |d| {
         d.engine = EngineDescription {
             version: "29.1.0".into(),
             plugins: plugins
@@ -184,10 +190,13 @@ fn a_volume_with_initial_content_needs_a_node_that_can_seed_it() {
         s.task.container_mut().unwrap().mounts.push(mount);
     };
     let others = || vec![node(1), with_plugins(2, &[("Volume", "local")])];
-    assert_eq!(one(others(), seeded), no_node("missing plugin on 2 nodes"));
+    assert_eq!(
+        schedule_one(others(), seeded),
+        no_node("missing plugin on 2 nodes")
+    );
     let mut nodes = others();
     nodes.push(with_plugins(3, &[("Feature", "volume-seed")]));
-    assert_eq!(one(nodes, seeded).0, Some(3));
+    assert_eq!(schedule_one(nodes, seeded).0, Some(3));
 }
 
 #[test]
@@ -213,26 +222,30 @@ fn a_volume_or_log_driver_must_be_on_the_node() {
             });
         }
     };
-    assert_eq!(one(nodes(), mount("nfs")).0, Some(2));
+    assert_eq!(schedule_one(nodes(), mount("nfs")).0, Some(2));
     assert_eq!(
-        one(nodes(), mount("local")).0,
+        schedule_one(nodes(), mount("local")).0,
         Some(1),
         "local needs no plugin"
     );
-    assert_eq!(one(nodes(), log("syslog")).0, Some(2));
-    assert_eq!(one(nodes(), log("none")).0, Some(1), "none needs no plugin");
+    assert_eq!(schedule_one(nodes(), log("syslog")).0, Some(2));
     assert_eq!(
-        one(nodes(), mount("ceph")),
+        schedule_one(nodes(), log("none")).0,
+        Some(1),
+        "none needs no plugin"
+    );
+    assert_eq!(
+        schedule_one(nodes(), mount("ceph")),
         no_node("missing plugin on 2 nodes")
     );
     assert_eq!(
-        one([node(1)], mount("ceph")).0,
+        schedule_one([node(1)], mount("ceph")).0,
         Some(1),
         "no engine, no list"
     );
     let unlisted = with_plugins(1, &[("Volume", "local")]);
     assert_eq!(
-        one([unlisted], log("syslog")).0,
+        schedule_one([unlisted], log("syslog")).0,
         Some(1),
         "lists no log driver at all"
     );
@@ -245,7 +258,7 @@ fn platforms_compare_by_the_names_images_use() {
             architecture: arch.into(),
             os: os.into(),
         };
-        one([node(1)], |s| place(s, |p| p.platforms = vec![wanted])).0
+        schedule_one([node(1)], |s| place(s, |p| p.platforms = vec![wanted])).0
     };
     assert_eq!(on("linux", "amd64"), Some(1));
     assert_eq!(on("linux", "x86_64"), Some(1));
@@ -303,16 +316,16 @@ fn rejects_cluster_volumes() {
         container.mounts.push(volume_of("csi", MountKind::Cluster));
     };
     assert_eq!(
-        one([node(1)], mount),
+        schedule_one([node(1)], mount),
         no_node("cluster volumes are not supported")
     );
 }
 
 #[test]
-fn an_unreadable_constraint_holds_nowhere() {
+fn malformed_constraint_rejects_all_nodes() {
     let ask = |s: &mut ServiceSpec| place(s, |p| p.constraints = vec!["node.name==x".into()]);
     assert_eq!(
-        one([node(1)], ask),
+        schedule_one([node(1)], ask),
         no_node("scheduling constraints not satisfied on 1 node")
     );
 }

@@ -344,7 +344,7 @@ fn drops_preemption_if_victim_priority_rises() {
 }
 
 #[test]
-fn two_of_lower_priority_go_rather_than_one_of_equal_priority() {
+fn preempts_two_lower_priority_tasks_instead_of_one_equal() {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 70, 2);
     of_priority(&mut world, 2, 0, 1);
@@ -685,7 +685,7 @@ fn higher_priority_task_takes_nominated_capacity() {
 
 /// Frees capacity for one of two tasks of the same class. `meanwhile` acts on another low-priority
 /// task on the node.
-fn check_that_room_goes_to_the_more_urgent(meanwhile: fn(&mut World, TaskId)) {
+fn assert_higher_priority_wins(meanwhile: fn(&mut World, TaskId)) {
     let mut world = preempting(1);
     of_priority(&mut world, 1, 0, 4);
     of_priority(&mut world, 2, 0, 0);
@@ -706,12 +706,12 @@ fn check_that_room_goes_to_the_more_urgent(meanwhile: fn(&mut World, TaskId)) {
 /// The remaining low-priority task makes the node look like a candidate for preemption.
 #[test]
 fn higher_priority_task_takes_freed_capacity_beside_running_task() {
-    check_that_room_goes_to_the_more_urgent(|_, _| {});
+    assert_higher_priority_wins(|_, _| {});
 }
 
 #[test]
 fn higher_priority_task_takes_freed_capacity_beside_stopping_task() {
-    check_that_room_goes_to_the_more_urgent(|world, slow| world.desire(slow, TaskState::Shutdown));
+    assert_higher_priority_wins(|world, slow| world.desire(slow, TaskState::Shutdown));
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn pick(world: &World, pick: usize) -> Option<TaskId> {
     Some(task.id)
 }
 
-fn happen(world: &mut World, event: Event) {
+fn apply_event(world: &mut World, event: Event) {
     let exists = |world: &World, n| world.state.nodes().contains(node_id(n));
     match event {
         Event::Tasks { service, count } => {
@@ -203,7 +203,7 @@ proptest! {
     fn whatever_happens_no_node_is_overcommitted_and_the_index_is_right(events in events()) {
         let mut world = cluster();
         for event in events {
-            happen(&mut world, event);
+            apply_event(&mut world, event);
         }
         assert_index_equals_a_fresh_one(&mut world);
         world.now = world.now.plus(crate::REASON_INTERVAL);
@@ -216,7 +216,7 @@ proptest! {
     fn a_scheduler_built_afresh_finds_nothing_left_to_do(events in events()) {
         let mut world = cluster();
         for event in events {
-            happen(&mut world, event);
+            apply_event(&mut world, event);
         }
         world.now = world.now.plus(crate::REASON_INTERVAL);
         world.settle();
@@ -245,7 +245,7 @@ proptest! {
         let run = || {
             let mut world = cluster();
             for event in events.clone() {
-                happen(&mut world, event);
+                apply_event(&mut world, event);
             }
             world.plan()
         };

@@ -99,7 +99,7 @@ fn a_node_that_joined_gets_its_share_and_the_reason_counts_tasks() {
 }
 
 #[test]
-fn nothing_moves_to_where_the_scheduler_remembers_failures_though_their_records_are_gone() {
+fn avoids_penalized_node_after_failed_tasks_are_deleted() {
     let mut world = World::with([node(1)]);
     world.create(replicated(1, |_| {}));
     run(&mut world, 1, 6);
@@ -348,7 +348,7 @@ fn a_task_that_waits_for_a_node_counts_where_it_will_go() {
     );
 }
 
-/// Services and the nodes that join them, chosen at random.
+/// Runs the given services on two nodes, then adds `joined` more nodes.
 fn crowded(counts: &[(u64, bool, bool)], zones: &[u8], joined: u64) -> World {
     let zone = |n: u64| format!("z{}", zones[n as usize]);
     let mut world = World::with((1..=2).map(|n| labelled(n, "zone", &zone(n))));
@@ -391,7 +391,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn carried_out_one_by_one_moves_end_and_go_where_the_scheduler_puts_them(
+    fn single_moves_converge_and_match_scheduler_placement(
         counts in prop::collection::vec((0u64..9, any::<bool>(), any::<bool>()), 1..5),
         joined in 1u64..4,
         zones in prop::collection::vec(0u8..3, 7),

@@ -18,7 +18,7 @@ use crate::tests::fixtures::*;
 
 /// The requirements of a generated service.
 #[derive(Debug, Clone)]
-struct Requested {
+struct ServiceParams {
     cpus: i64,
     gib: i64,
     port: Option<u32>,
@@ -35,7 +35,7 @@ fn some_of(texts: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static
     prop::sample::subsequence(texts, 0..=2.min(texts.len()))
 }
 
-fn reqs() -> impl Strategy<Value = Requested> {
+fn reqs() -> impl Strategy<Value = ServiceParams> {
     let amounts = (
         0i64..3,
         0i64..4,
@@ -60,7 +60,7 @@ fn reqs() -> impl Strategy<Value = Requested> {
     let ranking = prop_oneof![2 => Just(Ranking::Spread), 1 => Just(Ranking::Binpack)];
     let image = prop_oneof![Just("redis:7"), Just("nginx"), Just("")];
     let rest = (ranking, image, prop_oneof![Just(0u8), Just(5)]);
-    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| Requested {
+    (amounts, expressions, rest).prop_map(|(amounts, expressions, rest)| ServiceParams {
         cpus: amounts.0,
         gib: amounts.1,
         port: amounts.2,
@@ -74,7 +74,7 @@ fn reqs() -> impl Strategy<Value = Requested> {
     })
 }
 
-fn declare(spec: &mut ServiceSpec, reqs: &Requested) {
+fn declare(spec: &mut ServiceSpec, reqs: &ServiceParams) {
     let owned = |texts: &[&str]| texts.iter().map(|t| (*t).to_owned()).collect();
     reserve(spec, reqs.cpus * CPU, reqs.gib * GIB);
     reqs.port.into_iter().for_each(|port| publish(spec, port));
@@ -112,11 +112,11 @@ fn nodes(count: u64) -> impl Iterator<Item = types::Node> {
 
 /// The assigned tasks, including those that the reference has placed so far.
 #[derive(Default)]
-struct Placed<'a> {
+struct Assignments<'a> {
     tasks: Vec<(NodeId, &'a Task)>,
 }
 
-impl<'a> Placed<'a> {
+impl<'a> Assignments<'a> {
     fn on(&self, node: NodeId) -> impl Iterator<Item = &'a Task> {
         let there = self.tasks.iter().filter(move |(n, _)| *n == node);
         there.map(|(_, task)| *task)
@@ -146,7 +146,7 @@ fn is_active(task: &Task) -> bool {
 fn holds(
     affinity: &affinity::Affinity,
     state: &State,
-    placed: &Placed<'_>,
+    placed: &Assignments<'_>,
     node: &types::Node,
 ) -> bool {
     let found = match affinity.key() {
@@ -159,7 +159,7 @@ fn holds(
     affinity.holds(found)
 }
 
-fn fits(state: &State, placed: &Placed<'_>, task: &Task, node: &types::Node) -> bool {
+fn fits(state: &State, placed: &Assignments<'_>, task: &Task, node: &types::Node) -> bool {
     let spec = task.spec();
     let placement = spec.placement.clone().unwrap_or_default();
     let has = &node.description.as_ref().unwrap().resources;
@@ -184,7 +184,7 @@ fn affinities(task: &Task) -> Vec<affinity::Affinity> {
 
 type Rank = (usize, (Reverse<i64>, i64, i64), bool);
 
-fn rank(state: &State, placed: &Placed<'_>, task: &Task, node: &types::Node) -> Rank {
+fn rank(state: &State, placed: &Assignments<'_>, task: &Task, node: &types::Node) -> Rank {
     let constraints = task
         .spec()
         .placement
@@ -215,7 +215,7 @@ fn rank(state: &State, placed: &Placed<'_>, task: &Task, node: &types::Node) -> 
     (missed, order, !held)
 }
 
-fn weight(placed: &Placed<'_>, task: &Task, node: &types::Node) -> i64 {
+fn weight(placed: &Assignments<'_>, task: &Task, node: &types::Node) -> i64 {
     let has = &node.description.as_ref().unwrap().resources;
     let wants = task.spec().reservations().unwrap();
     let score = |wanted: i64, used: i64, has: i64| match wanted {
@@ -233,11 +233,11 @@ fn weight(placed: &Placed<'_>, task: &Task, node: &types::Node) -> i64 {
     )
 }
 
-/// Tasks of the service in each branch around a node, then the branch's name: the scheduler goes
-/// down branch by branch.
+/// Returns the service's task count and the label value for each branch that contains a node,
+/// outermost first. The scheduler compares branches in this order.
 fn branches(
     state: &State,
-    placed: &Placed<'_>,
+    placed: &Assignments<'_>,
     task: &Task,
     node: &types::Node,
 ) -> Vec<(u64, String)> {
@@ -270,8 +270,8 @@ fn branches(
         .collect()
 }
 
-fn placed(state: &State) -> Placed<'_> {
-    let mut placed = Placed::default();
+fn placed(state: &State) -> Assignments<'_> {
+    let mut placed = Assignments::default();
     for task in state.tasks().iter().filter(|t| t.is_active()) {
         placed
             .tasks
@@ -309,7 +309,7 @@ fn naive(state: &State) -> BTreeMap<TaskId, NodeId> {
 /// Checks where tasks went against a naive scheduler.
 type Check = fn(&World, &State, &[TaskId]) -> Result<(), TestCaseError>;
 
-/// Tasks by service, wave by wave.
+/// Generates batches of new tasks. Each batch lists pairs of service index and task count.
 fn waves() -> impl Strategy<Value = Vec<Vec<(usize, u64)>>> {
     let wave = prop::collection::vec((0usize..4, 1u64..6), 1..4);
     prop::collection::vec(wave, 1..4)
@@ -318,7 +318,7 @@ fn waves() -> impl Strategy<Value = Vec<Vec<(usize, u64)>>> {
 /// Schedules waves of tasks, and completes some tasks between the waves.
 fn follow(
     count: u64,
-    services: &[Requested],
+    services: &[ServiceParams],
     waves: Vec<Vec<(usize, u64)>>,
     ends: &[usize],
     check: Check,
@@ -434,8 +434,8 @@ proptest! {
         waves in waves(),
         ends in prop::collection::vec(any::<usize>(), 0..6),
     ) {
-        let drawn = |reqs: Requested| Requested { ranking: Ranking::Random, ..reqs };
-        let services: Vec<Requested> = services.into_iter().map(drawn).collect();
+        let drawn = |reqs: ServiceParams| ServiceParams { ranking: Ranking::Random, ..reqs };
+        let services: Vec<ServiceParams> = services.into_iter().map(drawn).collect();
         follow(count, &services, waves, &ends, drew_among_the_best)?;
     }
 }

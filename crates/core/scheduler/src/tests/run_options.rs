@@ -18,7 +18,7 @@ fn offering(n: u64, allowed: &[Permission], gpus: &[&str]) -> Node {
     node
 }
 
-fn asking(n: u64, flag: &str, text: &str) -> Service {
+fn service_with_option(n: u64, flag: &str, text: &str) -> Service {
     service(n, |spec| {
         spec.task.runtime = Runtime::Container(Box::new(ContainerSpec {
             labels: [(label(flag), text.to_owned())].into(),
@@ -30,10 +30,10 @@ fn asking(n: u64, flag: &str, text: &str) -> Service {
 #[test]
 fn a_task_goes_only_where_its_options_are_understood_and_allowed() {
     let mut world = World::with([node(1), offering(2, &[Permission::Devices], &[])]);
-    world.create(asking(1, "privileged", "true"));
-    world.create(asking(2, "shm-size", "1024"));
-    world.create(asking(3, "platform", "linux/386"));
-    world.create(asking(4, "platform", "linux/arm64"));
+    world.create(service_with_option(1, "privileged", "true"));
+    world.create(service_with_option(2, "shm-size", "1024"));
+    world.create(service_with_option(3, "platform", "linux/386"));
+    world.create(service_with_option(4, "platform", "linux/arm64"));
     let tasks = [1, 2, 3, 4].map(|service| world.pending(service, 1)[0]);
     world.settle();
     assert_eq!(
@@ -55,7 +55,7 @@ fn no_gpu_is_given_to_two_tasks() {
     let mut world = World::with([offering(1, &Permission::ALL, &["0", "1", "2", "3"])]);
     let mut given = Vec::new();
     for (service, request) in (1..).zip(["device=1", "device=1", "all", "2", "2", "1", "1"]) {
-        world.create(asking(service, "gpus", request));
+        world.create(service_with_option(service, "gpus", request));
         let task = world.pending(service, 1)[0];
         world.settle();
         let held = &world

@@ -115,7 +115,7 @@ fn start_first_needs_extra_capacity() {
 }
 
 #[test]
-fn a_changed_placement_replaces_only_tasks_that_stand_where_it_forbids() {
+fn new_constraint_replaces_only_violating_tasks() {
     let mut world = World::with([labelled(1, "disk", "ssd"), node(2)]);
     world.create(service(1, |s| replicated(s, 2)));
     world.pending(1, 2);

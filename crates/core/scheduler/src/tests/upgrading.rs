@@ -7,7 +7,7 @@ use types::level::VOLUME_CLAIMS;
 use super::fixtures::{World, cluster, node, service};
 
 #[test]
-fn an_assignment_without_claims_is_dropped_when_claims_begin() {
+fn drops_assignment_without_claims_if_feature_level_rises() {
     let mut world = World::new();
     let mut old = cluster(types::ClusterSpec::default());
     old.feature_level = VOLUME_CLAIMS - 1;

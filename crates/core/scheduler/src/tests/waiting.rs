@@ -186,7 +186,7 @@ fn preassigned_tasks_come_before_groups() {
 }
 
 #[test]
-fn a_plan_is_bounded_and_asks_for_the_rest_at_once() {
+fn full_plan_requests_immediate_wake_up() {
     let mut world = World::with((1..=3).map(node));
     world.create(service(1, |_| {}));
     world.create(service(2, |_| {}));
@@ -215,7 +215,7 @@ fn a_service_behind_a_huge_one_does_not_starve() {
 }
 
 #[test]
-fn what_was_planned_and_dropped_is_planned_again() {
+fn dropped_plan_reserves_no_capacity() {
     let mut world = World::with([node(1)]);
     world.create(service(1, |s| reserve(s, 4 * CPU, 0)));
     world.create(service(2, |s| reserve(s, 4 * CPU, 0)));
