@@ -17,7 +17,8 @@ use crate::traffic::{NodeTraffic, Traffic, is_entry};
 /// How often [`Controller::plan`] is to be called.
 pub const PERIOD: Duration = Duration::from_secs(1);
 
-/// Programs use much CPU while they start, which more replicas would not relieve.
+/// How long the CPU usage of a new task is ignored. Programs use much CPU while they start, and
+/// more replicas would not reduce that.
 const WARM_UP: Duration = Duration::from_secs(30);
 
 /// The autoscaler. Its state lasts for one leadership.
@@ -119,7 +120,8 @@ impl Controller {
         rates.set_update(update);
         let is_outdated = TaskInspector::new(state, service, &[]).is_outdated(task);
         let is_over = service.update_status.iter().all(|s| s.state.is_over());
-        // The errors of a version that is paused or rolled back must not excuse the next one.
+        // Skip responses during a paused update or a rollback. The faulty version's errors would
+        // raise the baseline that the next update is compared with.
         if update.is_some() || (is_over && !is_outdated) {
             rates.add(now, update.is_some() && !is_outdated, outcomes);
         }
@@ -215,7 +217,7 @@ fn sample(
             None => hold = Some("the CPU use of some tasks is unknown"),
         }
     }
-    // Removing slots could take all canaries away, or all tasks that still work.
+    // Do not scale down during an update: that could remove all canaries, or all working tasks.
     if service
         .update_status
         .as_ref()

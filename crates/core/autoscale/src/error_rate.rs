@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use types::Timestamp;
 
-/// The responses that are compared. A canary that is held for days is judged by its latest ones.
+/// The period over which responses are compared, even if a canary is held for much longer.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
 
 /// Fewer errors than this never roll an update back.
 const ERRORS_MIN: u64 = 5;
 
-/// A smaller baseline is padded with successful responses up to this number.
+/// The minimum size of the baseline, which is the responses of the old tasks. A smaller baseline is
+/// padded with successful responses.
 const BASELINE_MIN: u64 = 20;
 
-/// The required z-score. The test runs every second, so the usual 2 would soon be reached by
-/// chance.
+/// The z-score from which a difference in error rates is significant. The test runs every second,
+/// so the usual threshold of 2 would soon be reached by chance.
 const SCORE_MIN: f64 = 4.5;
 
 /// Responses, and the errors among them.
@@ -23,7 +24,7 @@ const SCORE_MIN: f64 = 4.5;
 pub struct ResponseCounts {
     /// All responses.
     pub responses: u64,
-    /// Those with a status of 500 or above.
+    /// The number of responses with a status of 500 or above.
     pub errors: u64,
 }
 
@@ -92,7 +93,9 @@ impl ErrorRates {
     /// Why the update is to be rolled back, if it is. `margin` is in percentage points.
     pub(crate) fn rollback_reason(&self, margin: u8) -> Option<String> {
         let [new, ever] = [&self.new, &self.old].map(|series| series.since(Timestamp::ZERO));
-        // An outage that began after the new tasks did is diluted in the longer series.
+        // Also compute the old tasks' error rate for just the time in which the new tasks
+        // responded, and use the higher rate. A recent outage that hits both versions would
+        // otherwise look smaller for the old tasks, whose series is longer.
         let beside = self.old.since(Timestamp::from_secs(self.new.0.front()?.0));
         let old = if beside.rate() > ever.rate() {
             beside

@@ -1,8 +1,10 @@
 //! How many replicas one service needs.
 //!
-//! Three things keep a noisy load from moving the number back and forth: the load is a mean over
-//! some seconds; a replica is added above 110% of the target, but removed only if the rest stay
-//! below 90%; and that must have held for the whole cooldown.
+//! Three rules keep a noisy load from changing the replica count back and forth:
+//!
+//! - The load is averaged over several seconds.
+//! - Replicas are added above 110% of the target, but removed only if the rest stay below 90%.
+//! - Replicas are removed only if they were unnecessary for the whole cooldown.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use types::autoscale::Autoscale;
 
 use crate::controller::PERIOD;
 
-/// Samples in the mean of the load.
+/// The number of samples over which the load is averaged.
 const SAMPLES_MAX: usize = 10;
 
 const UP_PERCENT: u64 = 110;
@@ -53,7 +55,8 @@ pub(crate) struct Sample {
 #[derive(Debug)]
 pub(crate) struct Scaler {
     loads: VecDeque<(Timestamp, Load)>,
-    /// The replicas that were needed within the cooldown. Each is more than all later ones.
+    /// The replica counts that were needed within the cooldown, oldest first. A count is kept only
+    /// while it exceeds all later ones, so the first entry is the maximum.
     needs: VecDeque<(Timestamp, u64)>,
     replicas: Option<u64>,
     /// The last time at which there was a request, or may have been one.
@@ -64,8 +67,8 @@ pub(crate) struct Scaler {
     pub(crate) decisions: VecDeque<Decision>,
 }
 
-/// The replicas with which each has at most `percent` of its targets.
-fn needed(policy: &Autoscale, load: Load, percent: u64) -> u64 {
+/// Returns the number of replicas at which each one's load is at most `percent` of the targets.
+fn replicas_needed(policy: &Autoscale, load: Load, percent: u64) -> u64 {
     let requests = policy
         .requests
         .map(|target| (load.requests, target * 1_000));
@@ -153,7 +156,7 @@ impl Scaler {
     ) -> Option<Decision> {
         let (from, load) = (sample.replicas, self.mean(now, sample.load));
         let is_changed = self.replicas.replace(from) != Some(from);
-        let fewest = policy.bound(needed(policy, load, DOWN_PERCENT).max(1));
+        let fewest = policy.bound(replicas_needed(policy, load, DOWN_PERCENT).max(1));
         let is_held = is_changed || sample.hold.is_some();
         let need = if is_held { from.max(fewest) } else { fewest };
         let peak = self.peak(now, need, policy.cooldown);
@@ -162,12 +165,12 @@ impl Scaler {
         }
         self.has_waiting_request &= from == 0;
         let (figures, idle) = (describe(policy, load), now.since(self.busy_at));
-        let is_overloaded = needed(policy, load, UP_PERCENT) > from;
+        let is_overloaded = replicas_needed(policy, load, UP_PERCENT) > from;
         let (to, reason) = match from {
             0 if self.has_waiting_request => (1, "a request is waiting".to_owned()),
             0 => (0, "asleep until the next request".to_owned()),
             _ if is_overloaded && from < policy.max => {
-                (policy.bound(needed(policy, load, 100)), figures)
+                (policy.bound(replicas_needed(policy, load, 100)), figures)
             }
             _ if is_overloaded => (from, format!("{figures}; at the maximum")),
             _ if policy.min == 0 && idle >= policy.idle && fewest == 1 => {

@@ -162,7 +162,7 @@ fn an_idle_service_sleeps_and_the_first_request_wakes_it() {
 }
 
 #[test]
-fn silence_a_new_leader_and_an_update_remove_no_replica() {
+fn missing_reports_new_leader_and_update_prevent_scale_down() {
     let mut world = World::new("min=0,max=8,requests=20,idle=5m", 6);
     assert_eq!(world.run(2_000, None), 6);
     assert_eq!(world.run(290, Some(0)), 6);

@@ -1,4 +1,4 @@
-//! Aggregates the traffic reports of entry nodes.
+//! Aggregates the traffic reports of entry nodes, which accept client requests for the ingress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use types::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::error_rate::{ResponseCounts, Series};
 
-/// Nodes report every two seconds. An older report says nothing about the present.
+/// The age after which a node's report is ignored. Nodes report every two seconds.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The window of the response counts that are displayed for a route.

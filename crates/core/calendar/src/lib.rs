@@ -1,8 +1,9 @@
 //! Evaluates cron expressions in a time zone.
 //!
-//! Fields are minute, hour, day of month, month and day of week; six fields begin with seconds,
-//! seven end with a year. Where neither day begins with `*`, either is enough (Vixie cron's rule).
-//! The nicknames `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` are known.
+//! The fields are minute, hour, day of month, month and day of week. An expression with six fields
+//! starts with seconds, and one with seven also ends with a year. If neither day field starts with
+//! `*`, a date needs to match only one of them (Vixie cron's rule). The shorthands `@hourly`,
+//! `@daily`, `@weekly`, `@monthly` and `@yearly` are supported.
 //!
 //! Daylight saving time: an expression with a fixed second, minute and hour is due once that day,
 //! right after a skipped hour or in the first of two repeated hours. Any other expression follows
@@ -106,8 +107,8 @@ fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
     parsed.map_err(|e| refused(e.to_string().trim_end_matches('.').to_lowercase()))
 }
 
-/// Cron treats any day field that starts with `*` as unrestricted, even `*/2`, and then requires
-/// both day fields to match. The library does so only for a bare `*`.
+/// Whether a date must match both the day of month and the day of week. Vixie cron requires that if
+/// either field starts with `*`, even `*/2`. The `croner` crate does so only for a bare `*`.
 fn needs_both_days(text: &str) -> bool {
     let fields: Vec<_> = text.split_whitespace().collect();
     match fields[..] {

@@ -13,9 +13,9 @@ const COUNT_MAX: u32 = 100;
 /// Due times at which no run started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SkippedRuns {
-    /// How many, up to 100.
+    /// The number of skipped runs, up to 100.
     pub count: u32,
-    /// The newest of them.
+    /// The due time of the latest skipped run.
     pub newest: Timestamp,
     /// The reason, for display.
     pub reason: &'static str,

@@ -135,7 +135,7 @@ fn repeated_dst_hour_fires_fixed_time_once_and_interval_twice() {
 }
 
 #[test]
-fn zones_shift_what_is_due() {
+fn due_times_follow_time_zone() {
     let from = at(2026, 7, 1, 0, 0);
     let next = |zone| calendar("0 9 * * *", zone).next_after(from);
     assert_eq!(next("Asia/Tokyo"), Some(at(2026, 7, 2, 0, 0)));
@@ -199,7 +199,7 @@ fn manual_run_and_schedule_change_skip_nothing() {
 }
 
 #[test]
-fn the_reason_of_a_due_time_without_a_run_follows_from_the_policies() {
+fn skip_reason_depends_on_schedule_policies() {
     let reason = |concurrency, missed| {
         let schedule = Schedule {
             concurrency,
@@ -216,7 +216,7 @@ fn the_reason_of_a_due_time_without_a_run_follows_from_the_policies() {
 }
 
 #[test]
-fn a_day_that_begins_with_a_star_narrows_the_other_one() {
+fn day_field_with_leading_star_requires_both_day_fields() {
     // January 1970 began on a Thursday.
     for (cron, days) in [
         ("0 3 */2 * MON", &[5, 19][..]),

@@ -37,7 +37,7 @@ pub enum Input {
         stream: StreamId,
         /// Caller.
         node: NodeId,
-        /// Session it names.
+        /// The session ID that the node sent.
         session: String,
     },
     /// The node closed a stream. Only heartbeats determine whether the node is alive.
@@ -56,7 +56,7 @@ pub enum Input {
         call: CallId,
         /// Caller.
         node: NodeId,
-        /// Session it names.
+        /// The session ID that the node sent.
         session: String,
     },
     /// A keep-alive process reports on the tasks of a stopped daemon.
@@ -74,7 +74,7 @@ pub enum Input {
         call: CallId,
         /// Caller.
         node: NodeId,
-        /// Session it names.
+        /// The session ID that the node sent.
         session: String,
         /// Tasks with their statuses.
         updates: Vec<(TaskId, TaskStatus)>,
@@ -106,9 +106,9 @@ pub enum Absence {
     TasksRun,
     /// A task has ended, or the daemon has been stopped for too long.
     Over,
-    /// The node has left its cluster: it is down, if this machine had its session.
+    /// The node has left the cluster. It is marked as down if `machine` had its session.
     Left {
-        /// As in [`OpenSession`].
+        /// The ID of the calling machine, as in [`OpenSession::machine`].
         machine: u64,
     },
 }
@@ -124,7 +124,7 @@ pub struct OpenSession {
     pub description: Option<Arc<NodeDescription>>,
     /// The session to resume, or empty for a new one.
     pub session: String,
-    /// Address it calls from.
+    /// The address that the node connects from.
     pub addr: String,
     /// Distinguishes the machine from clones with the same certificate. Stock engines send none.
     pub machine: Option<u64>,
@@ -200,7 +200,7 @@ pub struct Manager {
     pub node: NodeId,
     /// Address that agents dial, `HOST:PORT` with IPv6 in brackets.
     pub addr: String,
-    /// How often it is chosen compared with others.
+    /// The relative probability that an agent chooses this manager.
     pub weight: i64,
 }
 
@@ -224,9 +224,9 @@ pub struct SessionMessage {
 pub struct Assignments {
     /// Whether the message is complete or incremental.
     pub kind: AssignmentKind,
-    /// Number of the message it builds on; 0 (on the wire: empty) for a complete set.
+    /// The number of the previous message, or 0 (empty on the wire) for a complete set.
     pub applies_to: u64,
-    /// Its own number.
+    /// The number of this message.
     pub results_in: u64,
     /// Changes in the order to apply them.
     pub changes: Vec<AssignmentChange>,

@@ -1,5 +1,6 @@
-//! Applies pending labels to a new node by host name. They are written together with its READY
-//! state, so no task is scheduled on the node without them.
+//! Applies pending labels to a new node. Pending labels are set for a host name before its node
+//! joins, and are stored in the cluster object until then. They are written together with the
+//! node's READY state, so no task is scheduled on the node without them.
 
 use cluster_state::{Action, Object, State, Step};
 use types::{Cluster, Node, waiting_labels};
@@ -12,13 +13,13 @@ pub(crate) fn record(view: &State, old: &Node, mut new: Node) -> Step {
     let rest = view
         .cluster()
         .filter(|_| is_first_description)
-        .and_then(|cluster| hand_over(cluster, &mut new));
+        .and_then(|cluster| move_pending_labels(cluster, &mut new));
     let objects = [Some(Object::from(new)), rest.map(Object::from)];
     Step::together(objects.into_iter().flatten().map(Action::Update))
 }
 
 /// Moves pending labels to the node, and returns the cluster without them if there were any.
-fn hand_over(cluster: &Cluster, node: &mut Node) -> Option<Cluster> {
+fn move_pending_labels(cluster: &Cluster, node: &mut Node) -> Option<Cluster> {
     let waiting = waiting_labels::of(&cluster.spec.annotations.labels, node.hostname());
     if waiting.is_empty() {
         return None;

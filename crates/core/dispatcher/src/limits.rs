@@ -36,8 +36,8 @@ pub const ASSIGNMENTS_INTERVAL: Duration = Duration::from_millis(20);
 /// 1,000 tasks are about a mebibyte.
 pub const ASSIGNMENTS_TASKS_MAX: usize = 1_000;
 
-/// A deadline that is noticed later than this means that the leader was stalled (paused machine,
-/// starved thread). Overdue nodes then get another period.
+/// The longest normal delay in handling a heartbeat deadline. A longer delay means that the leader
+/// itself was stalled (paused machine, starved thread), so overdue nodes get another period.
 pub const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// The delay before a lost node is checked again for tasks to orphan.
@@ -58,13 +58,14 @@ pub const STOCK_AGENT_RECONNECT: Duration = Duration::from_secs(6);
 /// another dead manager (5 s). [`crate::Input::Silent`] shortens the wait.
 pub const NEW_LEADER_GRACE: Duration = Duration::from_secs(15);
 
-/// The number of heartbeats that prove a machine alive after another one claimed its node. One may
-/// have been in transit when the machine died.
+/// The number of heartbeats that prove a machine alive after a second machine tried to register as
+/// its node. A single heartbeat is not enough: it may have been in transit when the machine died.
 pub const HEARTBEATS_AS_PROOF: u64 = 2;
 
 /// The maximum number of tracked machines that claim one node, such as clones of one image.
 pub const CLAIMS_MAX: usize = 256;
 
-/// How long workers are awaited after a restore or a forced new cluster. Most managers that they
-/// know are gone, and stock agents and those of 0.2.0 try one at random every 13 s or so.
+/// How long the leader waits for workers after a restore or a forced new cluster. Workers are slow
+/// to find it: most managers that they know are gone, and stock agents and swarmd 0.2.0 try only
+/// one random manager about every 13 s.
 pub const RECOVERY_GRACE: Duration = Duration::from_secs(120);

@@ -30,7 +30,7 @@ pub(crate) enum Presence {
     Absent,
     /// The node was not down when this leader took over, and has not registered yet.
     Awaited,
-    /// Has a session.
+    /// The node has a session.
     Present(Box<Session>),
     /// Its daemon stopped gracefully, and the keep-alive process reports that its tasks still run.
     Away {
@@ -39,9 +39,9 @@ pub(crate) enum Presence {
         /// The machine of its last session, if this leader saw that.
         machine: Option<u64>,
     },
-    /// Missed its heartbeats, or says that it cannot run tasks.
+    /// The node missed its heartbeats, cannot run tasks or has left the cluster.
     Lost {
-        /// Why, as users see it.
+        /// The reason, which becomes the node's status message.
         message: Cow<'static, str>,
     },
 }
@@ -58,13 +58,15 @@ pub(crate) struct Session {
     pub(crate) assignments: Option<AssignmentSet>,
     pub(crate) machine: Option<u64>,
     pub(crate) heartbeats: u64,
-    /// Other machines that claim the node, with the count of heartbeats when each first did.
+    /// The other machines that tried to register as this node, each with the value of `heartbeats`
+    /// at its first attempt.
     pub(crate) claims: BTreeMap<u64, u64>,
     /// The status message of the node.
     pub(crate) message: String,
 }
 
-/// The session stream. Its messages are always full, so one flag says what is still to be sent.
+/// The stream of session messages. Each message carries the full state, so the `dirty` flag is
+/// enough to track unsent changes.
 #[derive(Debug)]
 pub(crate) struct SessionStream {
     pub(crate) stream: StreamId,
@@ -180,7 +182,7 @@ impl Session {
         if self.heartbeats - first < HEARTBEATS_AS_PROOF {
             return Some(CallError::Contested(self.addr.clone()));
         }
-        // A later attempt needs new proof.
+        // If the other machine tries again, this session must prove again that it is alive.
         self.claims.remove(&other);
         self.message = format!("a copy of this node at {} was refused", open.addr);
         Some(CallError::Duplicate {

@@ -10,7 +10,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub const PRIVATE_DOMAINS: [&str; 6] =
     ["localhost", "internal", "local", "lan", "home.arpa", "test"];
 
-/// Whether the local CA signs a host: an address, or a name in a private domain.
+/// Whether a host gets its certificate from the local CA. That applies to IP addresses and to names
+/// in a private domain.
 pub fn is_private(host: &str) -> bool {
     let is_within = |domain: &&str| {
         let rest = host.strip_suffix(*domain);
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_needs_a_key_and_a_certificate_for_the_host() {
+    fn pem_needs_key_and_certificate_for_host() {
         let made = rcgen::generate_simple_self_signed(["*.a.test".to_owned()]).unwrap();
         let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         let saved = format!("\u{feff}{key}{chain}").replace('\n', "\r\n");

@@ -1,10 +1,10 @@
 //! Represents a manager's web console as a pseudo-task in the routing table.
 
-/// Real task IDs contain no hyphen, so this cannot collide.
+/// The prefix of a console's task ID. Real task IDs contain no hyphen, so they cannot collide.
 const TASK_PREFIX: &str = "console-";
 
-/// The port of its route. Nothing can listen there, so a proxy that does not know the console
-/// reaches nothing else in its place.
+/// The port in the console's route. Nothing can listen on port 0, so a proxy without console
+/// support cannot forward the request to some other program by mistake.
 pub const PORT: u16 = 0;
 
 /// The ID under which the console of a node is listed.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::path;
 use crate::table::Route;
 
-/// Routes by host, each with a value of the caller.
+/// An index of routes by host. The caller attaches a value of type `T` to each route.
 #[derive(Debug)]
 pub struct Matcher<T>(BTreeMap<String, Vec<(Route, T)>>);
 

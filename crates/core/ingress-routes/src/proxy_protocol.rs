@@ -9,7 +9,8 @@ const TEXT_BYTES_MAX: usize = 107;
 const BINARY_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const BINARY_HEAD_BYTES: usize = 16;
 
-/// Enough for the addresses and the extensions of common load balancers.
+/// The maximum length of a version 2 header after its fixed part. It is enough for the addresses
+/// and the extensions of common load balancers.
 const BINARY_BYTES_MAX: usize = 4_096;
 
 /// The result of parsing the first bytes of a connection.
@@ -19,12 +20,12 @@ pub enum Header {
     Needs(usize),
     /// The client's address, or `None` for the load balancer's own connection.
     Client(Option<IpAddr>),
-    /// It is not a header.
+    /// The bytes are not a valid header.
     Invalid,
 }
 
-/// Reads what has arrived. A caller that adds exactly the bytes that are asked for never reads
-/// beyond the header.
+/// Parses the bytes received so far. A caller that reads exactly the number of bytes in
+/// [`Header::Needs`] before it calls again never reads beyond the header.
 pub fn read(bytes: &[u8]) -> Header {
     let header = match bytes.len() {
         length @ ..TEXT_BYTES_MIN => Some(Header::Needs(TEXT_BYTES_MIN - length)),
@@ -63,7 +64,8 @@ fn binary(bytes: &[u8]) -> Option<Header> {
     if rest.len() < length {
         return (length <= BINARY_BYTES_MAX).then_some(Header::Needs(length - rest.len()));
     }
-    // The version is in the upper half of the command, and TCP is the 1 of the family.
+    // `command` is the version (2) followed by 0 for LOCAL or 1 for PROXY. `family` is 0x11 for TCP
+    // over IPv4, 0x21 for TCP over IPv6, and 0 if unspecified.
     let client = match (command, family) {
         (0x20, _) | (0x21, 0x00) => None,
         (0x21, 0x11) if length >= 12 => Some(IpAddr::from(*rest.first_chunk::<4>()?)),
@@ -123,7 +125,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
 
         #[test]
-        fn a_header_is_read_to_its_last_byte_and_a_damaged_one_ends(
+        fn reads_exact_header_and_bounds_reads_of_corrupt_header(
             client: IpAddr, padding: u8, at: usize, damage: u8,
         ) {
             for mut header in headers(client, padding) {

@@ -1,6 +1,6 @@
-//! The table of one proxy.
+//! The routing table of one proxy.
 //!
-//! It travels as JSON between programs of different releases: add only fields that have a default.
+//! Programs of different releases exchange it as JSON, so every new field must have a default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,5 +1,6 @@
-//! The leader's speculative state: its clock, the head and the proposals in flight. Turns drafts
-//! and plans into log entries, which the caller must propose in order.
+//! The leader's speculative state: its clock, the proposals in flight and the *head*, which is the
+//! committed cluster state with those proposals applied. Turns drafts and plans into log entries,
+//! which the caller must propose in order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -39,8 +40,9 @@ const BEHIND_MAX: Duration = Duration::from_secs(60);
 /// How often the leader's clock is compared with the wall clock.
 pub const CLOCK_PERIOD: Duration = Duration::from_secs(10);
 
-/// The number of consecutive checks that must find it behind. Cluster time never decreases, so an
-/// operator needs time to correct a wrongly set clock before the cluster adopts it.
+/// The number of consecutive checks in which the leader's clock must lag before the leadership
+/// ends. Cluster time never decreases, so an operator needs time to correct a wrongly set wall
+/// clock before the cluster adopts it.
 const BEHIND_CHECKS: u32 = 6;
 
 /// Encodes a transaction as a log entry.
@@ -110,7 +112,7 @@ pub struct LeaderState {
     behind: u32,
     view: Speculative,
     feed: History,
-    /// Sizes of what is in flight, oldest first, and their sum.
+    /// The sizes of the entries in flight, oldest first. `bytes` is their sum.
     sizes: VecDeque<usize>,
     bytes: usize,
     /// Changes in flight.

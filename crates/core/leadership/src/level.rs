@@ -1,8 +1,10 @@
 //! Raises the feature level, and checks that joining managers support it.
 //!
-//! Every raft member must support the cluster's level. The leader calls [`LevelRaiser::poll`] with
-//! all applied members while it holds the head, and calls [`admit`] on the head after it has
-//! applied a new member. Whichever call comes second sees the effect of the first.
+//! Every raft member must support the cluster's level, even if a manager joins while the level is
+//! being raised. The leader therefore calls [`LevelRaiser::poll`] with all applied members while it
+//! holds the head (the state including uncommitted proposals), and calls [`admit`] on the head
+//! after it has applied a new member. Either `poll` sees the new member, or `admit` sees the new
+//! level.
 
 use std::time::Duration;
 

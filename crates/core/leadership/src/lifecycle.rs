@@ -21,9 +21,9 @@ pub struct Leadership {
 /// The status of the local raft member.
 #[derive(Debug, Clone, Copy)]
 pub struct LogStatus {
-    /// The term in which it leads, if it does.
+    /// The term in which this member is the raft leader, if it is.
     pub leads: Option<u64>,
-    /// The term that it leads, once it has applied all earlier terms.
+    /// The term that this member leads, once it has applied the entries of all earlier terms.
     pub ready_term: Option<u64>,
     /// Index of the last entry that it has applied.
     pub applied: u64,
@@ -55,7 +55,7 @@ enum Phase {
     Leading,
     /// Proposals of the last leadership may still be on their way into the log.
     Pausing,
-    /// Those proposals are in the log, up to this index.
+    /// The last leadership's proposals are in the log up to this index, and must be applied first.
     Settling(u64),
 }
 

@@ -15,13 +15,13 @@ use crate::member::{Member, has_quorum_without, member_of};
 /// The next step towards a node's desired role.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RoleChange {
-    /// Allow it a manager certificate.
+    /// Make the node a manager, which allows it to get a manager certificate.
     Promote(NodeId),
     /// Transfer leadership, because this manager itself must be removed.
     StepDown(NodeId),
-    /// Remove its raft member.
+    /// Remove the node's raft member, which has this raft ID.
     Remove(NodeId, u64),
-    /// Make it a worker, now that its raft member is removed.
+    /// Make the node a worker, now that its raft member is removed.
     Demote(NodeId),
 }
 
@@ -51,11 +51,12 @@ pub fn pending_changes(state: &State, members: &[Member], own: NodeId) -> Vec<Ro
 }
 
 impl RoleChange {
-    /// Whether it has to wait, since the remaining managers would have no quorum.
+    /// Whether the change must wait, because the remaining managers would have no quorum.
     pub fn costs_quorum(&self, members: &[Member]) -> bool {
         match *self {
-            // The next leader could not remove this manager either. If both are being demoted, they
-            // would transfer leadership back and forth forever.
+            // Stepping down waits too, because the next leader could not remove this manager
+            // either. Two demoted managers would otherwise transfer leadership back and forth
+            // forever.
             Self::StepDown(id) | Self::Remove(id, _) => !has_quorum_without(members, id),
             Self::Promote(_) | Self::Demote(_) => false,
         }

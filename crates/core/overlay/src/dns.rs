@@ -9,6 +9,8 @@
 //! | a host name, a short container id | the tasks that have it and serve; if none does, all |
 //! | the name or alias of a standalone container | all containers that have it |
 //!
+//! A task *serves* while it is running, is not asked to stop, and its node is not down.
+//!
 //! Names are case-insensitive, and may be qualified with the network: `web.front`. An ambiguous
 //! name prefers the client's own stack, then anything other than a host name, then the client's own
 //! kind (task or container), then the network of the query. A service name in the client's stack

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn late_confirmations_and_those_of_another_history_change_nothing() {
+    fn ignores_confirmations_of_older_or_unsent_versions() {
         let mut confirmations = Confirmations::default();
         confirmations.record_sent(node(), 5, true);
         confirmations.confirm(node(), 900);

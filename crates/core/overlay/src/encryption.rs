@@ -16,18 +16,18 @@ use crate::diff::{differences, put};
 pub struct EncryptionSettings {
     /// Whether all traffic is encrypted.
     pub mode: TrafficEncryption,
-    /// Its UDP port on every node.
+    /// The UDP port of WireGuard on every node.
     pub port: u16,
 }
 
 /// A node that runs WireGuard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peer {
-    /// The only key that is accepted from it.
+    /// The node's public key. No other key is accepted from the node.
     pub key: PublicKey,
     /// Its address inside WireGuard.
     pub address: Ipv4Addr,
-    /// Where it is reached, unless it is behind NAT.
+    /// The address at which the node is reached, unless it is behind NAT.
     pub endpoint: Option<IpAddr>,
     /// Whether it is expected to answer.
     pub is_up: bool,
@@ -77,7 +77,8 @@ pub enum KeyStep {
 }
 
 impl KeyStep {
-    /// Decides from what the managers have published about the node.
+    /// Returns the next step for a node with the current `key` and the proposed `next` key.
+    /// `published` is the entry that the managers distribute for that node.
     pub fn of(published: Option<&Peer>, key: PublicKey, next: Option<PublicKey>) -> Self {
         match (published, next) {
             (Some(own), Some(next)) if own.key == next => Self::Switch,
@@ -88,7 +89,7 @@ impl KeyStep {
 }
 
 impl EncryptionSettings {
-    /// `None` if nothing in the cluster is encrypted.
+    /// Returns the cluster's settings, or `None` if nothing in the cluster is encrypted.
     pub fn of(view: &State) -> Option<Self> {
         let mode = view.cluster().map(|c| c.traffic_encryption);
         let mode = mode.unwrap_or_default();
@@ -101,7 +102,7 @@ impl EncryptionSettings {
 }
 
 impl Peer {
-    /// `None` for a node without a key.
+    /// Describes a node as a peer, or returns `None` if the node has no key.
     pub fn of(node: &Node, view: &State) -> Option<Self> {
         let tunnel = node.data_path.tunnel.as_ref()?;
         let generation = view.cluster().map_or(0, |c| c.traffic_key_generation);
@@ -155,7 +156,7 @@ impl Encryption {
 }
 
 impl Underlay {
-    /// Whether it is WireGuard.
+    /// Whether the underlay is WireGuard.
     pub fn is_encrypted(&self) -> bool {
         matches!(self, Self::Encrypted(_))
     }

@@ -97,7 +97,7 @@ impl Mesh {
 impl Backend {
     /// Returns the ingress ports.
     pub fn ports(&self) -> impl Iterator<Item = &PortConfig> {
-        published(&self.endpoint)
+        ingress_ports(&self.endpoint)
     }
 
     /// Returns the address or interface on which `node` publishes a port, if it does.
@@ -111,10 +111,10 @@ impl Backend {
     /// Describes a task, if it is active and has ingress ports.
     pub(crate) fn of(task: &Task, view: &State) -> Option<Self> {
         let endpoint = task.endpoint.as_ref().filter(|_| task.is_active())?;
-        published(endpoint).next()?;
+        ingress_ports(endpoint).next()?;
         let node = task.node_id?;
         // A range of ports shares one name.
-        let scoped = published(endpoint).filter(|port| port.is_scoped());
+        let scoped = ingress_ports(endpoint).filter(|port| port.is_scoped());
         let scoped: BTreeMap<_, _> = scoped.map(|port| (&port.name, port)).collect();
         let matching = |port: &PortConfig| Some((port.name.clone(), matching(port, view)?));
         Some(Self {
@@ -163,7 +163,7 @@ impl MeshNode {
     }
 }
 
-fn published(endpoint: &Endpoint) -> impl Iterator<Item = &PortConfig> {
+fn ingress_ports(endpoint: &Endpoint) -> impl Iterator<Item = &PortConfig> {
     let ports = endpoint.ports.iter();
     ports.filter(|p| p.publish_mode == PublishMode::Ingress && p.published_port != 0)
 }

@@ -43,7 +43,7 @@ pub(crate) struct Endpoints {
     pub(crate) members: OrdMap<Ipv4Addr, Member>,
     /// Other tasks with the same address, which wait for it or have handed it over.
     standby: OrdMap<Ipv4Addr, Vec<Member>>,
-    /// Nodes with tasks on it, and how many.
+    /// The number of task addresses that each node has on the network.
     pub(crate) nodes: OrdMap<NodeId, usize>,
 }
 
@@ -135,7 +135,8 @@ impl Registry {
                 let peer = diff.new.as_ref().and_then(|node| Peer::of(node, view));
                 return put(&mut known.peers, diff.latest().id, peer);
             }
-            // The first manager starts before there is a cluster.
+            // Read the port again: the first manager builds its registry before the cluster object
+            // exists.
             (Change::Cluster(_), _) => self.vxlan_port = data_path_port(view),
             (Change::Network(diff), _) if diff.latest().spec.is_encrypted() => {}
             _ => return false,
@@ -393,8 +394,9 @@ impl Member {
         id.unwrap_or_default()
     }
 
-    /// Ranks the tasks that share an address. A stopping task keeps it to finish its requests,
-    /// until its successor may start or its node is down.
+    /// Returns the sort key among tasks that share an address; the highest owns the address. A
+    /// stopping task keeps the address to finish its requests, until its successor may start or its
+    /// node is down.
     fn claim(&self) -> (bool, bool, bool, Timestamp, TaskId) {
         let task = &self.task;
         let is_to_run = (TaskState::Running..=TaskState::Complete).contains(&task.desired_state);

@@ -1,7 +1,7 @@
 //! The DNS names that the services of a stack reserve on their networks, even without a task.
 //!
-//! Without them, `db` would resolve to another stack's database while the client's own one waits
-//! for a node.
+//! Without reservations, `db` would resolve to another stack's database while the database of the
+//! client's own stack waits for a node.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub struct ReservedNames {
 /// The reserved names on one network, by service.
 pub(crate) type NetworkReservations = OrdMap<ServiceId, Arc<ReservedNames>>;
 
-/// A service with its names on a network, or without if it has left.
+/// A service and its reserved names on a network, or `None` if the service has left the network.
 pub type Reservation = (ServiceId, Option<Arc<ReservedNames>>);
 
 /// The reserved names on all networks.

@@ -96,7 +96,7 @@ impl NodeSubscription {
                 });
             }
             let changes = changes(*id, sent.as_deref(), endpoints);
-            updates.extend(in_parts(*id, &changes));
+            updates.extend(chunked_updates(*id, &changes));
         }
         self.reserved_updates(registry, &mut updates);
         self.mesh_updates(registry, &mut updates);
@@ -173,7 +173,7 @@ fn changes(
     differences.map(change).collect()
 }
 
-fn in_parts(
+fn chunked_updates(
     network: NetworkId,
     changes: &[(Ipv4Addr, Option<DirectoryEntry>)],
 ) -> impl Iterator<Item = NetworkUpdate> {

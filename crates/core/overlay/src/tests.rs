@@ -277,7 +277,7 @@ fn resolves_names_only_on_networks_of_the_client() {
 }
 
 #[test]
-fn the_own_stack_comes_first_and_services_before_host_names() {
+fn dns_prefers_own_stack_then_services_over_host_names() {
     let mut harness = Harness::new();
     harness.run_in(1, ("one", "db"), "db");
     harness.run_in(2, ("two", "db"), "");

@@ -1,7 +1,8 @@
 //! The routes of the web console.
 //!
-//! The console calls as its user, so the rows of RPCs decide. This table lets it offer nothing that
-//! would be refused.
+//! The console makes RPCs on behalf of the logged-in user, so the policy table for RPCs decides
+//! what is allowed. This table maps each route to its RPC, so that the console can hide what the
+//! user may not do.
 
 use crate::table::{Row, row};
 
@@ -38,7 +39,7 @@ pub const CONSOLE_TABLE: &[(&str, &str)] = &[
     ("/node/activate", NODE),
 ];
 
-/// The row that decides a route. The console serves no path without one.
+/// Returns the policy row of a route's RPC. The console does not serve a route that has no row.
 #[must_use]
 pub fn console_row(path: &str) -> Option<&'static Row> {
     let (_, method) = CONSOLE_TABLE.iter().find(|(known, _)| *known == path)?;

@@ -36,7 +36,7 @@ pub enum Forwarded {
     Anonymous,
     /// A node whose certificate the peer has verified.
     Node(Subject),
-    /// A user who presented this to the peer.
+    /// A user who presented this credential to the peer.
     User(Login),
 }
 
@@ -76,7 +76,7 @@ pub trait ClusterFacts {
     /// Whether this manager is the leader.
     fn is_leader(&self) -> bool;
 
-    /// The role of the user whose valid credential this is.
+    /// Returns the role of the user who owns a credential, or `None` if the credential is invalid.
     fn role(&self, _login: Login) -> Option<Role> {
         None
     }
@@ -141,8 +141,8 @@ pub enum Denied {
         /// The calling node.
         node_id: NodeId,
     },
-    /// The node is neither in the cluster state nor removed. It keeps its tasks, because this
-    /// manager may have lost the leadership without knowing it.
+    /// The node is neither in the cluster state nor known to be removed. The error is temporary, so
+    /// the node keeps its tasks: this manager may have lost leadership and have a stale state.
     #[error(
         "node {node_id} is newer than the cluster state of this manager; try again, and if it \
          stays so, the cluster was restored from a backup: let it in with `swarmctl node admit \
@@ -324,7 +324,7 @@ fn caller(
     facts: &dyn ClusterFacts,
 ) -> Result<Caller, Denied> {
     let Some(forwarded) = call.forwarded.filter(|_| call.peer.may_forward()) else {
-        return direct(&call.peer, row, route, facts);
+        return direct_caller(&call.peer, row, route, facts);
     };
     if !row.accepts_forwarded() {
         return Err(Denied::NotForwardable { method: row.method });
@@ -345,7 +345,7 @@ fn caller(
     })
 }
 
-fn direct(
+fn direct_caller(
     peer: &Peer,
     row: &Row,
     route: Route,
@@ -364,7 +364,7 @@ fn direct(
     })
 }
 
-/// Both the manager that forwards a call and the leader look the user up.
+/// Looks up a user's role. Both the manager that forwards a call and the leader do this.
 fn user(login: Login, facts: &dyn ClusterFacts) -> Result<CallerKind, Denied> {
     let role = facts.role(login).ok_or(Denied::UnknownUser)?;
     Ok(CallerKind::User(role))
@@ -385,8 +385,8 @@ fn check_forwarder(
     }
 }
 
-/// Returns the effective role of a node. A manager that only forwards the call leaves this to the
-/// leader, since its own state may be behind.
+/// Returns the effective role of a node, in which a demotion overrides the certificate. A manager
+/// that only forwards the call leaves that check to the leader, since its own state may be behind.
 fn kind_of(
     subject: &Subject,
     row: &Row,

@@ -1,4 +1,5 @@
-//! The rows of the Engine API: who may use each route, and whether it may reach an engine for them.
+//! The authorization policy of the Docker Engine API: who may use each route, and whether the
+//! request may be forwarded to a node's engine.
 
 use types::access::Role;
 
@@ -13,12 +14,12 @@ pub enum EngineCaller {
     User(Role),
 }
 
-/// What an allowed request is answered from.
+/// What an allowed request may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// The cluster state alone.
     Cluster,
-    /// Also the engines of nodes, which means root there.
+    /// The cluster state and the engines of nodes. Access to an engine equals root on its node.
     Engines,
 }
 
@@ -45,7 +46,8 @@ macro_rules! rows {
     };
 }
 
-/// Every route of the Engine API. Changes and logs also pass the row of their RPC.
+/// Every route of the Engine API. A request that changes objects or reads logs is also checked
+/// against the policy of the RPC that it results in.
 pub const ENGINE_TABLE: &[EngineRow] = rows! {
     Viewer true: Ping Version Info Events ReadNodes ReadServices ReadTasks ReadNetworks;
     Viewer false: ReadSecrets ReadConfigs;
@@ -55,7 +57,7 @@ pub const ENGINE_TABLE: &[EngineRow] = rows! {
         PruneNetworks ConnectNetwork CreateContainer ListContainers Container Exec Engine;
 };
 
-/// Decides one request. `None` refuses it, as for a route without a row.
+/// Authorizes one request. Returns `None` if the caller is denied or the route is not in the table.
 #[must_use]
 pub fn decide_engine(route: &str, caller: EngineCaller) -> Option<Reach> {
     let row = ENGINE_TABLE.iter().find(|row| row.route == route)?;

@@ -26,8 +26,9 @@ pub enum CallerKind {
 pub enum Serve {
     /// The called manager, from its own copy of the state. The call is never forwarded.
     Local,
-    /// The called manager, which checks raft membership itself. That list is newer than the role in
-    /// the cluster state, and a removed member must be notified.
+    /// The called manager, which checks the caller against its raft member list instead of the role
+    /// in the cluster state. The list is more current, and a removed member must get through to
+    /// learn of its removal.
     Member,
     /// The leader. Followers forward the call.
     Leader,
@@ -62,7 +63,8 @@ const MEMBERS: &[CallerKind] = &[CallerKind::Worker, CallerKind::Manager];
 const OPERATORS: &[CallerKind] = &[CallerKind::Manager, CallerKind::LocalSocket];
 const MANAGERS: &[CallerKind] = &[CallerKind::Manager];
 const MACHINE: &[CallerKind] = &[CallerKind::LocalSocket];
-// Admins have every row of operators. The other roles have only the rows that name them.
+// Admins may call every RPC that `OPERATORS` may. Viewers and deployers may call only the RPCs that
+// list their role or a weaker one.
 const VIEWERS: &[CallerKind] = &[
     CallerKind::Manager,
     CallerKind::LocalSocket,
@@ -134,7 +136,7 @@ pub const TABLE: &[Row] = rows! {
             CreateExtension RemoveExtension
             UpdateResource CreateResource RemoveResource
             CreateVolume UpdateVolume RemoveVolume;
-        // Viewers and deployers read a state from which what may be secret is removed.
+        // Viewers and deployers get these objects with possibly secret values removed.
         VIEWERS Read:
             GetNode ListNodes
             GetTask ListTasks
@@ -154,11 +156,11 @@ pub const TABLE: &[Row] = rows! {
     "swarm.v1.Cluster" {
         // Served without a leader, because it is needed to diagnose quorum loss.
         VIEWERS Local: Status;
-        // It holds the root's key and all secrets, as the disk of every manager does.
+        // A backup contains the root CA key and all secrets, which every manager already stores.
         OPERATORS Read: Backup;
         OPERATORS Leader: TransferLeadership RotateCertificate Rebalance SetNodeRemoval;
         OPERATORS Leader: PlaceContainer RenameContainer;
-        // Changes nothing, but a stream of requests cannot be repeated to the next leader.
+        // Read-only, but not `Read`: a request stream cannot be replayed to the next leader.
         DEPLOYERS Leader: CheckChanges;
         VIEWERS Read: StreamTasks StreamConfigs Explain;
         DEPLOYERS Read: WatchService PlanService;
@@ -217,15 +219,15 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Read: ListTargets;
         DEPLOYERS Leader: Start Cancel;
         OPERATORS Leader: AddTarget UpdateTarget RemoveTarget;
-        // It changes nothing, but hands out a password, so the audit log records it.
+        // Read-only, but not `Read`: it returns a password, so the audit log must record it.
         OPERATORS Leader: GetRepository;
-        // A node sees and advances only its own operations, with the keys for those alone.
+        // A node can see and advance only its own operations, and gets only their credentials.
         MEMBERS Leader: Watch Report;
         // The service itself admits only the two nodes of an active move.
         MEMBERS Leader: Transfer;
     }
     "swarm.v1.Doctor" {
-        // It makes this machine connect to the addresses that the caller names.
+        // Restricted because the caller chooses addresses that this machine connects to.
         MACHINE Local: Survey Examine;
     }
     "swarm.v1.Ingress" {
@@ -237,28 +239,28 @@ pub const TABLE: &[Row] = rows! {
     "swarm.v1.Scaling" {
         VIEWERS Read: ListAutoscalers;
         DEPLOYERS Leader: Promote;
-        // Only the figures of entry nodes count.
+        // The service ignores reports from nodes that are not entry nodes.
         MEMBERS Leader: ReportTraffic;
     }
     "swarm.v1.Users" {
         OPERATORS Leader: Add Remove Issue Revoke Grant;
-        // The manager that serves the console calls it for a visitor who has a link.
+        // Called by the manager that serves the console, when a visitor opens a login link.
         OPERATORS Leader: LogIn;
         OPERATORS Read: List;
         VIEWERS Read: WhoAmI;
     }
     "swarm.v1.Alerts" {
-        // Answered without a leader, whose absence is one of the problems.
+        // Served without a leader, so that it can report that the cluster has no leader.
         VIEWERS Local: ListProblems;
         OPERATORS Leader: AddWebhook RemoveWebhook TestWebhook;
         OPERATORS Read: ListWebhooks;
     }
     "swarm.v1.Images" {
-        // It makes the engine of this machine speak to a registry.
+        // Restricted because it makes this machine's engine contact a registry.
         MACHINE_AND_DEPLOYERS Local: Resolve;
     }
     "swarm.v1.Lock" {
-        // A locked manager has no key to speak TLS with.
+        // A locked manager cannot read its TLS key, so it is reachable only on the local socket.
         MACHINE Local: Unlock GetKey;
     }
 };
@@ -337,8 +339,11 @@ impl Row {
         named.or(is_for_operators.then_some(Role::Admin))
     }
 
-    /// Whether the leader must confirm a user first. The called manager answers it alone, and may
-    /// have missed a removal; what viewers can read there predates that removal.
+    /// Whether the leader must confirm that a user is still valid before this call is served.
+    ///
+    /// A manager that serves a call from its own state may have missed the user's removal. Calls
+    /// that viewers may make need no confirmation, because such a manager can only return data from
+    /// before the removal.
     #[must_use]
     pub fn needs_confirmed_user(&self) -> bool {
         !self.serve.is_by_leader() && self.least_role() > Some(Role::Viewer)

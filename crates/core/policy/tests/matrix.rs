@@ -285,7 +285,7 @@ fn methods(proto: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_cell_is_decided_by_its_row_on_leader_and_follower() {
+fn direct_calls_follow_policy_on_leader_and_follower() {
     for row in TABLE {
         for kind in CallerKind::ALL {
             for facts in [LEADER, FOLLOWER] {
@@ -405,7 +405,7 @@ fn raft_calls_are_checked_by_raft_membership_not_by_role() {
 }
 
 #[test]
-fn the_leader_knows_every_node_and_other_managers_may_be_behind() {
+fn only_leader_rejects_unknown_nodes() {
     for row in TABLE {
         let new = Peer::Node(subject(UNKNOWN, NodeRole::Manager));
         let refused = matches!(
@@ -487,7 +487,7 @@ fn a_call_is_forwarded_at_most_once() {
 }
 
 #[test]
-fn what_the_local_socket_may_do_elsewhere_the_node_itself_may_do() {
+fn leader_rpcs_that_allow_local_socket_also_allow_managers() {
     // A follower forwards local calls as its own, so the leader sees a manager.
     for row in TABLE.iter().filter(|row| row.serve.is_by_leader()) {
         assert!(!row.allows(CallerKind::LocalSocket) || row.allows(CallerKind::Manager));

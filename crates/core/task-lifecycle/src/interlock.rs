@@ -124,7 +124,8 @@ impl Interlock {
             .collect()
     }
 
-    /// `None` for an invalid template, for which the executor rejects the task.
+    /// Expands the templates in a mount's volume name. Returns `None` for an empty name, and for an
+    /// invalid template, for which the executor rejects the task.
     fn volume_name(&self, task: &Task, mount: &Mount) -> Option<String> {
         let facts = TemplateContext::of(task, task.node_id, &self.hostname, &self.platform);
         let name = expand_text(&mount.source, &facts).ok()?;

@@ -50,11 +50,11 @@ pub(crate) struct TaskMachine {
     watched: bool,
     /// The task is waiting for a secret or config.
     pub(crate) awaits_dependency: bool,
-    /// This agent found it running.
+    /// The task was already running when this agent started.
     adopted: bool,
-    /// This agent's last command to start it.
+    /// This agent's last start command for the task.
     last_start: Option<Attempt>,
-    /// It was killed, and the executor could not confirm its end.
+    /// The task was killed, and the executor could not confirm that it ended.
     pub(crate) survived_kill: bool,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum Clearance {
     Granted,
     /// The executor has yet to list what runs on the node.
     Pending,
-    /// It has to wait, for this reason.
+    /// The task must wait, for this reason.
     Denied(String),
 }
 
@@ -158,7 +158,7 @@ impl TaskMachine {
         }
     }
 
-    /// Notes that it was found running when the agent started.
+    /// Records that the task was already running when the agent started.
     pub(crate) fn adopt(&mut self) {
         (self.watched, self.adopted) = (true, true);
     }
@@ -225,7 +225,7 @@ impl TaskMachine {
         }
     }
 
-    /// Whether its next step is to start, for which it needs a [`Clearance`].
+    /// Whether the task's next step is to start, for which it needs a [`Clearance`].
     pub(crate) fn is_due_to_start(&self, now: Timestamp) -> bool {
         matches!(self.status.state, TaskState::Ready | TaskState::Starting)
             && self.desired() > TaskState::Ready

@@ -37,7 +37,7 @@ impl Reports {
         }
     }
 
-    /// A manager has sent the complete set of the node's tasks.
+    /// Resumes reporting, after a manager has sent the complete set of the node's tasks.
     pub(crate) fn assignments_are_known(&mut self) {
         self.awaits_assignments = false;
     }

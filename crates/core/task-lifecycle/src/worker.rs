@@ -27,7 +27,7 @@ pub struct Worker {
     is_complete: bool,
     /// The executor has listed the existing tasks.
     is_listed: bool,
-    /// Found tasks that no manager has assigned yet.
+    /// Tasks that the executor found on the node, and that are neither stored nor assigned yet.
     found: BTreeSet<TaskId>,
     /// Tasks that were found running and have no state machine yet.
     adopted: BTreeSet<TaskId>,
@@ -340,8 +340,8 @@ impl Worker {
         }
     }
 
-    /// Whether a task may start now. One that must wait is advanced again with the task that it
-    /// waits for.
+    /// Decides whether a task may start now. If another task blocks it, the task is registered in
+    /// `waiting`, and is checked again whenever the blocking task is advanced.
     fn clearance(&mut self, id: TaskId, now: Timestamp) -> Clearance {
         let machine = self.machines.get(&id).filter(|m| m.is_due_to_start(now));
         let task = machine.and_then(|m| m.assignment.as_ref());
@@ -366,8 +366,9 @@ impl Worker {
         known.or_else(|| self.conflict_with_unknown(task))
     }
 
-    /// A found task without a record may have any slot and any volume. If it cannot be killed, it
-    /// only holds back tasks that write to volumes, so that the node stays usable.
+    /// Returns a conflict with a task that was found on the node but has no record. Such a task may
+    /// use any slot and any volume, so it blocks every start. If it cannot be killed, it blocks
+    /// only tasks that write to volumes, so that the node stays usable.
     fn conflict_with_unknown(&self, task: &Task) -> Option<Conflict> {
         let has_volumes = writable_mounts(task).next().is_some();
         let blocks = |id: &&TaskId| {
@@ -383,7 +384,7 @@ impl Worker {
         Some(Conflict { with, reason })
     }
 
-    /// Advances the tasks that wait for this one.
+    /// Marks the tasks that wait for task `id` to be advanced again.
     fn wake(&mut self, id: TaskId) {
         let waiting = self.waiting.remove(&Some(id));
         self.dirty.extend(waiting.into_iter().flatten());

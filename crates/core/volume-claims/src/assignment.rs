@@ -5,8 +5,9 @@ use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
 use crate::mounts::{VolumeUse, uses};
 
-/// Maximum number of nodes with earlier data that a claim remembers. The oldest are kept: the
-/// first one has the data from before any empty start.
+/// The maximum length of `Claim::left_on`, the nodes on which a claim left data when it moved. The
+/// oldest entries are kept, because the first node has the original data, while later nodes may
+/// have started with an empty volume.
 const LEFT_ON_MAX: usize = 8;
 
 /// The guards and actions that must accompany the assignment of a task with these volumes.
@@ -18,7 +19,8 @@ pub fn claim_step(
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = Step::default();
-    // The number of replicas decides which claims the task needs, and the policy whether they move.
+    // Guard the cluster, whose volume policy decides whether claims move, and the service, whose
+    // replica count decides which claims the task needs.
     let version = view.cluster().map(|cluster| cluster.meta.version);
     step.guards
         .extend(version.map(|version| Guard::Cluster { version }));

@@ -10,9 +10,9 @@ use crate::mounts::{VolumeUse, uses};
 /// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Binding {
-    /// The only nodes that may run it; `None` if any node may.
+    /// The only nodes that may run the task, or `None` if any node may.
     pub required: Option<RequiredNodes>,
-    /// Nodes that it returns to while they are available, best first.
+    /// The nodes that the task returns to while they are available, best first.
     pub preferred: Vec<NodeId>,
 }
 
@@ -21,25 +21,25 @@ pub struct Binding {
 pub struct RequiredNodes {
     /// The volume that restricts the task most.
     pub volume: String,
-    /// Never empty.
+    /// The nodes that have the volume. Never empty.
     pub nodes: BTreeSet<NodeId>,
 }
 
 /// Why no node can run a task until an operator acts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VolumeConflict {
-    /// Two of its volumes are on different nodes.
+    /// Two of the task's volumes are on different nodes.
     Split(RequiredNodes, RequiredNodes),
     /// Several nodes have a volume of this name, and no claim says which one counts.
     Ambiguous(RequiredNodes),
     /// No node has reported this external volume.
     NotFound(String),
-    /// The data of this volume is being replaced. This one ends by itself.
+    /// A restore or move holds this volume. Unlike the other conflicts, this needs no operator.
     Held(String),
 }
 
 impl VolumeConflict {
-    /// The volume to look at first.
+    /// Returns the name of the volume that causes the conflict.
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
@@ -47,7 +47,7 @@ impl VolumeConflict {
         }
     }
 
-    /// The cause, as the status of a task states it.
+    /// Describes the conflict for a task's status message.
     pub fn describe(&self, view: &State) -> String {
         match self {
             Self::Split(a, b) => format!("{}, but {}", a.describe(view), b.describe(view)),
@@ -65,10 +65,10 @@ impl VolumeConflict {
 }
 
 impl RequiredNodes {
-    /// Nodes that a sentence names.
+    /// The maximum number of node names in a message.
     const NAMED_MAX: usize = 3;
 
-    /// Where the volume is, as the status of a task states it.
+    /// Describes where the volume is, for a task's status message.
     pub fn describe(&self, view: &State) -> String {
         let names = self.nodes.iter().take(Self::NAMED_MAX);
         let names: Vec<_> = names.map(|node| view.node_name(*node)).collect();
@@ -137,7 +137,9 @@ pub fn binding(
     }
 }
 
-/// The existing copies that a task could use. A new replica beside others gets a copy of its own.
+/// Returns the nodes with an existing copy of a volume, preferring nodes that the constraints
+/// allow. Only an external volume, or a service's sole copy before its first claim, looks for
+/// existing copies. For other volumes the result is empty.
 fn copies(
     view: &State,
     one: &VolumeUse<'_>,

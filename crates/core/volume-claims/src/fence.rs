@@ -26,7 +26,7 @@ pub fn blocks_successor(view: &State, task: &Task, successor: &ServiceSpec) -> b
     let is_inherited = |mount: &Mount| named_volumes(successor).any(|m| m.source == mount.source);
     let is_fenced = |one: &VolumeUse<'_>| match one.slot {
         Some(_) => is_pinned_here(view, task, one),
-        // Other nodes reach the same data.
+        // An unclaimed volume may be shared storage, which a successor on any node can write to.
         None => is_exclusive(one.mount),
     };
     let blocks = |one: &VolumeUse<'_>| is_inherited(one.mount) && is_fenced(one);

@@ -22,7 +22,7 @@ pub struct ClaimKeeper {
     tasks: BTreeSet<TaskId>,
     /// Services whose number of replicas, and with it the claims of their tasks, may have changed.
     services: BTreeSet<ServiceId>,
-    /// Nodes whose inventory may have outlived them.
+    /// Nodes that may have been removed, in which case their volume inventory must be deleted.
     nodes: BTreeSet<NodeId>,
     /// Whether all services need reconciliation.
     is_all_stale: bool,
@@ -125,7 +125,8 @@ fn step_for(
             Step::guarded(Guard::task(task), Action::Create(claim.into()))
         });
     };
-    // An older record says nothing about a claim that was pinned or moved since.
+    // Ignore a task that ended before the claim last changed. The claim may have been pinned or
+    // moved since then.
     let is_current = task.is_active() || task.meta.version > claim.meta.version;
     if claim.node != node || !is_current {
         return None;

@@ -3,9 +3,9 @@
 //! A *claim* ([`types::Claim`]) binds one copy of a named local volume to a node. This crate holds
 //! the rules about claims, as pure functions of the cluster state:
 //!
-//! - [`uses`]: which claims a task needs, and whether it waits for them.
+//! - [`uses`]: which claims a task needs, and whether it must wait for their nodes.
 //! - [`binding`]: which nodes the task may run on. The scheduler adds [`claim_step`] to the step
-//!   that assigns the task, so no task has a node before its claim has.
+//!   that assigns the task, so the task and its claims get their node atomically.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.

@@ -115,7 +115,8 @@ fn use_of<'a>(
         is_per_slot,
         is_sole,
         waits: is_claimed && (is_sole || pin == Some(true)),
-        // A node that lacks it would create an empty local volume in its place.
+        // Treat a shared volume as external, because a node that lacks the volume would create an
+        // empty local one with the same name.
         is_external: is_shared || mount.volume_flag(EXTERNAL_LABEL) == Some(true),
     })
 }
@@ -129,9 +130,10 @@ fn is_reported_shared(view: &State, volume: &str, slot: u64) -> bool {
     }
 }
 
-/// The name of a task's volume, and whether each slot has its own. `None` for a name that changes
-/// with the node or the task, since no later task can need that data, and for an invalid one, which
-/// the node rejects.
+/// Expands a mount source to the volume's name, and returns whether each slot has its own name.
+///
+/// Returns `None` if the name depends on the node or the task, because no later task can need that
+/// data. Also returns `None` for an invalid name, which the node rejects.
 fn name_of(task: &Task, source: &str) -> Option<(String, bool)> {
     if !source.contains("{{") {
         return is_volume_name(source).then(|| (source.to_owned(), false));

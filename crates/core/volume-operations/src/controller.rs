@@ -26,7 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
 /// How long the record of an ended operation stays, unless it is the latest backup.
 const RECORD_TTL: Duration = Duration::from_secs(10 * 60);
 
-/// How long the record of a restore stays. It names the volume with the previous data.
+/// How long the record of a restore or move is kept. This is longer than for other operations,
+/// because the record names the volume that has the replaced data.
 const RESTORE_RECORD_TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Maximum number of steps in one plan.
@@ -132,7 +133,8 @@ fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan)
         return Some(format!("node {name} was removed"));
     };
     let moved = op.as_move();
-    // Only the node knows whether a restore has exchanged the data, so the volume stays held.
+    // Do not fail a restore that is swapping. Only its node knows whether the data has been
+    // replaced, so tasks must stay off the volume until that node reports.
     if op.phase == Phase::Swapping && moved.is_none() {
         return None;
     }
@@ -163,8 +165,8 @@ fn failure_reason(view: &State, op: &Operation, now: Timestamp, plan: &mut Plan)
     }
 }
 
-/// The tasks that use the copy which is replaced, or the one which the claim leaves. A task on any
-/// other node, such as one that was abandoned earlier, has a copy that no longer counts.
+/// Returns the active tasks that use an operation's volume, either on the operation's node or on
+/// the node that has the claim now. Tasks on other nodes use obsolete copies, and are ignored.
 pub(crate) fn users<'a>(
     view: &'a State,
     operation: &'a Operation,
@@ -183,7 +185,8 @@ pub(crate) fn users<'a>(
     })
 }
 
-/// Stops the tasks of a volume, and lets the node swap once each has ended or was abandoned.
+/// Stops the tasks that use an operation's volume. Advances the operation to `Swapping` once each
+/// task has ended, or is on a node that was removed or that the operator has abandoned.
 fn stop_tasks(view: &State, operation: &Operation, plan: &mut Plan) {
     let abandoned = match &operation.work {
         OperationKind::Restore(restore) => restore.abandoned,
@@ -266,7 +269,7 @@ fn start_due(
     }
 }
 
-/// When the next backup starts. Times that were missed count as one.
+/// Returns when the next backup is due. Several missed due times result in a single backup.
 fn next_run(schedule: &Scheduled<'_>, latest: Latest<'_>) -> Option<Timestamp> {
     let since = latest.success.map_or(schedule.since, |s| s.meta.created_at);
     let due = schedule.calendar.next_after(since)?;

@@ -8,12 +8,12 @@ use types::{Operation, OperationId};
 
 use crate::schedule::Subject;
 
-/// The latest backups of one subject to one target.
+/// The latest backups of one subject (a volume copy or the cluster state) to one target.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Latest<'a> {
-    /// The last one that succeeded.
+    /// The last backup that succeeded.
     pub(crate) success: Option<&'a Operation>,
-    /// The last one that ended, if it failed.
+    /// The last backup that ended, if it failed.
     pub(crate) failure: Option<&'a Operation>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct Latest<'a> {
 pub(crate) struct History<'a> {
     /// The backup or restore that is under way. Each subject has one at a time.
     pub(crate) active: BTreeMap<Subject, &'a Operation>,
-    /// By subject and target.
+    /// The latest backups, by subject and target name.
     pub(crate) latest: BTreeMap<(Subject, String), Latest<'a>>,
 }
 
@@ -69,7 +69,7 @@ impl<'a> History<'a> {
     }
 }
 
-/// Whether the target and the claim of a backup still exist, and are not others of the same name.
+/// Whether a backup's target and claim still exist, and were not recreated since the backup.
 fn is_current(view: &State, backup: &Operation) -> bool {
     let is_older = |meta: types::Meta| meta.created_at <= backup.meta.created_at;
     let claim = view.claim(&backup.volume, backup.slot);

@@ -9,6 +9,10 @@
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups, stops the tasks of a
 //!   volume that is restored, fails what cannot finish, and deletes old records.
 //! - [`health`]: which backups have failed or are overdue.
+//!
+//! A *target* is a location that stores backups. A *subject* is what gets backed up: one copy of a
+//! volume, or the cluster state. A restore or move *holds* a volume so that no task is placed with
+//! it, stops the volume's tasks, and then lets the node *swap* the new data in.
 
 mod controller;
 mod health;

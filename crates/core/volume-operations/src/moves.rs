@@ -67,8 +67,9 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
     Ok(Action::Create(operation.into()))
 }
 
-/// A task for each slot of each service that has claims, with the claims that it needs. Real tasks
-/// would not do: a service that is scaled to 0 must still find its volumes together.
+/// Builds a placeholder task for each slot of each service with claims, and returns it with the
+/// claims that it needs. Stored tasks are not used, because a service that is scaled to 0 has none,
+/// and its volumes must still move together.
 fn demands(view: &State) -> Vec<(Task, BTreeSet<Subject>)> {
     let services = view.services().iter();
     let stateful = services.filter(|service| volume_claims::has_claims(&service.spec));
@@ -88,7 +89,8 @@ fn tasks_using(view: &State, claims: &BTreeSet<Subject>) -> impl Iterator<Item =
     all.filter_map(move |(task, needed)| (!needed.is_disjoint(claims)).then_some(task))
 }
 
-/// The claims on a node that share a task or a directory with this one, directly or through others.
+/// Returns the claims on `node` that must move together with `first`: claims that the same task
+/// needs or that have the same volume name, transitively.
 fn group(view: &State, first: &Subject, node: NodeId) -> BTreeSet<Subject> {
     let (demands, mut group) = (demands(view), BTreeSet::new());
     let mut open = vec![first.clone()];
@@ -250,7 +252,8 @@ pub(crate) fn report(
     }
 }
 
-/// Moves all claims in the transaction that ends the hold.
+/// Returns the actions that move all claims to the destination and complete the operation in one
+/// transaction. Fails the operation instead if the move is no longer safe.
 fn commit(view: &State, done: Operation, moved: &Move) -> Vec<Action> {
     let writer = || {
         let task = crate::controller::users(view, &done).next()?;

@@ -13,8 +13,8 @@ pub(crate) fn fail(operation: &Operation, message: String) -> Action {
     Action::Update(next.into())
 }
 
-/// The actions that follow when a node of an operation wants it to enter a phase. A report that
-/// is repeated or out of turn changes nothing: only the controller lets a node swap.
+/// Returns the actions for a node's report that an operation should enter `phase`. A repeated or
+/// out-of-order report changes nothing. In particular, only the controller can start `Swapping`.
 pub fn report(
     view: &State,
     (operation, node): (&Operation, NodeId),
@@ -45,7 +45,7 @@ pub fn report(
     commit.into_iter().chain([advance]).collect()
 }
 
-/// Binds the volume to the node that now has its data, in the transaction that ends the hold.
+/// Returns the action that binds a restored volume to the node that now has its data.
 fn claim(view: &State, operation: &Operation, entropy: &mut dyn Entropy) -> Action {
     let (volume, slot, node) = (&operation.volume, operation.slot, operation.node);
     match view.claim(volume, slot) {

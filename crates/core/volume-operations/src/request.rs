@@ -36,11 +36,11 @@ pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 /// An operation that an operator asks for.
 #[derive(Debug, Clone)]
 pub struct OperationRequest {
-    /// The volume whose repository is meant; empty for the cluster state.
+    /// The name of the volume, or empty for the cluster state.
     pub volume: String,
-    /// Slot of its claim; `None` if it has at most one.
+    /// The slot of the volume's claim. May be `None` if the volume has at most one claim.
     pub slot: Option<u64>,
-    /// Name of the target; `None` for the volume's own, or the only one.
+    /// The name of the backup target. `None` selects the volume's target, or else the only target.
     pub target: Option<String>,
     /// What is to be done.
     pub kind: RequestKind,
@@ -84,7 +84,7 @@ pub fn start(view: &State, id: OperationId, request: OperationRequest) -> Result
     let history = History::of(view);
     let target = target_of(view, &request, settings.as_ref(), (&history, &source))?;
     let (subject, node, work) = match request.kind {
-        // A check may create the repository.
+        // A check may create the repository, so test a read-only target by listing it instead.
         RequestKind::Check if target.is_read_only => {
             (source, any_manager(view)?, OperationKind::List)
         }
@@ -271,7 +271,8 @@ fn restore(
     Ok((subject, node, work))
 }
 
-/// A node that is unreachable may still run the task, and nothing here can stop it.
+/// Refuses a restore while the claim's node is down, unless the operator has abandoned that node.
+/// An unreachable node may still run the task, and the managers cannot stop it.
 fn check_fence(view: &State, claim: Option<&Arc<Claim>>, abandoned: Option<NodeId>) -> Result<()> {
     let holder = claim.map(|claim| claim.node);
     if let Some(node) = abandoned.filter(|node| Some(*node) != holder) {

@@ -17,7 +17,8 @@ use crate::settings::BackupSettings;
 /// Maximum number of replicas of one service whose volumes are backed up.
 const SLOTS_MAX: u64 = 1_000;
 
-/// A volume name and the slot of its claim. The cluster state has an empty name.
+/// What gets backed up: a volume name and the slot of its claim. An empty name stands for the
+/// cluster state.
 pub(crate) type Subject = (String, u64);
 
 /// A backup that recurs.
@@ -25,18 +26,18 @@ pub(crate) type Subject = (String, u64);
 pub(crate) struct Job<'a> {
     pub(crate) subject: Subject,
     pub(crate) target: String,
-    /// Why it cannot run, if it cannot.
+    /// The job's schedule, or the reason why the job cannot run.
     pub(crate) schedule: Result<Scheduled<'a>, String>,
 }
 
-/// A job that can run.
+/// The schedule and settings of a job that can run.
 #[derive(Debug)]
 pub(crate) struct Scheduled<'a> {
     pub(crate) cron: String,
     pub(crate) calendar: Calendar,
     pub(crate) method: Method,
     pub(crate) retention: Retention,
-    /// `None` for the cluster state.
+    /// The claim of the volume, or `None` for a backup of the cluster state.
     pub(crate) claim: Option<&'a Arc<Claim>>,
     /// The first backup is due at the first time of the schedule after this.
     pub(crate) since: Timestamp,
@@ -77,8 +78,9 @@ pub fn users_of<'a>(view: &'a State, target: &str) -> BTreeSet<&'a str> {
     users.map(|s| s.spec.annotations.name.as_str()).collect()
 }
 
-/// The settings of every copy of a volume that has any. Slot 0 stands for a volume that cannot have
-/// a claim. Where several services mount a volume, the first writer by name decides.
+/// Returns the backup settings that services declare, for each copy of a volume. Slot 0 stands for
+/// a volume that cannot have a claim. If several services mount a volume, writable mounts take
+/// precedence, then the service whose name sorts first.
 pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings, String>> {
     let mut found = Vec::new();
     for service in view.services().iter().filter(|s| has_settings(s)) {
@@ -89,7 +91,8 @@ pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings,
                 let mount =
                     mounts.find(|m| m.source == one.mount.source && BackupSettings::are_given(m));
                 let settings = mount.and_then(|mount| BackupSettings::of(name, mount).transpose());
-                let settings = settings.map(|read| read.and_then(|read| expanded(read, &task)));
+                let settings =
+                    settings.map(|read| read.and_then(|read| expand_command(read, &task)));
                 let rank = (one.mount.readonly, name);
                 let subject = (one.volume, one.slot.unwrap_or(0));
                 found.extend(settings.map(|settings| (rank, subject, settings)));
@@ -102,7 +105,8 @@ pub(crate) fn declared(view: &State) -> BTreeMap<Subject, Result<BackupSettings,
         .collect()
 }
 
-/// A task for each slot. A service that is scaled to 0 keeps the backups of its first.
+/// Builds a placeholder task for each slot of a service. A service that is scaled to 0 still gets
+/// slot 1, so that the backups of that slot continue.
 pub(crate) fn tasks_of(service: &Service) -> impl Iterator<Item = Task> {
     let slots = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.clamp(1, SLOTS_MAX),
@@ -115,8 +119,8 @@ pub(crate) fn tasks_of(service: &Service) -> impl Iterator<Item = Task> {
     })
 }
 
-/// Like every label of a volume, a command is a template.
-fn expanded(mut settings: BackupSettings, task: &Task) -> Result<BackupSettings, String> {
+/// Expands the templates in a backup command, as is done for every volume label.
+fn expand_command(mut settings: BackupSettings, task: &Task) -> Result<BackupSettings, String> {
     if let Method::Command { line, .. } = &mut settings.method {
         let facts = TemplateContext::of(task, None, "", &Platform::default());
         *line = expand_text(line, &facts).map_err(|error| error.to_string())?;
@@ -124,7 +128,7 @@ fn expanded(mut settings: BackupSettings, task: &Task) -> Result<BackupSettings,
     Ok(settings)
 }
 
-/// All jobs. A volume has none before it has data.
+/// Returns all recurring backups. A claimed volume is included only once it has been created.
 pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
     let of_volumes = declared(view).into_iter();
     let of_volumes =
@@ -141,7 +145,7 @@ pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
         Job {
             subject: (String::new(), 1),
             target: target.name().to_owned(),
-            schedule: scheduled(target, settings, None),
+            schedule: resolve_schedule(target, settings, None),
         }
     });
     of_cluster.chain(of_volumes).collect()
@@ -159,7 +163,8 @@ fn of_volume(
     let named = settings.as_ref().map_or("", |settings| &settings.target);
     let target = view.target(named).filter(|_| settings.is_ok());
     let name = target.map_or(named, |target| target.name()).to_owned();
-    // Backups of the copy that a task failed over to would age out those of the real data.
+    // After a failover the task uses a new copy. Backing that up would make the retention policy
+    // delete the backups of the original data.
     let has_failed_over = claim.is_some_and(|claim| !claim.left_on.is_empty());
     let schedule = settings.and_then(|settings| match target {
         _ if has_failed_over => Err(
@@ -169,7 +174,7 @@ fn of_volume(
         ),
         _ if claim.is_none() => Err("only pinned local volumes can be backed up".to_owned()),
         Some(target) if target.is_read_only => Err(format!("target {name} is read-only")),
-        Some(target) if target.is_confirmed => scheduled(target, settings, claim),
+        Some(target) if target.is_confirmed => resolve_schedule(target, settings, claim),
         _ => Err(format!("target {name} does not exist")),
     });
     Some(Job {
@@ -179,7 +184,7 @@ fn of_volume(
     })
 }
 
-fn scheduled<'a>(
+fn resolve_schedule<'a>(
     target: &Target,
     settings: BackupSettings,
     claim: Option<&'a Arc<Claim>>,
@@ -196,8 +201,8 @@ fn scheduled<'a>(
     })
 }
 
-/// A manager for work that needs no volume. Managers take turns after a failure, because one of
-/// them may lack restic.
+/// Picks a manager for an operation that needs no volume. After a failure on the manager `failed`,
+/// the next manager is preferred, because the failed one may lack restic.
 pub(crate) fn manager(view: &State, failed: Option<NodeId>) -> Option<NodeId> {
     let managers = view.nodes().iter().filter(|n| n.role == NodeRole::Manager);
     let ranked = managers.map(|node| {

@@ -269,7 +269,7 @@ fn a_failed_backup_is_a_problem_and_is_retried_until_one_succeeds() {
 }
 
 #[test]
-fn a_backup_that_hangs_is_overdue_and_a_node_that_ignores_one_fails_it() {
+fn hanging_backup_is_overdue_and_unaccepted_backup_fails() {
     let mut world = World::new(&[("to", "offsite")], false);
     world.wait(3 * HOUR);
     let id = world.active()[0].id;

@@ -364,8 +364,11 @@ fn executor_problem(open: &OpenSession) -> Option<String> {
     Some(text)
 }
 
-/// Whether a node would be the first to run host processes where deployers may have written specs.
-/// While there is such a node they can write none, so further ones are harmless.
+/// Whether admitting this node would let users with the deployer role run commands on its host.
+///
+/// That is the case if the node is the first to run tasks as host processes, and deployers or their
+/// services exist. Once the cluster has such a node, deployers cannot write specs, so further such
+/// nodes add no risk.
 fn would_expose_host(open: &OpenSession, view: &cluster_state::State) -> bool {
     let has_deployers = || view.users().iter().any(|user| !user.stacks.is_empty());
     let mut owned = view.stacks().iter().flat_map(|stack| &stack.owned.services);

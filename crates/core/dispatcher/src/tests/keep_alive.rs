@@ -5,7 +5,7 @@ use types::Availability;
 use super::*;
 
 /// A node whose daemon has just stopped.
-fn stopped() -> Rig {
+fn stopped_daemon() -> Rig {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = rig.open(node_id(0), "");
     rig.input(Input::StreamClosed { stream });
@@ -33,7 +33,7 @@ fn after(rig: &mut Rig, absence: Absence, seconds: u64) -> NodeState {
 
 #[test]
 fn keep_alive_extends_deadline_across_leaders() {
-    let mut rig = stopped();
+    let mut rig = stopped_daemon();
     assert_eq!(
         after(&mut rig, Absence::TasksRun, 2),
         NodeState::Disconnected
@@ -55,18 +55,18 @@ fn keep_alive_extends_deadline_across_leaders() {
 
 #[test]
 fn end_of_keep_alive_marks_node_down_no_sooner_than_a_crash() {
-    let mut rig = stopped();
+    let mut rig = stopped_daemon();
     after(&mut rig, Absence::TasksRun, 1);
     assert_eq!(after(&mut rig, Absence::Over, 4), NodeState::Disconnected);
     assert_eq!(after(&mut rig, Absence::Over, 2), NodeState::Down);
-    let mut rig = stopped();
+    let mut rig = stopped_daemon();
     after(&mut rig, Absence::TasksRun, 60);
     assert_eq!(after(&mut rig, Absence::Over, 1), NodeState::Down);
 }
 
 #[test]
 fn a_drained_node_is_not_awaited() {
-    let mut rig = stopped();
+    let mut rig = stopped_daemon();
     after(&mut rig, Absence::TasksRun, 60);
     let mut node = rig.node(node_id(0)).clone();
     node.spec.availability = Availability::Drain;
@@ -80,7 +80,7 @@ fn a_node_with_a_task_that_has_yet_to_start_is_not_awaited() {
         (TaskState::Preparing, NodeState::Down),
         (TaskState::Running, NodeState::Disconnected),
     ] {
-        let (mut rig, task) = (stopped(), task_id(0));
+        let (mut rig, task) = (stopped_daemon(), task_id(0));
         rig.add_task(task, node_id(0), &[]);
         let status = Box::new(status(state, ""));
         rig.act(Action::Report { task, status });
@@ -90,7 +90,7 @@ fn a_node_with_a_task_that_has_yet_to_start_is_not_awaited() {
 
 #[test]
 fn keep_alive_is_rejected_once_daemon_is_back() {
-    let mut rig = stopped();
+    let mut rig = stopped_daemon();
     after(&mut rig, Absence::TasksRun, 60);
     let session = rig.register(node_id(0));
     for absence in [Absence::TasksRun, Absence::Over] {
@@ -101,7 +101,7 @@ fn keep_alive_is_rejected_once_daemon_is_back() {
 }
 
 #[test]
-fn a_task_that_was_told_to_stop_has_not_failed() {
+fn failure_of_stopping_task_is_recorded_as_shutdown() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let session = rig.register(node_id(0));
     let tasks = [task_id(0), task_id(1)];

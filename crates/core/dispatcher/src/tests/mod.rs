@@ -314,7 +314,7 @@ fn a_refused_batch_is_reported_to_the_callers_and_nodes_are_tried_again() {
 }
 
 #[test]
-fn reports_that_fall_back_or_repeat_are_dropped() {
+fn drops_outdated_and_duplicate_reports() {
     let cases = [
         (TaskState::Running, "started", false),
         (TaskState::Preparing, "preparing", false),

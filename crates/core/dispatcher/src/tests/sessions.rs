@@ -30,7 +30,7 @@ fn open_from(rig: &mut Rig, machine: u64) -> StreamId {
 }
 
 #[test]
-fn a_new_period_counts_for_a_node_that_is_silent_already() {
+fn new_heartbeat_period_applies_to_existing_deadline() {
     let mut rig = Rig::new(1, NodeState::Unknown);
     let stream = open_from(&mut rig, 1);
     set_period(&mut rig, 600);

@@ -94,7 +94,7 @@ fn a_task_waits_for_a_stopping_task_of_its_slot_or_volume_and_for_no_other() {
 }
 
 #[test]
-fn the_host_name_counts_in_the_name_of_a_volume() {
+fn expands_host_name_in_volume_templates() {
     let mut rig = running(slot_task(OLD, 0, 1, &[("on-{{.Node.Hostname}}", Write)]));
     rig.input(Input::Described {
         hostname: "n1".into(),
@@ -127,7 +127,7 @@ fn the_wait_outlasts_a_failed_stop_a_failed_kill_and_a_restart_of_the_agent() {
     rig.remove(task_id(OLD));
     rig.assign(slot_task(NEW, 0, 1, &[]));
     rig.fail(task_id(OLD), Failure::Retry("no answer".into()));
-    // An odd time, at which the rig's abandoned commands have no effect.
+    // Make the time an odd number of nanoseconds, at which the rig discards abandoned commands.
     rig.pass(Duration::from_nanos(1));
     rig.pass(Duration::from_secs(600));
     assert_eq!(rig.commands.last(), Some(&(task_id(OLD), "kill")));
@@ -199,7 +199,7 @@ fn shape() -> impl Strategy<Value = Shape> {
     (0..3u64, 0..2usize, access)
 }
 
-/// The rule, stated without the worker's index.
+/// The reference model of the interlock: whether a task of shape `own` must wait for `other`.
 fn must_wait(own: Shape, other: Shape, is_stopping: bool) -> bool {
     let both_write = own.1 == other.1 && own.2 != Read && other.2 != Read;
     is_stopping && (own.0 == other.0 || both_write) || both_write && own.2 == Exclusive
