@@ -8,8 +8,9 @@ use crate::read::{FromJson, Json, Result};
 use crate::show::container::{config, dns, health, mount, privileges as security, secret, ulimit};
 use crate::show::{Fields, each, nanos, texts};
 
-/// A row has the field, its key, the method of [`Json`] that reads it, and that of [`Fields`] that
-/// shows it. A field without a row does not compile.
+/// Generates the parser and the renderer of a container spec. Each row lists a field, its JSON key,
+/// the [`Json`] method that parses it and the [`Fields`] method that renders it. A field without a
+/// row causes a compile error.
 macro_rules! fields {
     ($($field:ident $key:literal: $read:ident($($with:expr),*), $show:ident($shown:expr);)+) => {
         impl FromJson for ContainerSpec {

@@ -7,7 +7,8 @@ use wire::api::{LogContext, LogMessage, LogStream};
 
 use crate::time::to_timestamp;
 
-/// Longer lines are split, which bounds the memory for a task that never ends its line.
+/// The length at which a line is split. This limits the memory used for a task that never writes a
+/// line feed.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// A line of a task's output, without its line feed.

@@ -10,12 +10,12 @@ use serde_json::{Map, Value};
 /// The prefix of hidden keys. As a key by itself, it marks an object as a map.
 const MARK: &str = "\0";
 
-/// The key of a field that is only for templates.
+/// Returns the key for a hidden field, which templates can read but printed JSON omits.
 pub fn unprinted(name: &str) -> String {
     format!("{MARK}{name}")
 }
 
-/// An object in which templates may look up any key.
+/// Marks an object as a map, in which templates may look up any key.
 pub fn map(mut fields: Map<String, Value>) -> Value {
     fields.insert(MARK.to_owned(), Value::Null);
     Value::Object(fields)
@@ -26,7 +26,7 @@ pub fn is_map(value: &Value) -> bool {
     value.get(MARK).is_some()
 }
 
-/// A field, printed or not.
+/// Returns the field with this name, even if it is hidden.
 pub fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.get(name).or_else(|| value.get(unprinted(name)))
 }
@@ -42,7 +42,7 @@ pub fn shown(fields: &Map<String, Value>) -> impl Iterator<Item = (&String, &Val
     fields.iter().filter(|(key, _)| !key.starts_with(MARK))
 }
 
-/// The value as it is printed.
+/// Returns a copy of the value without hidden fields.
 pub fn printed(value: &Value) -> Value {
     match value {
         Value::Object(fields) => shown(fields)
@@ -53,7 +53,7 @@ pub fn printed(value: &Value) -> Value {
     }
 }
 
-/// Serializes what [`printed`] gives, without the copy.
+/// Serializes a value without its hidden fields. Unlike [`printed`], it does not copy the value.
 pub struct Printed<'a>(pub &'a Value);
 
 impl Serialize for Printed<'_> {

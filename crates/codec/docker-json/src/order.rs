@@ -6,7 +6,8 @@ use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;
 use wire::api::{ServiceSpec, mount};
 
-/// Whether a service has routes, and two of its tasks can certainly run side by side.
+/// Returns whether updates default to start-first. They do if the service has routes and two of its
+/// tasks can safely run side by side.
 pub fn starts_first_by_default(spec: &ServiceSpec) -> bool {
     let mut labels = spec.annotations.iter().flat_map(|a| a.labels.keys());
     labels.any(|key| key.starts_with(LABEL_PREFIX)) && may_overlap(spec)

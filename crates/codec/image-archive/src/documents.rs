@@ -1,4 +1,4 @@
-//! The JSON documents of an archive, as far as they matter here.
+//! The JSON documents of an image archive, with only the fields that this crate reads.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::{ArchiveError, invalid};
 /// The annotation with the whole name of an image.
 pub(crate) const NAME_ANNOTATION: &str = "io.containerd.image.name";
 
-/// An item of Docker's `manifest.json`.
+/// One image in the `manifest.json` that `docker save` writes.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Saved {
@@ -43,12 +43,14 @@ impl Descriptor {
         format!("blobs/{}", self.digest.replace(':', "/"))
     }
 
-    /// Builders list attestations beside images, for the platform `unknown`.
+    /// Returns whether the descriptor refers to a build attestation instead of an image. Builders
+    /// list attestations under the platform `unknown`.
     pub(crate) fn is_attestation(&self) -> bool {
         self.platform.os == "unknown"
     }
 }
 
+/// The JSON of an image configuration. A descriptor's platform has the same form without `rootfs`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Described {

@@ -25,7 +25,7 @@ pub(crate) struct Span {
 
 enum Entry {
     File(Span),
-    /// Docker links the directories of equal layers.
+    /// A link to another path. Docker uses links for layers that occur more than once.
     Link(String),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Entries(BTreeMap<String, Entry>);
 
 impl Entries {
     pub(crate) fn read(file: &mut (impl Read + Seek)) -> Result<Self, ArchiveError> {
-        check_frame(file)?;
+        check_headers(file)?;
         file.rewind()?;
         let mut entries = BTreeMap::new();
         for entry in tar::Archive::new(file).entries_with_seek()? {
@@ -78,8 +78,9 @@ impl Entries {
     }
 }
 
-/// Walks over the headers without interpreting them, so that nothing large is read into memory.
-fn check_frame(file: &mut (impl Read + Seek)) -> Result<(), ArchiveError> {
+/// Checks the number and sizes of the entries. It reads only raw headers, so that an oversized
+/// extended header is rejected before it is loaded into memory.
+fn check_headers(file: &mut (impl Read + Seek)) -> Result<(), ArchiveError> {
     let length = file.seek(SeekFrom::End(0))?;
     file.rewind()?;
     let mut archive = tar::Archive::new(file);

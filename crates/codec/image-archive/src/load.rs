@@ -26,8 +26,8 @@ pub enum Part {
     Blob(Blob),
 }
 
-/// The parts of an archive that gives an engine the image under the tag `name`. The lowest
-/// `present` layers are left out: engines do not open a layer that they have.
+/// Returns the parts of an archive that loads the image under the tag `name`. The first `present`
+/// layers, which the engine already has, are omitted, because it would not read them.
 pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -> Vec<Part> {
     let mut parts = Vec::new();
     let layers = manifest.layers.iter().skip(present).copied();

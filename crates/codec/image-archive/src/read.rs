@@ -119,11 +119,12 @@ impl<F: Read + Seek> Archive<F> {
         let mut layers = Vec::new();
         for (path, diff_id) in image.layers.iter().zip(diff_ids) {
             let blob = self.blob(path)?;
-            // Decompressing is slow, and the digest in a name already shows any damage.
+            // Decompressing is slow, so do it only if the file's name has no digest. Otherwise
+            // `blob` has already verified the file against that digest.
             if blob.digest != diff_id && digest_in(path).is_none() {
                 let (span, mut hasher) = (self.entries.find(path)?, Hasher::default());
                 io::copy(&mut decompressed(self.buffered(span)?)?, &mut hasher)?;
-                expect(path, hasher.finish(), diff_id)?;
+                check_digest(path, hasher.finish(), diff_id)?;
             }
             layers.push(blob);
         }
@@ -166,7 +167,7 @@ impl<F: Read + Seek> Archive<F> {
                 *self.hashed.entry(span).or_insert(hasher.finish())
             }
         };
-        expect(path, digest, digest_in(path).unwrap_or(digest))?;
+        check_digest(path, digest, digest_in(path).unwrap_or(digest))?;
         let size_bytes = span.size_bytes;
         Ok(Blob { digest, size_bytes })
     }
@@ -195,7 +196,7 @@ fn digest_in(path: &str) -> Option<Sha256> {
     Sha256::from_hex(in_layout.or(path.strip_suffix(".json"))?)
 }
 
-fn expect(path: &str, found: Sha256, expected: Sha256) -> Result<()> {
+fn check_digest(path: &str, found: Sha256, expected: Sha256) -> Result<()> {
     match found == expected {
         true => Ok(()),
         false => invalid(format!(

@@ -37,7 +37,7 @@ fn config() -> Vec<u8> {
     config.to_string().into_bytes()
 }
 
-/// As Docker 20.10 saves an image that has the same layer twice.
+/// Builds an archive in the format of Docker 20.10, for an image that has the same layer twice.
 fn classic(layer: &[u8], link: &str) -> Vec<u8> {
     let name = format!("{}.json", Hasher::digest(&config()).hex());
     let layers = ["a/layer.tar", "b/layer.tar"];
@@ -60,7 +60,8 @@ fn read(bytes: &[u8]) -> Result<Manifest, ArchiveError> {
     archive.verify(&image, image.names.first().map_or("", String::as_str))
 }
 
-/// The intact image as a node hands it to its engine.
+/// Builds the archive that a node passes to `docker load`. `keep` selects the parts to include,
+/// given each part's index and the number of parts.
 fn loadable(present: usize, keep: impl Fn(usize, usize) -> bool) -> Vec<u8> {
     let manifest = read(&intact()).unwrap();
     let parsed = Config::parse(&config()).unwrap();
@@ -134,7 +135,7 @@ proptest! {
     })]
 
     #[test]
-    fn damage_never_yields_other_content(at in 0..4096_usize, byte: u8, cut: bool) {
+    fn damaged_archive_never_yields_wrong_blobs(at in 0..4096_usize, byte: u8, cut: bool) {
         let mut bytes = intact();
         match cut {
             true => bytes.truncate(at),

@@ -1,6 +1,6 @@
 //! The gRPC clients and servers, and the metadata of their calls.
 //!
-//! The messages are in `wire`, so that a crate which needs only those does not wait for tonic.
+//! The messages are in `wire`, so that crates which need only messages can compile without tonic.
 
 pub mod reason;
 mod refusal;

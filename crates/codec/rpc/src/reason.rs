@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_arrive_with_their_statuses_or_not_at_all() {
+    fn reasons_round_trip_and_are_ignored_if_the_count_differs() {
         let mut reasons = TaskReason::ALL.map(Some).to_vec();
         reasons.insert(3, None);
         let status = |stated_reason| TaskStatus {

@@ -68,9 +68,11 @@ impl KeyRing {
         })
     }
 
-    /// Returns whether `wanted` overrides the stored configuration. A follower that is catching up
-    /// passes through outdated states. A leader's state always wins, because versions can decrease
-    /// when a cluster is recovered from a shorter log.
+    /// Returns whether `wanted` overrides the stored configuration.
+    ///
+    /// A follower accepts only a newer version, because it passes through outdated states while it
+    /// catches up. A leader accepts an older version too, because versions can decrease when a
+    /// cluster is recovered from a shorter log.
     fn is_superseded_by(&self, wanted: &KeyProtection, leads: bool) -> bool {
         let held = &self.protection;
         match wanted.unlock_key == held.unlock_key {
@@ -93,7 +95,7 @@ impl KeyRing {
     }
 
     /// Applies a configuration that is known to be current. A new unlock key also adds a `fresh`
-    /// data key, because anyone who could read the file before may know the old one.
+    /// data key, because anyone who could read the key file before may know the old data key.
     #[must_use]
     pub fn adopt(
         mut self,
@@ -120,7 +122,8 @@ impl KeyRing {
         has_data: bool,
         fresh: impl FnOnce() -> Key,
     ) -> Self {
-        // A manager that has just been demoted must not lock itself as a worker.
+        // Do nothing without data or keys. The node may have just been demoted, and a worker must
+        // not lock itself.
         match (has_data || !self.keys.is_empty()) && self.is_superseded_by(wanted, leads) {
             true => self.adopt(wanted, has_data, fresh),
             false => self,
@@ -132,7 +135,8 @@ impl KeyRing {
         self.keys.first().filter(|_| self.is_resealing)
     }
 
-    /// Records that all data uses `key`, and retires the older keys unless it has been superseded.
+    /// Records that all data is now encrypted with `key`. If `key` is still the newest key, the
+    /// older keys are dropped.
     #[must_use]
     pub fn resealed(mut self, key: &Key) -> Self {
         if self.keys.first() == Some(key) {

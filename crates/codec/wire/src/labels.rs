@@ -48,8 +48,8 @@ pub fn unescape(labels: &mut Labels) {
     }
 }
 
-/// Returns whether a key belongs to another tool. A misspelt option does not, so that it is
-/// rejected.
+/// Returns whether a key belongs to another tool. A key that resembles an option counts as a
+/// misspelling instead, so it stays unescaped and is rejected.
 fn is_foreign(key: &str) -> bool {
     let word = key
         .strip_prefix(PREFIX)

@@ -130,7 +130,7 @@ mod tests {
         }
     }
 
-    fn shown(seen: &mut LogCursor, messages: &[LogMessage]) -> String {
+    fn new_output(seen: &mut LogCursor, messages: &[LogMessage]) -> String {
         let new = messages.iter().filter(|p| seen.is_new(p));
         new.map(|p| String::from_utf8_lossy(&p.data).into_owned())
             .collect()
@@ -149,12 +149,12 @@ mod tests {
         ];
         for broken in 0..=all.len() {
             let mut seen = LogCursor::new(at(0), true);
-            let first = shown(&mut seen, &all[..broken]);
+            let first = new_output(&mut seen, &all[..broken]);
             seen.interrupted();
             let from = seen.resume_from();
             let again = all.iter().filter(|p| read_timestamp(p.timestamp) >= from);
             let again: Vec<_> = again.cloned().collect();
-            let both = first + &shown(&mut seen, &again);
+            let both = first + &new_output(&mut seen, &again);
             let mut letters: Vec<_> = both.chars().collect();
             letters.sort_unstable();
             assert_eq!(
@@ -173,11 +173,11 @@ mod tests {
             message("a", 1, "3"),
         ];
         let mut seen = LogCursor::new(at(0), true);
-        let mut text = shown(&mut seen, &all[..1]);
+        let mut text = new_output(&mut seen, &all[..1]);
         seen.interrupted();
-        text += &shown(&mut seen, &all[..2]);
+        text += &new_output(&mut seen, &all[..2]);
         seen.interrupted();
-        text += &shown(&mut seen, &all);
+        text += &new_output(&mut seen, &all);
         assert_eq!(text, "123");
     }
 
@@ -187,13 +187,13 @@ mod tests {
         assert_eq!(seen.resume_from(), at(10));
         seen.interrupted();
         let messages = [message("a", 9, "old"), message("a", 11, "new")];
-        assert_eq!(shown(&mut seen, &messages), "new");
+        assert_eq!(new_output(&mut seen, &messages), "new");
     }
 
     #[test]
     fn an_idle_task_does_not_hold_back_the_resume_time() {
         let mut seen = LogCursor::new(at(0), true);
-        shown(&mut seen, &[message("a", 1, "1"), message("b", 1_000, "x")]);
+        new_output(&mut seen, &[message("a", 1, "1"), message("b", 1_000, "x")]);
         assert_eq!(seen.resume_from(), at(940));
     }
 }

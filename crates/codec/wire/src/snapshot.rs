@@ -38,8 +38,9 @@ const ITEM_KEY: u8 = 1 << 3 | 2;
 /// The target size of a frame. It uses little memory and still amortizes the cost of a message.
 pub const FRAME_BYTES: usize = 256 * 1024;
 
-/// Largest frame that is read. A frame exceeds [`FRAME_BYTES`] by one object at most, and no
-/// object may be larger than a log entry; a service carries two specs.
+/// The maximum size of a frame that the reader accepts. A frame exceeds [`FRAME_BYTES`] by at most
+/// one object, and an object must fit into a log entry. The limit also allows for a service that
+/// carries two specs.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The metadata of a snapshot.

@@ -131,7 +131,7 @@ impl<'a> Applier<'a> {
         migration.iter().try_for_each(|action| self.run(action))
     }
 
-    fn changed(&mut self, change: Change) {
+    fn record_change(&mut self, change: Change) {
         change.update_digest(&mut self.state.digest);
         if let Change::Service(diff) = &change {
             let ports = &mut self.state.ports;
@@ -200,7 +200,7 @@ impl<'a> Applier<'a> {
             Object::Target(row) => created(&mut state.targets, row, stamp)?,
             Object::Operation(row) => created(&mut state.operations, row, stamp)?,
         };
-        self.changed(change);
+        self.record_change(change);
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl<'a> Applier<'a> {
             Object::Target(row) => updated(&mut state.targets, row, stamp)?,
             Object::Operation(row) => updated(&mut state.operations, row, stamp)?,
         };
-        self.changed(change);
+        self.record_change(change);
         Ok(())
     }
 
@@ -283,7 +283,7 @@ impl<'a> Applier<'a> {
             Key::Target(id) => removed(&mut state.targets, id)?,
             Key::Operation(id) => removed(&mut state.operations, id)?,
         };
-        self.changed(change);
+        self.record_change(change);
         Ok(())
     }
 
@@ -308,7 +308,7 @@ impl<'a> Applier<'a> {
         };
         self.state.count_task(&task, true);
         let task = self.state.tasks.create(task, self.stamp())?;
-        self.changed(Change::Task(Diff {
+        self.record_change(Change::Task(Diff {
             old: None,
             new: Some(task),
         }));
@@ -409,7 +409,7 @@ impl<'a> Applier<'a> {
             edit(&mut task)?;
             Ok(task)
         })?;
-        self.changed(diff(replaced));
+        self.record_change(diff(replaced));
         Ok(())
     }
 }
@@ -463,7 +463,8 @@ impl State {
         }
     }
 
-    /// Replaces the task's copies of its spec and networks with the equal stored values.
+    /// Makes the task share its spec and networks with the stored ones where they are equal, to
+    /// save memory.
     pub(crate) fn shared(&self, mut task: Task) -> Task {
         if let (Some(service), Some(version)) = (task.service_id, task.spec_version)
             && let Some(revision) = self.revision(service, version)

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_neither_falls_nor_rises_to_one_that_is_unknown() {
+    fn rejects_lowering_the_level_and_unknown_levels() {
         for level in [0, OLDEST, NEWEST, NEWEST + 1] {
             assert!(write(&mut at_level(NEWEST), &[Action::Raise { level }]).is_err());
         }

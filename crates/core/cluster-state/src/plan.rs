@@ -248,7 +248,8 @@ impl Draft {
     /// # Errors
     /// Fails if a guard does not hold or an action is invalid.
     pub fn add(&mut self, mut step: Step) -> Result<(), StepError> {
-        // Stages cannot do this, because the level may be raised after they plan.
+        // Drop data that the feature level cannot store. Stages cannot do this themselves, because
+        // the level may be raised after they plan.
         self.state.fit_to_level(&mut step);
         if let Some(guard) = step.guards.iter().find(|g| !g.holds(&self.state)) {
             return Err(StepError::Guard(*guard));

@@ -178,8 +178,8 @@ impl StateBuilder {
     }
 
     /// Returns an edited copy of `source` for read-only use. The added items must not include
-    /// tasks: `tasks` is the result of [`TaskTable::map`] on those of `source`. The digest does not
-    /// cover them.
+    /// tasks. Instead, `tasks` is the result of [`TaskTable::map`] on the task table of `source`.
+    /// The digest of the copy does not cover the tasks.
     pub fn finish_as(self, source: &State, tasks: TaskTable) -> State {
         debug_assert!(self.state.tasks.is_empty(), "tasks are given as a table");
         let counted = self.state.revisions.iter().map(|(key, revision)| {

@@ -12,8 +12,8 @@ use crate::state::State;
 impl State {
     /// The running task that a standby is going to replace; `None` if `task` is not a standby.
     ///
-    /// The two never run at the same time, so the standby may take over its addresses, and its
-    /// ports and reservations if both are on one node.
+    /// The two tasks never run at the same time, so the standby may take over the predecessor's
+    /// addresses. If both are on one node, it may also take over the ports and reservations.
     pub fn predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
         let is_held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
         let service = task.service_id.filter(|_| is_held)?;

@@ -15,7 +15,8 @@ use crate::record::Record;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Table<T: Record> {
     rows: OrdMap<T::Id, Arc<T>>,
-    /// A change clones the neighbouring keys in the tree, which `SmolStr` does without allocating.
+    /// The name index. A change clones the neighbouring keys in the tree, which `SmolStr` does
+    /// without allocating.
     names: OrdSet<(SmolStr, T::Id)>,
 }
 

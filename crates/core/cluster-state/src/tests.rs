@@ -262,7 +262,7 @@ fn a_task_is_found_by_slot_by_node_and_while_unplaced() {
 }
 
 #[test]
-fn neither_observed_nor_desired_state_falls() {
+fn task_states_never_move_backwards() {
     let mut f = Fixture::new();
     let service = f.create_service("web");
     let task = f.create_task(service, 1);
@@ -380,7 +380,7 @@ fn a_lagging_reader_must_resynchronize() {
 }
 
 #[test]
-fn a_history_keeps_few_changes_with_much_content() {
+fn large_payloads_shorten_the_history() {
     let config = Arc::new(Config {
         id: ConfigId::MIN,
         meta: Meta::default(),
@@ -553,7 +553,7 @@ fn a_task_record_stays_small() {
 }
 
 #[test]
-fn transactions_are_stamped_in_their_order_whatever_the_clocks_say() {
+fn transaction_timestamps_increase_despite_clock_skew() {
     let mut f = Fixture::new();
     let service = f.service("web");
     let mut draft = Draft::new(&f.state, Timestamp::from_secs(100));

@@ -207,7 +207,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_change_is_unreadable(change in change(), cut in 1usize..60) {
+        fn rejects_a_truncated_change(change in change(), cut in 1usize..60) {
             let bytes = encode_change(&change);
             let end = bytes.len().saturating_sub(cut);
             prop_assert_eq!(decode_change(&bytes[..end]), Err(DecodeError));

@@ -198,7 +198,7 @@ impl Storage for MemLog {
     }
 
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<Snapshot> {
-        // A receiver always rejects a snapshot whose membership does not include it.
+        // A receiver rejects a snapshot in which it is not a member, so it needs a newer one.
         let to = RaftId::new(to).expect("the library sends snapshots to members only");
         match &self.snapshot {
             Some(meta) if meta.membership.members.contains_key(&to) => {

@@ -124,7 +124,7 @@ impl Consensus {
         if member.membership.removed.contains(&member.config.raft_id) {
             member.note_removal(Removal::Lingering);
         }
-        member.observe();
+        member.sync_with_raft();
         Ok(member)
     }
 
@@ -177,7 +177,7 @@ impl Consensus {
             Input::RemovalNotice { by, fork } => self.handle_removal_notice(by, fork),
             Input::PeerExited(member) => self.handle_peer_exit(member),
         }
-        self.observe();
+        self.sync_with_raft();
     }
 
     /// Returns the next batch of effects. Call it until it returns `None`.
@@ -481,8 +481,10 @@ impl Consensus {
         }
     }
 
-    /// Runs after every call into raft-rs, which may have drawn a random timeout or changed role.
-    fn observe(&mut self) {
+    /// Synchronizes this member with raft-rs after a call into it. Replaces any random election
+    /// timeout that raft-rs drew with a deterministic one, and handles gaining or losing
+    /// leadership.
+    fn sync_with_raft(&mut self) {
         let raft = &mut self.raw.raft;
         self.early_election_timeout = self.early_election_timeout.filter(|_| raft.leader_id != 0);
         let usual = self.config.election_timeout_ticks(raft.term);
@@ -548,7 +550,7 @@ impl Consensus {
         for entry in &committed {
             self.deliver_committed(entry);
         }
-        self.observe();
+        self.sync_with_raft();
     }
 
     /// Adds the term of the committed entry to heartbeats, so that a follower never commits a
@@ -660,7 +662,8 @@ impl Consensus {
 
     pub(crate) fn note_removal(&mut self, removal: Removal) {
         self.removal = self.removal.max(removal);
-        // raft-rs keeps a removed leader in office, and then fails to find its progress.
+        // Step down explicitly: raft-rs would keep a removed member as leader, and then fail to
+        // find that member's progress.
         if self.raw.raft.state == StateRole::Leader {
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);

@@ -10,9 +10,9 @@ use crate::types::{MemberChange, Membership, RaftId};
 /// What a change means for the raft library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RaftChange {
-    /// Its configuration changes.
+    /// The raft-rs configuration must be changed for this member.
     Config(ConfChangeType, RaftId),
-    /// Its configuration stays.
+    /// The raft-rs configuration is unaffected.
     None,
 }
 
@@ -83,7 +83,7 @@ impl Membership {
             && known.clone().all(|id| !self.removed.contains(id))
     }
 
-    /// The raft library's form.
+    /// Converts the membership to a raft-rs configuration.
     pub(crate) fn conf_state(&self) -> ConfState {
         let mut state = ConfState::default();
         state.set_voters(self.voters.iter().map(|id| id.get()).collect());
@@ -93,7 +93,7 @@ impl Membership {
 }
 
 impl RaftChange {
-    /// The raft library's form, if its configuration changes.
+    /// Returns the raft-rs configuration change, if one is needed.
     pub(crate) fn conf_change(self) -> Option<ConfChange> {
         let RaftChange::Config(kind, id) = self else {
             return None;

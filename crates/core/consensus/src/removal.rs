@@ -1,8 +1,9 @@
 //! Decides whether to accept a peer's notice that this member was removed.
 //!
 //! A member that accepts the notice stops and sets its log aside. A peer that forced a new cluster
-//! sends the notice to all others, so a notice alone must not destroy a live quorum or writes that
-//! the peer never had. The sender of a rejected notice is called a *rival*.
+//! sends the notice to all other members, with its *fork*: the end of its log at that time.
+//! Accepting every notice could therefore destroy a live quorum, or writes that the peer never had.
+//! The sender of a rejected notice is called a *rival*.
 
 use crate::config::ELECTION_TICKS;
 use crate::member::Consensus;
@@ -31,8 +32,8 @@ impl Consensus {
             Some(fork) if self.may_yet_commit_past(fork) => return,
             Some(_) => true,
             None if self.raw.raft.leader_id == by.get() => true,
-            // A member that really was removed soon loses its leader, campaigns, and is notified
-            // again.
+            // Rejecting is safe: a member that really was removed soon loses its leader, campaigns,
+            // and is notified again.
             None => !self.has_quorum_contact() && self.rival().is_none(),
         };
         if accepts {
@@ -48,6 +49,8 @@ impl Consensus {
         (self.ticks < at + RIVAL_TICKS).then_some(rival)
     }
 
+    /// Returns whether the log has a write after `fork` that may still be committed.
+    ///
     /// The commit index is written lazily, so the last acknowledged write looks uncommitted after a
     /// power cut. If a quorum has the write, the next election commits it.
     fn may_yet_commit_past(&self, fork: LogPosition) -> bool {

@@ -1,7 +1,7 @@
 //! Detects a stalled disk or state machine, and transfers leadership away from it.
 //!
-//! Heartbeats wait for neither, so followers cannot detect such a stall in their leader. The leader
-//! monitors its own progress instead.
+//! Heartbeats wait for neither the disk nor the state machine, so followers cannot detect such a
+//! stall in their leader. The leader monitors its own progress instead.
 
 use crate::member::Consensus;
 use crate::types::{RaftId, Stall};
@@ -86,8 +86,9 @@ impl Consensus {
         }
     }
 
-    /// Whether a quorum has written what this leader waits for. It does not count itself: its vote
-    /// for a successor would wait for its disk as well.
+    /// Returns whether a quorum has written the entries that this leader is waiting for. The leader
+    /// does not count itself, because its vote for a successor would also wait for its stalled
+    /// disk.
     fn is_outrun(&self) -> bool {
         let has_written = |id: &&RaftId| {
             let progress = self.progress(**id).filter(|_| **id != self.config.raft_id);

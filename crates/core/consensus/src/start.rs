@@ -183,7 +183,8 @@ pub fn force_new_cluster(
 }
 
 impl Restored {
-    /// The last entry, committed or not, and the members after it.
+    /// Returns the position of the last entry, committed or not, and the membership as of that
+    /// entry.
     ///
     /// # Errors
     /// Fails if the log, the snapshot and the hard state are inconsistent.

@@ -240,7 +240,7 @@ pub enum Input {
     Compact {
         /// From [`crate::Consensus::snapshot_meta`].
         snapshot: SnapshotMeta,
-        /// Entries before the end of the snapshot that stay for slow followers.
+        /// How many of the entries that the snapshot covers are kept for slow followers.
         keep_entries: u64,
     },
     /// A peer reports that this member was removed. The caller has authenticated the peer.

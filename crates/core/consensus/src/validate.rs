@@ -124,8 +124,9 @@ pub(crate) fn content_problem(entry: &Entry, bytes_max: usize) -> Option<&'stati
     unreadable.then_some("an unreadable membership change")
 }
 
-/// A heartbeat refers to a committed entry that the receiver has acknowledged. A log restored from
-/// an old copy may lack that entry, or hold an older one at its index.
+/// Rejects a heartbeat whose committed entry is missing from the local log. The leader names only
+/// entries that the receiver has acknowledged, but a log restored from an old copy may lack that
+/// entry, or hold an older one at its index.
 fn check_heartbeat(message: &Message, log: &raft::RaftLog<MemLog>) -> Result<(), MessageRefused> {
     let (index, term) = (message.commit, message.commit_term);
     let differs = || term > 0 && log.term(index).is_ok_and(|ours| ours != term);

@@ -12,8 +12,8 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
-/// Longest accepted request, in bytes of PEM. A real one has about 500; the bound keeps what an
-/// unauthenticated caller can make the leader parse small.
+/// The maximum size of a CSR, in bytes of PEM. A real one has about 500. The limit restricts how
+/// much an unauthenticated caller can make the leader parse.
 pub const CSR_BYTES_MAX: usize = 16 * 1024;
 
 /// A private key as PKCS#8 PEM. Never printed by `Debug`.
@@ -120,7 +120,7 @@ impl CheckedCsr {
     /// Parses a received request and verifies that its sender holds the key.
     ///
     /// # Errors
-    /// [`CsrError`]; nothing of a refused request is kept.
+    /// Fails if the CSR is too large or malformed, or has an unsupported key or a bad signature.
     pub fn parse(pem: &[u8]) -> Result<Self, CsrError> {
         if pem.len() > CSR_BYTES_MAX {
             return Err(CsrError::TooLarge(pem.len()));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_byte_of_the_signed_part_or_the_signature_passes() {
+    fn rejects_any_changed_byte_in_the_signed_part_or_signature() {
         let (csr, _) = Csr::generate().expect("make");
         let der = CertificateSigningRequestDer::from_pem_slice(csr.pem().as_bytes())
             .expect("own request");

@@ -22,8 +22,9 @@ pub const GRACE_LABEL: &str = "swarmd.cert-grace";
 /// The grace period where the label is not set.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(30 * 86_400);
 
-/// The common name that marks these CSRs. Ordinary CSRs have none. They are public, so replaying
-/// one must not keep an absent node's certificate alive.
+/// The common name that marks a CSR as the renewal of an expired certificate. Ordinary CSRs have no
+/// common name and are public. Without the marker, anyone could replay one to keep an absent node's
+/// certificate valid.
 const REQUEST_NAME: &str = "swarm-comeback";
 
 /// Why an expired certificate is not renewed.
@@ -76,15 +77,18 @@ pub fn request(key: &PrivateKeyPem) -> Result<Csr, CsrError> {
     Csr::signed(key, name)
 }
 
-fn recorded(certificate: &Certificate) -> Option<NodeChain> {
+fn stored_chain(certificate: &Certificate) -> Option<NodeChain> {
     NodeChain::parse(&String::from_utf8_lossy(&certificate.certificate)).ok()
 }
 
-/// Returns the public key that a renewing node holds, and keeps if the response is lost. A node
-/// that renews early and unprompted has lost the last response too, so it holds the previous key.
+/// Returns the public key that a renewing node holds, and keeps if the response is lost.
+///
+/// That is normally the key of the stored certificate. A node that renews before its renewal
+/// window, without being asked to, is assumed to have lost the last response and to hold the
+/// previous key.
 #[must_use]
 pub fn held_key(certificate: &Certificate, now: Timestamp) -> Vec<u8> {
-    let Some(chain) = recorded(certificate) else {
+    let Some(chain) = stored_chain(certificate) else {
         return Vec::new();
     };
     let is_early = |own: Identity| now < renew_at(own.not_before, own.not_after, 0);
@@ -109,7 +113,7 @@ impl Proof {
     /// Verifies the chain as of its expiry time, and verifies the CSR.
     ///
     /// # Errors
-    /// Fails unless they prove possession of the key.
+    /// Fails unless the chain and the CSR prove that the caller holds the certificate's key.
     pub fn check(
         roots: &RootBundle,
         chain: &NodeChain,
@@ -140,15 +144,16 @@ impl Proof {
         now: Timestamp,
     ) -> Result<(), ExpiredRenewalError> {
         debug_assert_eq!(node.id, self.identity.node_id);
-        // The stored certificate can be the older one after a restore, or if a manager signed its
-        // own.
+        // A stored certificate with another key supersedes the caller's, unless it is older. It can
+        // be older after a restore, or if a manager has signed its own certificate.
         let supersedes = |chain: NodeChain| {
             let is_older = |recorded: Identity| recorded.not_before < self.identity.not_before;
             !self.csr.is_for(chain.leaf()) && !chain.claimed_identity().is_ok_and(is_older)
         };
-        if recorded(&node.certificate).is_some_and(supersedes) {
-            // The caller may have lost the last response, unless a node that received it is
-            // connected.
+        if stored_chain(&node.certificate).is_some_and(supersedes) {
+            // A caller with the previous key may just have lost the last response. But if the node
+            // is connected, it did receive that response, and the caller is an old copy of the
+            // node.
             let has_previous = self.csr.has_key(&node.certificate.previous_key);
             match (has_previous, node.status.state) {
                 (false, _) | (true, NodeState::Ready) => {

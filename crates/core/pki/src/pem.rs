@@ -29,8 +29,8 @@ pub(crate) fn split_first(chain: &[u8]) -> (&[u8], &[u8]) {
     chain.split_at(end.map_or(chain.len(), |at| at + END.len()))
 }
 
-/// Reads a private key. OpenSSL and CFSSL write SEC1 and PKCS#1, and the library reads PKCS#8 only,
-/// which is either of them in an envelope.
+/// Parses a private key. OpenSSL and CFSSL write SEC1 and PKCS#1 keys, but `rcgen` reads only
+/// PKCS#8, so such keys are first wrapped in a PKCS#8 structure.
 pub(crate) fn key_pair(key: &PrivateKeyPem) -> Option<KeyPair> {
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes()).ok()?;
     let algorithms: &[&[u8]] = match &key {

@@ -127,7 +127,7 @@ impl RootCa {
 
     /// Signs a copy of another root (same subject, key and validity) with this one.
     ///
-    /// A leaf of the other root followed by the result leads to this root.
+    /// With the result as an intermediate, a leaf of the other root verifies against this root.
     ///
     /// # Errors
     /// [`RootError`] if the other certificate is not a single authority's or cannot be signed.
@@ -206,7 +206,7 @@ impl fmt::Debug for RootCa {
     }
 }
 
-/// A certificate's subject, rebuilt: the library cannot copy one.
+/// Rebuilds a certificate's subject attribute by attribute, because `rcgen` cannot copy one.
 fn subject(certificate: &X509Certificate<'_>) -> Result<DistinguishedName, RootError> {
     let mut name = DistinguishedName::new();
     for attribute in certificate.subject().iter_attributes() {

@@ -102,8 +102,9 @@ impl<'a> Signer<'a> {
     }
 }
 
-/// Returns whether a certificate that was signed under `then` may be stored under `now`. A rotation
-/// that has advanced since might not wait for that node.
+/// Returns whether the trusted root and the signer are unchanged between `then` and `now`. Only in
+/// that case may a certificate that was signed under `then` be stored: a rotation that has advanced
+/// in the meantime might not wait for its node.
 #[must_use]
 pub fn has_same_signer(then: &Roots, now: &Roots) -> bool {
     then.ca_cert == now.ca_cert && Signer::of(then) == Signer::of(now)
@@ -233,7 +234,7 @@ impl<'a> Goal<'a> {
         let Some(tls) = node.description.as_ref().and_then(|d| d.tls_info.as_ref()) else {
             return Some(RotationBlocker::Report);
         };
-        // A report may be older than the certificate that the node was given last.
+        // Check the stored certificate too: the report may predate the node's latest certificate.
         if tls.cert_issuer_public_key != self.issuer.public_key || !self.was_issued(node) {
             return Some(RotationBlocker::Certificate);
         }

@@ -222,7 +222,7 @@ impl JoinTokens {
     /// Both secrets are always compared, so that the time taken tells nothing about either.
     ///
     /// # Errors
-    /// [`TokenMismatch`], telling another cluster's token from a rotated one.
+    /// Fails if the token belongs to another cluster, or if its secret is not a current one.
     pub fn role_of(&self, presented: &JoinToken) -> Result<NodeRole, TokenMismatch> {
         let same_root =
             constant_time_eq(self.worker.digest.as_bytes(), presented.digest.as_bytes());

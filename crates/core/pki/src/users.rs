@@ -102,7 +102,12 @@ pub fn login_of_session(secret: &str) -> Login {
     Login(digest(format!("session {secret}").as_bytes()))
 }
 
-fn prepare(params: &mut CertificateParams, name: &str, now: Timestamp, life: Duration) {
+fn set_name_and_validity(
+    params: &mut CertificateParams,
+    name: &str,
+    now: Timestamp,
+    life: Duration,
+) {
     let at = |secs| date_time_ymd(1970, 1, 1) + Duration::from_secs(secs);
     params.not_before = at(now.secs().saturating_sub(BACKDATE_SECS));
     params.not_after = at(now.secs() + life.as_secs());
@@ -116,7 +121,7 @@ fn prepare(params: &mut CertificateParams, name: &str, now: Timestamp, life: Dur
 /// If the system gives no random numbers.
 pub fn generate(now: Timestamp) -> Result<Issued, Error> {
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
-    prepare(&mut params, "swarmd users", now, AUTHORITY_LIFE);
+    set_name_and_validity(&mut params, "swarmd users", now, AUTHORITY_LIFE);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(Issued {
@@ -125,7 +130,8 @@ pub fn generate(now: Timestamp) -> Result<Issued, Error> {
     })
 }
 
-/// Issues a certificate for one end of a connection only, so that no user can pose as a manager.
+/// Issues a certificate. It allows either client or server authentication, never both, so that a
+/// user cannot pose as a manager.
 ///
 /// # Errors
 /// If the CA or a name is invalid.
@@ -145,7 +151,7 @@ pub fn issue(
         }
     };
     let (mut params, key) = (CertificateParams::new(names)?, KeyPair::generate()?);
-    prepare(&mut params, name, now, life);
+    set_name_and_validity(&mut params, name, now, life);
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![usage];

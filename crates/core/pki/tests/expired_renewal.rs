@@ -56,7 +56,7 @@ fn a_proof_needs_a_marked_csr_with_the_same_key_and_root() -> TestResult {
 }
 
 #[test]
-fn the_limit_holds_for_all_but_managers_and_an_old_copy_is_refused() -> TestResult {
+fn grace_period_exempts_managers_and_superseded_certificates_are_rejected() -> TestResult {
     use NodeRole::{Manager, Worker};
     let root = RootCa::generate(day(0), Serial::new([2; 16]))?;
     let (chain, _, key) = issued(&root, Manager, 5)?;

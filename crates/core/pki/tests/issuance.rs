@@ -77,7 +77,7 @@ fn a_certificate_matches_its_order() {
 }
 
 #[test]
-fn managers_also_answer_to_swarm_ca_and_workers_do_not() {
+fn only_manager_certificates_have_the_name_swarm_ca() {
     let ca = root();
     let id = node_id().to_string();
     let (manager, _) = issued(&ca, NodeRole::Manager);
@@ -102,7 +102,7 @@ fn a_leaf_allows_client_and_server_auth_but_not_signing() {
 }
 
 #[test]
-fn a_request_cannot_smuggle_in_names_or_powers() {
+fn ignores_names_and_extensions_in_the_csr() {
     let ca = root();
     let key = KeyPair::generate().expect("key");
     let mut params = CertificateParams::new(vec!["swarm-ca".to_owned()]).expect("names");
@@ -141,7 +141,7 @@ fn another_clusters_root_does_not_verify() {
 }
 
 #[test]
-fn a_foreign_key_does_not_fit() {
+fn rejects_a_mismatched_private_key() {
     let ca = root();
     let (chain, _) = issued(&ca, NodeRole::Worker);
     let (_, other) = Csr::generate().expect("request");
@@ -152,7 +152,7 @@ fn a_foreign_key_does_not_fit() {
 }
 
 #[test]
-fn validity_is_checked_and_says_by_how_much() {
+fn validity_errors_report_the_time_difference() {
     let ca = root();
     let (chain, key) = issued(&ca, NodeRole::Worker);
     let at = |now| chain.verify(ca.bundle(), &key, now).map(|_| ());
@@ -228,8 +228,8 @@ fn stored_credentials_are_checked_as_a_whole() {
     );
 }
 
-/// A certificate signed by a real root, but with content that no authority of ours writes.
-fn odd(change: impl FnOnce(&mut CertificateParams)) -> Result<Identity, IdentityError> {
+/// Builds a worker certificate, applies `change` to its content, and parses its identity.
+fn identity_with(change: impl FnOnce(&mut CertificateParams)) -> Result<Identity, IdentityError> {
     let id = node_id().to_string();
     let key = KeyPair::generate().expect("key");
     let root_key = KeyPair::generate().expect("key");
@@ -256,9 +256,9 @@ fn odd(change: impl FnOnce(&mut CertificateParams)) -> Result<Identity, Identity
 
 #[test]
 fn identities_are_read_strictly() {
-    assert!(odd(|_| {}).is_ok());
+    assert!(identity_with(|_| {}).is_ok());
     let set = |kind: DnType, value: &'static str| {
-        odd(move |params| params.distinguished_name.push(kind, value))
+        identity_with(move |params| params.distinguished_name.push(kind, value))
     };
     assert!(matches!(
         set(DnType::CommonName, "me"),
@@ -277,25 +277,26 @@ fn identities_are_read_strictly() {
     // A manager's unit without a manager's alternative name.
     let manager = set(DnType::OrganizationalUnitName, "swarm-manager");
     assert_eq!(manager, Err(IdentityError::AlternativeNames));
-    let missing = odd(|params| {
+    let missing = identity_with(|params| {
         params.distinguished_name.remove(DnType::OrganizationName);
     });
     assert_eq!(
         missing,
         Err(IdentityError::SubjectAttribute("organisation"))
     );
-    let nameless = odd(|params| params.subject_alt_names.clear());
+    let nameless = identity_with(|params| params.subject_alt_names.clear());
     assert_eq!(nameless, Err(IdentityError::AlternativeNames));
-    let one_way = odd(|params| params.extended_key_usages.truncate(1));
+    let one_way = identity_with(|params| params.extended_key_usages.truncate(1));
     assert_eq!(one_way, Err(IdentityError::Usage));
-    let authority =
-        odd(|params| params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained));
+    let authority = identity_with(|params| {
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)
+    });
     assert_eq!(authority, Err(IdentityError::Usage));
 }
 
 #[test]
-fn a_worker_that_answers_to_a_managers_name_is_refused() {
-    let sneaky = odd(|params| {
+fn rejects_a_worker_certificate_with_a_managers_name() {
+    let sneaky = identity_with(|params| {
         let name = "swarm-ca".to_owned().try_into().expect("name");
         params.subject_alt_names.push(rcgen::SanType::DnsName(name));
     });

@@ -31,7 +31,7 @@ enum Bug {
     NeverSettles,
     /// A second rotation drops the intermediate of the first.
     OneIntermediate,
-    /// What was signed before a step of the rotation is stored after it.
+    /// A certificate that was signed before a step of the rotation is still stored after that step.
     KeepsLateSignature,
     /// A node takes the root that a deposed leader offers.
     TrustsOldRoot,
@@ -47,7 +47,7 @@ struct Files {
 }
 
 /// A chain that is signed but not yet stored, with the roots at the time of signing.
-struct Signed(Roots, String);
+struct SignedChain(Roots, String);
 
 struct Machine {
     record: Node,
@@ -55,7 +55,7 @@ struct Machine {
     disk: Files,
     is_up: bool,
     is_full: bool,
-    renewal: Option<Signed>,
+    renewal: Option<SignedChain>,
     report: Option<TlsInfo>,
 }
 
@@ -65,13 +65,13 @@ struct World {
     now: Timestamp,
     csr: CheckedCsr,
     roots: Roots,
-    /// The root before the trusted one.
+    /// The previously trusted root.
     former: Vec<u8>,
-    /// The goal of a rotation that was given up.
+    /// The new root and key of an abandoned rotation.
     abandoned: Option<(Vec<u8>, SecretBytes)>,
     rotator: Rotator,
     machines: Vec<Machine>,
-    joiner: Option<Signed>,
+    joiner: Option<SignedChain>,
     accepted: BTreeMap<(Vec<u8>, String), bool>,
     switches: usize,
 }
@@ -114,7 +114,7 @@ impl World {
         self.entropy.below(chances) == 0
     }
 
-    fn sign(&mut self) -> TestResult<Signed> {
+    fn sign(&mut self) -> TestResult<SignedChain> {
         let order = CertificateOrder {
             csr: &self.csr,
             node_id: NodeId::MAX,
@@ -125,10 +125,10 @@ impl World {
             serial: Serial::draw(&mut self.entropy),
         };
         let chain = pki::issue(&Signer::of(&self.roots).load()?, &order)?;
-        Ok(Signed(self.roots.clone(), chain))
+        Ok(SignedChain(self.roots.clone(), chain))
     }
 
-    fn may_store(&self, signed: &Signed) -> bool {
+    fn may_store(&self, signed: &SignedChain) -> bool {
         rotation::has_same_signer(&signed.0, &self.roots)
             || self.bug == Some(Bug::KeepsLateSignature)
     }
@@ -254,7 +254,7 @@ impl World {
         Ok(())
     }
 
-    /// One half of a report: it is sent, or it arrives.
+    /// Performs half of a report: either the node sends it or the leader stores it.
     fn report(&mut self, at: usize) -> TestResult {
         let machine = &mut self.machines[at];
         if let Some(report) = machine.report.take() {
@@ -345,15 +345,15 @@ impl World {
 
 const REFUSES: &str = "a node refuses what another one shows";
 
-/// Plays a seed, and returns how often trust changed.
+/// Runs the simulation for a seed, and returns how often the trusted root changed.
 fn play(seed: u64, bug: Option<Bug>) -> TestResult<usize> {
     let mut world = World::new(seed, bug)?;
     (0..STEPS).try_for_each(|_| world.step(false))?;
-    calm(world)
+    finish_without_faults(world)
 }
 
-/// Ends all faults, and plays until the rotation has ended.
-fn calm(mut world: World) -> TestResult<usize> {
+/// Clears all faults, and runs the simulation until the rotation has ended.
+fn finish_without_faults(mut world: World) -> TestResult<usize> {
     for machine in &mut world.machines {
         (machine.is_up, machine.is_full, machine.memory) = (true, false, machine.disk.clone());
     }
@@ -408,6 +408,6 @@ fn a_rotation_that_is_restored_from_a_backup_ends_although_the_nodes_are_ahead()
         world.step(true)?;
     }
     world.roots = backup;
-    assert_eq!(calm(world)?, 2);
+    assert_eq!(finish_without_faults(world)?, 2);
     Ok(())
 }

@@ -74,7 +74,8 @@ impl Gpus {
 impl FromStr for Gpus {
     type Err = String;
 
-    /// Docker's syntax. The quotes that it needs around lists are optional.
+    /// Parses Docker's syntax for `--gpus`. The quotes that Docker requires around lists are
+    /// optional.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.replace('"', "");
         let (mut count, mut driver) = (None, String::new());
@@ -137,8 +138,8 @@ pub fn gpu_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// The GPUs among CDI devices, each once. Vendors list a GPU by its index, again by its ID, and
-/// all of them as `all`.
+/// Returns the GPUs among CDI devices, without duplicates. Vendors list each GPU both by index and
+/// by ID, and add a device named `all`.
 pub(crate) fn discover(cdi_devices: &[String]) -> Vec<String> {
     let gpus = || {
         cdi_devices.iter().filter_map(|device| {

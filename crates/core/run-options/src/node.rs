@@ -1,7 +1,8 @@
 //! The capabilities that a node offers and that a task requires.
 //!
-//! A node reports both its abilities and its consent as plugins of its engine. One that reports
-//! none, such as a stock engine or an older release, therefore gets no task that has options.
+//! A node reports what it supports and what its operator allows as plugins of its engine. Stock
+//! engines and older releases report none of these plugins, so they never get a task with run
+//! options.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -156,7 +157,8 @@ pub struct RunRequirements {
     permissions: BTreeSet<Permission>,
     runtime: Option<String>,
     cdi_devices: Vec<String>,
-    /// Why the options cannot be read. Managers of earlier releases stored any label.
+    /// The error, if the options cannot be parsed. That is possible because managers of earlier
+    /// releases stored these labels without validating them.
     invalid: Option<String>,
 }
 
@@ -182,7 +184,7 @@ impl From<&InvalidOption> for RunRequirements {
 }
 
 impl RunRequirements {
-    /// Describes the first missing capability as a predicate, such as "has no GPU".
+    /// Describes the first capability that the node lacks, in a phrase such as "has no GPU".
     pub fn lacking(&self, node: &NodeDescription) -> Option<String> {
         if let Some(why) = &self.invalid {
             return Some(format!("cannot read the {why}"));
@@ -190,7 +192,8 @@ impl RunRequirements {
         if !lists(node, FEATURE, RUN_OPTIONS) {
             return Some("does not support run options".to_owned());
         }
-        // The engine lists no containerd shims, and runs any that is installed.
+        // A name with a dot is a containerd shim. The engine runs any installed shim but does not
+        // list shims, so they are assumed to exist.
         let is_missing = |name: &&String| !lists(node, RUNTIME, name) && !name.contains('.');
         if let Some(runtime) = self.runtime.as_ref().filter(is_missing) {
             return Some(format!("has no runtime {runtime}"));
@@ -203,7 +206,8 @@ impl RunRequirements {
         (!lists(node, DEVICE, ANY_CDI_DEVICE)).then(|| format!("has no CDI device {device}"))
     }
 
-    /// Describes the missing permissions as a predicate whose subject is the node.
+    /// Describes the permissions that the node does not grant, in a phrase such as "runs swarmd
+    /// without --allow devices".
     pub fn refused(&self, node: &NodeDescription) -> Option<String> {
         let needed = self.permissions.iter();
         refusal(needed.filter(|permission| !lists(node, ALLOW, permission.name())))

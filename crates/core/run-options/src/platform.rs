@@ -17,7 +17,8 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Operating system and architecture of the nodes that run it without emulation.
+    /// Returns each operating system and architecture that runs this platform's images without
+    /// emulation.
     pub fn nodes(&self) -> Vec<(String, String)> {
         let also: &[&str] = match (&*self.architecture, &*self.variant) {
             ("386", _) => &["amd64", "i386", "i686"],

@@ -204,7 +204,8 @@ impl<D: Dialect> Walk<'_, D> {
         last.map_or_else(|| self.dialect.literal(&Literal::Nil), Ok)
     }
 
-    /// `and` and `or` short-circuit.
+    /// Calls a function. `and` and `or` are handled here, because they evaluate their arguments
+    /// lazily.
     fn call(
         &self,
         name: &str,

@@ -153,7 +153,7 @@ fn plain(action: &str) -> Result<Node> {
     {
         return Ok(Node::Assign(name, pipeline(value)?));
     }
-    let (names, value) = declared(action, 1)?;
+    let (names, value) = split_declaration(action, 1)?;
     let value = pipeline(value)?;
     Ok(match names.into_iter().next() {
         Some(name) => Node::Declare(name, value),
@@ -162,7 +162,7 @@ fn plain(action: &str) -> Result<Node> {
 }
 
 /// Splits an action such as `$key, $value := .Labels` into its variables and its pipeline.
-fn declared(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
+fn split_declaration(action: &str, names_max: usize) -> Result<(Vec<String>, &str)> {
     let Some((before, value)) = action.split_once(":=") else {
         return Ok((Vec::new(), action));
     };
@@ -191,7 +191,7 @@ fn variable(word: &str) -> Option<String> {
 
 fn block(kind: BlockKind, over: &str, pieces: &mut Pieces, depth: usize) -> Result<Node> {
     let names_max = if kind == BlockKind::Range { 2 } else { 1 };
-    let (names, over) = declared(over, names_max)?;
+    let (names, over) = split_declaration(over, names_max)?;
     let over = pipeline(over)?;
     let (body, end) = nodes(pieces, depth + 1)?;
     let otherwise = match end {
@@ -311,7 +311,7 @@ fn path(variable: Option<String>, fields: &str) -> Result<Term> {
         .filter(|_| !fields.is_empty())
         .map(str::to_owned)
         .collect();
-    // The rest is then the name of a label, which may have dots anywhere.
+    // Everything after `.Service.Labels` is the name of a label, which may have dots anywhere.
     let is_label = fields.len() > 2 && fields[..2] == ["Service", "Labels"];
     match !is_label && fields.iter().any(String::is_empty) {
         true => syntax_error(format!("a field has no name in \".{}\"", fields.join("."))),
@@ -336,7 +336,7 @@ fn tokens(text: &str) -> Result<Vec<Token>> {
             '(' => (Token::Open, &rest[1..]),
             ')' => (Token::Close, &rest[1..]),
             '|' => (Token::Pipe, &rest[1..]),
-            '"' | '`' => quoted(rest, first)?,
+            '"' | '`' => string_literal(rest, first)?,
             _ => {
                 let end = rest.find(|c: char| c.is_whitespace() || "()|\"`".contains(c));
                 let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
@@ -353,7 +353,7 @@ fn tokens(text: &str) -> Result<Vec<Token>> {
     Ok(tokens)
 }
 
-fn quoted(text: &str, quote: char) -> Result<(Token, &str)> {
+fn string_literal(text: &str, quote: char) -> Result<(Token, &str)> {
     let mut value = String::new();
     let mut literal: fn(String) -> Literal = Literal::Text;
     let mut chars = text.char_indices().skip(1);

@@ -1,5 +1,6 @@
 //! The dialect for specs, secrets and configs. It provides the task's context, Go's built-in
-//! functions and `join`. Payloads may also call `secret`, `config` and `env`.
+//! functions and `join`. Payloads (the content of secrets and configs) may also call `secret`,
+//! `config` and `env`.
 //!
 //! A template either expands to the same result as on a Docker Engine, or fails. It is never passed
 //! through unexpanded.
@@ -198,7 +199,7 @@ impl Scope<'_> {
             Name::Function(name) => self.check_function(name),
             Name::Undeclared(name) => Err(TemplateError::Undefined(format!("${name}"))),
             Name::Path(fields) => match Value::Part(Part::All).follow(fields, self.context) {
-                // The branch may be conditional on the label's existence.
+                // A missing label is allowed here: the branch may run only if the label exists.
                 Ok(_) | Err(TemplateError::Missing { .. }) => Ok(()),
                 Err(error) => Err(error),
             },

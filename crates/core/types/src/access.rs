@@ -65,13 +65,13 @@ impl Login {
 /// How a credential is presented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CredentialKind {
-    /// By `swarmctl`, on the port for users.
+    /// A token, which `swarmctl` sends to the port for users.
     Token,
-    /// By `docker`, on the same port.
+    /// A client certificate, which `docker` presents on the port for users.
     Certificate,
-    /// Once, to the published console, which exchanges it for a session.
+    /// A single-use login link, which the published web console exchanges for a session.
     Link,
-    /// As the cookie of the published console.
+    /// A session cookie of the published web console.
     Session,
 }
 

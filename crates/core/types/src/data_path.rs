@@ -45,9 +45,9 @@ pub struct DataPath {
     pub addr: Option<IpAddr>,
     /// A copy of the cluster-wide encryption setting, because scheduler filters see only the node.
     pub must_encrypt: bool,
-    /// Present while its WireGuard interface is up.
+    /// The node's WireGuard interface; `None` unless the interface is up.
     pub tunnel: Option<Box<Tunnel>>,
-    /// Absent until the node has reported them.
+    /// The node's interfaces and addresses; `None` until the node has reported them.
     pub links: Option<Box<Links>>,
 }
 
@@ -65,7 +65,7 @@ pub struct Links {
 pub struct DataPathReport {
     /// See [`DataPath::addr`].
     pub addr: Option<IpAddr>,
-    /// Absent while it has no WireGuard interface.
+    /// The node's WireGuard interface, if it has one.
     pub tunnel: Option<TunnelReport>,
     /// See [`DataPath::links`].
     pub links: Option<Links>,
@@ -80,9 +80,10 @@ pub struct Tunnel {
     pub key: PublicKey,
     /// When that key was published.
     pub key_since: Timestamp,
-    /// The key is due for rotation once the cluster's generation is higher.
+    /// The generation of the key. The key is due for rotation once the cluster's generation is
+    /// higher.
     pub generation: u64,
-    /// Whether it is `wireguard-go` and not the kernel's.
+    /// Whether the node uses `wireguard-go` instead of the kernel module.
     pub is_userspace: bool,
     /// Whether it has reached all other nodes while the cluster prepares to encrypt.
     pub is_ready: bool,
@@ -93,7 +94,7 @@ pub struct Tunnel {
 pub struct TunnelReport {
     /// The key in use.
     pub key: PublicKey,
-    /// The key that it changes to as soon as the managers publish it.
+    /// The node's next key. The node switches to it as soon as the managers have published it.
     pub next_key: Option<PublicKey>,
     /// See [`Tunnel::is_userspace`].
     pub is_userspace: bool,

@@ -39,7 +39,8 @@ pub enum ParseIdError {
 fn encode(value: u128) -> [u8; ID_LEN] {
     let mut rest = value;
     let mut out = [b'0'; ID_LEN];
-    // Word by word: dividing 128 bits costs ten times as much as dividing 64.
+    // Encode one `u64` at a time, because a 128-bit division costs ten times as much as a 64-bit
+    // one.
     for places in out.rchunks_mut(WORD_DIGITS) {
         let mut word = (rest % WORD) as u64;
         rest /= WORD;

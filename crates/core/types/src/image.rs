@@ -127,7 +127,8 @@ pub enum ImageKind {
     Tagged,
     /// A pushed image whose tag was removed or points to a newer image.
     Untagged,
-    /// A copy of a registry image. Its name is that of a service spec, with the registry's digest.
+    /// A copy of a registry image. Its name is the image reference from a service spec, including
+    /// the registry's digest.
     Copy,
 }
 
@@ -192,8 +193,8 @@ pub fn short_name(reference: &str) -> String {
     }
 }
 
-/// A name below [`PREFIX`]. A registry's host becomes a part of the path, which allows neither
-/// colons nor capitals.
+/// Returns the name with [`PREFIX`] prepended. A registry's host becomes part of the path, so it is
+/// converted to lower case and its colon is replaced.
 pub fn qualified(name: &str) -> String {
     let name = short_name(name);
     let (path, tag) = name.split_at(repository(&name).len());

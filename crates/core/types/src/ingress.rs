@@ -63,7 +63,7 @@ pub struct IngressSettings {
     pub http_port: u16,
     /// The port for HTTPS.
     pub https_port: u16,
-    /// Which nodes are entry nodes.
+    /// The constraints that select the entry nodes, which accept requests from clients.
     pub constraints: Vec<String>,
     /// Addresses and networks whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<String>,

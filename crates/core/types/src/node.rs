@@ -148,7 +148,8 @@ pub struct NodeDescription {
 }
 
 impl NodeDescription {
-    /// Whether the node has the process executor, whose tasks are not isolated from it.
+    /// Returns whether the node uses the process executor, which does not isolate tasks from the
+    /// host.
     pub fn runs_host_processes(&self) -> bool {
         self.engine.version.contains("process")
     }
@@ -202,7 +203,7 @@ pub struct PluginDescription {
 
 impl PluginDescription {
     /// Returns the plugin that attaches tasks to overlay networks and opens the ports of the
-    /// routing mesh. A node lists it if that works there.
+    /// routing mesh. A node lists the plugin if it supports these features.
     pub fn overlay_networks() -> Self {
         Self {
             kind: "Network".to_owned(),
@@ -295,7 +296,8 @@ pub struct Certificate {
     pub certificate: Vec<u8>,
     /// Common name: the node id.
     pub cn: String,
-    /// The key that the node still has if this certificate never reached it, DER; or empty.
+    /// The public key of the previous certificate, in DER, or empty. The node still uses that key
+    /// if it never received the current certificate.
     pub previous_key: Vec<u8>,
 }
 
@@ -352,5 +354,5 @@ pub const IMAGES_LABEL: &str = "swarm.images";
 /// The maximum number of images that a node reports. Every manager stores them for every node.
 pub const IMAGES_MAX: usize = 32;
 
-/// The maximum size of that list, which amounts to 200 MB for 100,000 nodes.
+/// The maximum size of [`IMAGES_LABEL`]'s value. For 100,000 nodes, this adds up to 200 MB.
 pub const IMAGES_BYTES_MAX: usize = 2 << 10;

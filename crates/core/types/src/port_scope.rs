@@ -140,7 +140,8 @@ impl PortScope {
 }
 
 impl PortConfig {
-    /// Whether its name begins with [`PREFIX`]. Earlier releases would open it everywhere.
+    /// Returns whether the port's name begins with [`PREFIX`]. Earlier releases ignore the scope
+    /// and would open such a port everywhere.
     pub fn is_scoped(&self) -> bool {
         self.name.starts_with(PREFIX)
     }

@@ -1,8 +1,8 @@
 //! Machine-readable task reasons and update origins. Decisions use these, not the messages.
 //!
 //! Feature level 1, stock engines and 0.1.0 agents provide only messages. This module is the one
-//! place that derives a reason from them. It quotes them as released, so rewording a message
-//! elsewhere does not affect it.
+//! place that derives a reason from a message. It has its own copies of the released messages, so
+//! it still recognizes them if other code rewords its messages.
 
 use crate::service::{UpdateState, UpdateStatus};
 use crate::task::TaskStatus;
@@ -123,7 +123,7 @@ impl TaskStatus {
 pub enum UpdateOrigin {
     /// A user requested it.
     Asked,
-    /// It was paused, and a user submitted the same task spec again.
+    /// The update or rollback was paused, and a user submitted the same task spec again.
     Resumed,
     /// An update failed, and its failure action is to roll back.
     Failure,
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_of_an_update_decides_only_where_no_origin_is_stated() {
+    fn stated_update_origin_overrides_the_message() {
         let origin = |state, stated_origin| {
             let status = UpdateStatus {
                 state,

@@ -175,7 +175,7 @@ pub struct PortConfig {
 pub const LOCALHOST_PORT: &str = "swarm.localhost";
 
 impl PortConfig {
-    /// Whether only a node itself can connect to it.
+    /// Returns whether the port is published on 127.0.0.1 only.
     pub fn is_on_localhost(&self) -> bool {
         self.name == LOCALHOST_PORT
     }
@@ -300,10 +300,10 @@ pub struct UpdateStatus {
 /// The canary phase of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CanaryPhase {
-    /// They are being started, or there are none.
+    /// The canary tasks are starting, or the update has no canaries.
     #[default]
     Starting,
-    /// They have run for the monitor period, and the update waits.
+    /// The canary tasks have run for the monitor period, and the update waits to be promoted.
     Held,
     /// The update may replace all other tasks.
     Promoted,
@@ -312,7 +312,7 @@ pub enum CanaryPhase {
 /// State of an update.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum UpdateState {
-    /// None so far.
+    /// The service has not been updated yet.
     #[default]
     Unknown,
     /// The update is in progress.

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subnet_is_named_by_any_of_its_addresses_and_shown_by_its_first() {
+    fn parsing_clears_host_bits_and_rejects_invalid_subnets() {
         assert_eq!(subnet("10.1.2.3/16").to_string(), "10.1.0.0/16");
         assert_eq!(subnet("fd00::7/64").to_string(), "fd00::/64");
         assert_eq!(subnet("0.0.0.0/0").to_string(), "0.0.0.0/0");

@@ -282,8 +282,8 @@ pub struct TaskStatus {
     pub message: Cow<'static, str>,
     /// A human-readable error; empty if there is none.
     pub err: Box<str>,
-    /// The reason, if it was reported and the feature level stores it. [`Self::reason`] works in
-    /// all cases.
+    /// The reason, if it was reported and the feature level stores it. Prefer [`Self::reason`],
+    /// which otherwise infers the reason from the state and the error.
     pub stated_reason: Option<TaskReason>,
     /// The container, once there is one.
     pub container: Option<Box<ContainerStatus>>,

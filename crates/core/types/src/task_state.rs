@@ -157,7 +157,7 @@ mod tests {
     ];
 
     #[test]
-    fn observed_states_only_rise_whoever_moves_them() {
+    fn observed_states_only_advance() {
         for from in ALL_STATES {
             for to in ALL_STATES {
                 for actor in ACTORS {

@@ -1,9 +1,12 @@
-//! Labels that wait for a node to join. They are labels of the cluster,
-//! `swarmd.node/HOSTNAME/KEY`, and go to the first new node that reports this host name.
+//! Waiting labels: node labels that are set before the node joins.
+//!
+//! Each is stored as the cluster label `swarmd.node/HOSTNAME/KEY`, and is applied to the first new
+//! node that reports this host name.
 
 use crate::meta::Labels;
 
-/// This avoids the prefix `swarm.`, under which managers at level 1 reject unknown keys.
+/// The key prefix of waiting labels. It is not under `swarm.`, where managers at feature level 1
+/// reject unknown keys.
 pub(crate) const PREFIX: &str = "swarmd.node/";
 
 /// Returns the key of the cluster label that holds a waiting node label.

@@ -16,7 +16,7 @@ pub struct Webhook {
     pub meta: Meta,
     /// Its name.
     pub annotations: Annotations,
-    /// The URL. Chat services put the credential into its path.
+    /// The URL. It is treated as a secret, because chat services put the credential into its path.
     pub url: SecretBytes,
     /// How long a problem must last, or be gone, before that is reported.
     pub delay: Duration,

@@ -181,19 +181,20 @@ fn tightest_limit(capacities: &[NodeCapacity]) -> &str {
 
 fn capacities(view: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<NodeCapacity> {
     let ports = fixed_ports(spec);
-    let nodes = usable(view, spec);
+    let nodes = eligible_nodes(view, spec);
     nodes
         .map(|node| capacity(view, id, spec, &ports, node))
         .collect()
 }
 
-/// Without any nodes, as in an offline check, a stock engine cannot be ruled out.
+/// Returns whether any eligible node is a stock engine. Also returns `true` if the state has no
+/// nodes, as in an offline check, because a stock engine cannot be ruled out then.
 fn may_run_on_stock_engine(view: &State, spec: &ServiceSpec) -> bool {
-    let mut described = usable(view, spec).filter_map(|node| node.description.as_ref());
+    let mut described = eligible_nodes(view, spec).filter_map(|node| node.description.as_ref());
     view.nodes().is_empty() || described.any(|node| !node.runs_swarmd())
 }
 
-fn usable<'a>(view: &'a State, spec: &ServiceSpec) -> impl Iterator<Item = &'a Node> {
+fn eligible_nodes<'a>(view: &'a State, spec: &ServiceSpec) -> impl Iterator<Item = &'a Node> {
     let placement = spec.task.placement.as_ref();
     let texts = placement.map_or(&[][..], |p| &p.constraints);
     // Invalid constraints are reported by the check of their own field.
@@ -272,7 +273,7 @@ fn fixed_ports(spec: &ServiceSpec) -> BTreeSet<Port> {
         .collect()
 }
 
-/// One of the ports that a task of another service holds on the node.
+/// Returns one of `ports` that another service's task holds on the node, and that service's name.
 fn taken_port(
     view: &State,
     id: Option<ServiceId>,

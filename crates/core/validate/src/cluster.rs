@@ -18,7 +18,8 @@ const CONFIG_LEN_MAX: usize = 1000 * 1024;
 /// The only template driver for secrets and configs.
 const TEMPLATING: &str = "golang";
 
-/// Longest heartbeat period: a dead node keeps its tasks for three of them.
+/// The maximum heartbeat period. It is limited because a dead node keeps its tasks for three
+/// periods.
 const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(600);
 
 /// The maximum number of old snapshots. Each is a copy of the cluster state on every manager's
@@ -32,7 +33,7 @@ const KEPT_ENTRIES_MAX: u64 = 1_000_000;
 /// limit does not block other changes.
 ///
 /// # Errors
-/// If one is raised beyond its limit.
+/// If a setting is raised beyond its limit.
 pub fn cluster_limits(old: &ClusterSpec, new: &ClusterSpec) -> Result<(), Invalid> {
     let mut check = Check::default();
     let minutes = HEARTBEAT_PERIOD_MAX.as_secs() / 60;

@@ -18,12 +18,12 @@ pub(crate) const PATH: &str = "task.container";
 
 impl Counted for ContainerSpec {
     fn count(&self, counts: &mut Counts) {
-        // No `..`: a new field does not compile before it is counted or checked.
+        // The pattern has no `..`, so a new field causes a compile error until it is listed here.
         #[rustfmt::skip]
         let Self {
             labels, command, args, env, groups, sysctls, capability_add, capability_drop, ulimits,
             secrets, configs, hosts, mounts, dns, healthcheck,
-            // In `check_container`.
+            // `check_container` checks these fields.
             image: _, pids_limit: _, oom_score_adj: _, privileges: _, stop_signal: _,
             // Any value is valid.
             hostname: _, dir: _, user: _, pull_options: _, isolation: _, init: _, tty: _,

@@ -1,7 +1,7 @@
 //! How many entries the lists and maps of a spec may have.
 //!
-//! A bound on bytes does not bound work: each entry is copied, compared and encoded while other
-//! writes wait. Counting is cheap, so it comes before all other checks.
+//! A small spec with many entries can still be expensive, because each entry is copied, compared
+//! and encoded while other writes wait. Counting is cheap, so it comes before all other checks.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub fn counts<T: Counted>(spec: &T, stored: Option<&T>) -> Result<(), Invalid> {
 
 /// A spec with lists or maps.
 pub trait Counted {
-    /// Adds their lengths.
+    /// Adds the length of each list and map to `counts`.
     fn count(&self, counts: &mut Counts);
 }
 
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_fit_one_by_one_are_bounded_together() {
+    fn limits_the_total_entries_of_all_lists() {
         let mut spec = with_env(ENTRIES_MAX);
         for list in [
             &mut spec.args,

@@ -4,14 +4,14 @@ use types::Annotations;
 
 use crate::problem::Check;
 
-/// Longest name of most objects: they become DNS labels.
+/// The maximum name length of most objects, whose names become DNS labels.
 const NAME_LEN_MAX: usize = 63;
 
 /// Longest name of a secret or config.
 const FILE_NAME_LEN_MAX: usize = 64;
 
-/// A name of a service, network, volume or the cluster:
-/// `[a-zA-Z0-9]([-_]*[a-zA-Z0-9]+)*`, at most 63 characters.
+/// Checks the name and labels of a service, network or volume. The name must match
+/// `[a-zA-Z0-9]([-_]*[a-zA-Z0-9]+)*` and have at most 63 characters.
 pub(crate) fn check_name(check: &mut Check, annotations: &Annotations) {
     let name = &annotations.name;
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
@@ -26,7 +26,8 @@ pub(crate) fn is_service_name(name: &str) -> bool {
     check.into_problems().is_empty()
 }
 
-/// A name of a secret or config: also with dots, at most 64 characters.
+/// Checks the name and labels of a secret or config. Unlike in [`check_name`], the name may contain
+/// dots and have up to 64 characters.
 pub(crate) fn check_file_name(check: &mut Check, annotations: &Annotations) {
     let name = &annotations.name;
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -34,7 +35,7 @@ pub(crate) fn check_file_name(check: &mut Check, annotations: &Annotations) {
     check_labels(check, annotations);
 }
 
-/// Labels need a key.
+/// Rejects a label with an empty key.
 pub(crate) fn check_labels(check: &mut Check, annotations: &Annotations) {
     if annotations.labels.contains_key("") {
         check.fail("annotations.labels", "a label has no name");

@@ -149,7 +149,7 @@ fn check_ipv6(check: &mut Check, spec: &NetworkSpec) {
 
 fn check_ipv6_subnet(check: &mut Check, path: &str, config: &IpamConfig) {
     let is_unicast = |subnet: &Subnet| match subnet.base() {
-        // Neither 0000::/8, with the loopback and mapped addresses, nor link-local or multicast.
+        // Excludes 0000::/8 (loopback and IPv4-mapped), link-local and multicast addresses.
         IpAddr::V6(base) => (0x0100..0xfe00).contains(&base.segments()[0]),
         IpAddr::V4(_) => false,
     };

@@ -21,11 +21,12 @@ impl fmt::Display for Problem {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", join(.problems))]
 pub struct Invalid {
-    /// In the order of the fields.
+    /// The problems, in the order in which the fields were checked.
     pub problems: Vec<Problem>,
 }
 
-/// Errors are sent in a gRPC header, and an oversized header would fail the call.
+/// The approximate size limit of an error message. Errors are sent in a gRPC header, and an
+/// oversized header would fail the call.
 const MESSAGE_BYTES_MAX: usize = 2_000;
 
 fn join(problems: &[Problem]) -> String {
@@ -37,13 +38,13 @@ fn join(problems: &[Problem]) -> String {
         if at > 0 {
             message.push_str("; ");
         }
-        message.push_str(&shortened(problem.to_string()));
+        message.push_str(&truncate_middle(problem.to_string()));
     }
     message
 }
 
 /// Cuts out the middle of a long message, which is usually the quoted value.
-fn shortened(text: String) -> String {
+fn truncate_middle(text: String) -> String {
     let kept = MESSAGE_BYTES_MAX / 4;
     if text.len() <= 2 * kept {
         return text;

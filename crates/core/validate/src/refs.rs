@@ -79,7 +79,7 @@ fn check_files(check: &mut Check, view: &State, spec: &ServiceSpec) {
     }
 }
 
-/// A task uses either cluster networks or exactly one predefined node network.
+/// Checks that a task uses either existing cluster networks or exactly one predefined node network.
 fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[NetworkAttachmentConfig]) {
     for (at, network) in wanted.iter().enumerate() {
         let target = network.target.as_str();
@@ -109,7 +109,8 @@ fn check_networks(check: &mut Check, view: &State, path: &str, wanted: &[Network
     }
 }
 
-/// Two host-mode ports do not conflict, because the scheduler puts their tasks on different nodes.
+/// Rejects published ports that another service or the tunnels between nodes already use. Two
+/// host-mode ports do not conflict, because the scheduler puts their tasks on different nodes.
 fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &ServiceSpec) {
     let key = |port: &PortConfig| (port.published_port, port.protocol);
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports).enumerate();
@@ -128,7 +129,7 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
             continue;
         };
         check.require(
-            stored.is_some_and(|own| published(own).any(|port| key(port) == tunnel)),
+            stored.is_some_and(|own| published_ports(own).any(|port| key(port) == tunnel)),
             format_args!("endpoint.ports[{at}].published_port"),
             format_args!(
                 "port {}/udp carries the networks between nodes, choose another",
@@ -140,7 +141,7 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
     let rivals = wanted.keys().flat_map(publishing);
     let rivals: BTreeMap<_, _> = rivals.map(|(_, service)| (service.id, service)).collect();
     for other in rivals.into_values().filter(|s| Some(s.id) != id) {
-        for port in published(other) {
+        for port in published_ports(other) {
             let Some(&(at, mode)) = wanted.get(&key(port)) else {
                 continue;
             };
@@ -161,7 +162,7 @@ fn check_ports(check: &mut Check, view: &State, id: Option<ServiceId>, spec: &Se
     }
 }
 
-fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
+fn published_ports(service: &Service) -> impl Iterator<Item = &PortConfig> {
     let declared = service.spec.endpoint.iter().flat_map(|e| &e.ports);
     declared.chain(service.endpoint.iter().flat_map(|e| &e.ports))
 }

@@ -159,7 +159,8 @@ fn check_update(check: &mut Check, name: &str, config: &UpdateConfig) {
     );
 }
 
-/// A second task on the same node can never have a port that the first one holds there.
+/// Rejects start-first for a global service with a fixed host port. The new task would need the
+/// port while the old task on the same node still holds it.
 fn check_global_start_first(
     check: &mut Check,
     name: &str,
@@ -194,7 +195,8 @@ fn check_networks(check: &mut Check, path: &str, networks: &[NetworkAttachmentCo
     }
 }
 
-/// The routing mesh can forward only to tasks that have their own IP address.
+/// Checks the ports of the routing mesh. The mesh can forward only to tasks that have their own IP
+/// address, and must not take over the managers' port.
 fn check_mesh(check: &mut Check, endpoint: &EndpointSpec, networks: &[NetworkAttachmentConfig]) {
     let mut without = networks.iter().map(|network| network.target.as_str());
     let without = without.find(|name| matches!(*name, "host" | "none"));

@@ -166,7 +166,8 @@ fn check_resources(check: &mut Check, path: &str, resources: &Resources) {
     }
 }
 
-/// The kind becomes part of the name of an environment variable, which restricts its characters.
+/// Returns whether `kind` is a valid kind of generic resource. Its characters are restricted
+/// because it becomes part of the name of an environment variable.
 fn is_kind(kind: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
     (1..=GENERIC_KIND_LEN_MAX).contains(&kind.len()) && kind.chars().all(allowed)

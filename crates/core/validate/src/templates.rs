@@ -1,5 +1,7 @@
-//! Rejects templates that nodes would reject, before an update stops a task for a replacement that
-//! cannot start. `swarmd` nodes support most of Go's template language, stock engines all of it.
+//! Rejects templates that nodes could not expand. Otherwise an update would stop a task and then
+//! fail to start its replacement.
+//!
+//! `swarmd` nodes support most of Go's template language. Stock engines support all of it.
 
 use std::collections::BTreeSet;
 
@@ -74,7 +76,7 @@ pub(crate) fn check_supported(
             && let Err(error) = expand_payload(text, &sample_context, &AnyLookup)
             && is_rejected(&error)
         {
-            // The error quotes the template.
+            // The error quotes the template, so it is omitted for a secret.
             let why = match kind {
                 "secret" => String::new(),
                 _ => format!(": {error}"),
@@ -110,14 +112,15 @@ fn missing_references(view: &State, spec: &ServiceSpec) -> BTreeSet<(String, Str
     };
     let sample_context = sample_context(spec);
     each_file(view, container, |(kind, file), text| {
-        // Conditions and computed names may depend on what only a node knows.
+        // Skip templates with conditions or computed names: which files they read may depend on
+        // values that only a node knows.
         if !has_block(text)
             && let Err(TemplateError::Missing { kind: of, name }) =
                 expand_payload(text, &sample_context, &ContainerLookup(container))
             && matches!(of, "secret" | "config")
             && text.contains(&format!("\"{name}\""))
         {
-            // The name is part of the template, which may be a secret.
+            // The missing name is part of the template's text, so it is not quoted for a secret.
             let wanted = match kind {
                 "secret" => format!("a {of}"),
                 _ => format!("a {of} with the target {name:?}"),
@@ -238,7 +241,7 @@ fn each_file<'a>(
     }
 }
 
-/// The fields that nodes expand, with their paths.
+/// Calls `visit` with the path and text of each field that nodes expand.
 fn each_template<'a>(spec: &'a ContainerSpec, mut visit: impl FnMut(String, &'a str)) {
     visit(format!("{PATH}.hostname"), &spec.hostname);
     for (at, line) in spec.env.iter().enumerate() {

@@ -218,7 +218,7 @@ fn image_references_are_read_as_docker_reads_them() {
 }
 
 #[test]
-fn every_container_field_is_named_by_its_path() {
+fn container_errors_have_the_path_of_their_field() {
     let health =
         |edit: fn(&mut Healthcheck)| container(|c| edit(c.healthcheck.get_or_insert_default()));
     let cases = [
@@ -381,7 +381,7 @@ fn rejects_invalid_generic_resources_unlike_swarmkit() {
 }
 
 #[test]
-fn constraints_are_refused_with_the_nearest_key() {
+fn suggests_constraint_keys_and_warns_about_likely_mistakes() {
     let spec = placement(|p| p.constraints = vec!["node.lables.zone==a".to_owned()]);
     let error = service(&spec).unwrap_err();
     assert_eq!(error.problems[0].path, "task.placement.constraints[0]");
@@ -485,7 +485,7 @@ fn checks_rollback_policies_unlike_swarmkit() {
 }
 
 #[test]
-fn modes_are_bounded_and_jobs_carry_no_update() {
+fn limits_task_counts_and_rejects_update_policies_for_jobs() {
     let replicas = |replicas| with(|s| s.mode = ServiceMode::Replicated { replicas });
     assert_eq!(service(&replicas(0)), Ok(()));
     assert_eq!(service(&replicas(REPLICAS_MAX)), Ok(()));
@@ -565,7 +565,7 @@ fn every_problem_is_reported_not_only_the_first() {
 }
 
 #[test]
-fn secrets_and_configs_have_bounded_content_and_their_own_names() {
+fn checks_size_and_name_of_secrets_and_configs() {
     let sized = |len: usize| SecretSpec {
         annotations: Annotations::named("db.password"),
         data: SecretBytes::new(vec![1u8; len]),
@@ -778,7 +778,7 @@ fn secrets_must_exist_under_the_name_of_the_reference() {
 }
 
 #[test]
-fn networks_must_exist_where_upstream_accepts_any() {
+fn rejects_unknown_networks_unlike_swarmkit() {
     let spec = |target: &str| {
         with(|s| {
             s.task.networks = vec![NetworkAttachmentConfig {

@@ -45,7 +45,8 @@ pub(crate) fn check_timing(check: &mut Check, spec: &ServiceSpec) {
 }
 
 fn check_schedule(check: &mut Check, schedule: &Schedule) {
-    // Checked separately, so that each problem is reported under its own path.
+    // The cron expression and the time zone are checked separately, so that each problem is
+    // reported under its own path.
     let cron = Schedule::of(schedule.cron.clone());
     match Calendar::of(&cron) {
         Err(error) => check.fail("options.schedule.cron", error),

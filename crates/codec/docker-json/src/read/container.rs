@@ -121,7 +121,8 @@ fn mount_type(json: &Json<'_>) -> Result<i32> {
     json.enum_value("Type", mount::Type::Bind, mount::Type::as_str_name)
 }
 
-/// SwarmKit stores the list as a JSON string.
+/// Parses the list of tmpfs options, and returns it as a JSON string, which is how SwarmKit stores
+/// it.
 fn tmpfs_options(json: &Json<'_>) -> Result<String> {
     let options = json.nonempty::<Vec<Vec<String>>>("Options")?;
     Ok(options.map_or_else(String::new, |list| Value::from(list).to_string()))

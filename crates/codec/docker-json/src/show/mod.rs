@@ -28,7 +28,8 @@ impl Fields {
         self
     }
 
-    /// Adds a field. If it is empty, zero or false, only templates see it.
+    /// Adds a field. If it is empty, zero or false, it is omitted from printed JSON, but `--format`
+    /// templates can still read it.
     #[must_use]
     pub fn unless_empty(self, name: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
@@ -47,7 +48,8 @@ impl Fields {
         }
     }
 
-    /// Adds an optional field. If it is `None`, only templates see it.
+    /// Adds an optional field. If it is `None`, it is omitted from printed JSON, but `--format`
+    /// templates can still read it.
     #[must_use]
     pub fn maybe(self, name: &str, value: Option<Value>) -> Self {
         match value {

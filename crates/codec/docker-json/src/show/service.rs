@@ -68,7 +68,8 @@ fn policy(policy: &UpdateConfig) -> Value {
         .done()
 }
 
-/// Widens through the decimal form, because a cast would turn 0.3 into 0.30000001192092896.
+/// Converts a ratio to `f64` through its decimal text. A cast would turn 0.3 into
+/// 0.30000001192092896.
 fn ratio(value: f32) -> f64 {
     value.to_string().parse().unwrap_or_default()
 }

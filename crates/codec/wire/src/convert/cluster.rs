@@ -232,8 +232,8 @@ fn api_blacklist(entries: &BTreeMap<String, Timestamp>) -> ApiBlacklist {
         .collect()
 }
 
-/// The feature level has no field in SwarmKit's message and reads as 0; log and snapshots carry it
-/// beside the message.
+/// SwarmKit's message has no field for the feature level, so it is set to 0 here. Log entries and
+/// snapshots store the level in a separate field.
 impl TryFrom<api::Cluster> for Cluster {
     type Error = ConvertError;
 

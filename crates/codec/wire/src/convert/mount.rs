@@ -65,7 +65,8 @@ fn consistency_name(number: i32) -> Result<String, ConvertError> {
     Ok(name.to_owned())
 }
 
-/// Only Docker Desktop uses this hint. An unknown name maps to the default.
+/// Converts a consistency hint, which only Docker Desktop uses, to its protobuf number. An unknown
+/// name maps to the default.
 fn consistency_number(name: &str) -> i32 {
     let consistency = match name {
         "consistent" => Consistency::Consistent,

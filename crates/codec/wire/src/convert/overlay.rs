@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_with_a_scope_is_kept_from_agents_that_would_open_it_to_everybody() {
+    fn scoped_ports_are_hidden_from_older_agents() {
         let port = PortConfig {
             name: LOCALHOST_PORT.into(),
             published_port: 5432,
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_host_is_kept_from_agents_that_would_refuse_it() {
+    fn ipv6_hosts_are_hidden_from_older_agents() {
         let known = MeshNode {
             address: Ipv4Addr::LOCALHOST,
             host: "fd00::2".parse().ok(),

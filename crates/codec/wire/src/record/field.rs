@@ -18,7 +18,7 @@ pub enum RecordError {
     /// An ID is zero or not 16 bytes long, or a column of IDs is truncated.
     #[error("{0} does not hold ids of {ID_BYTES} bytes")]
     Id(&'static str),
-    /// Columns of a run differ in length.
+    /// The columns of a run (consecutive actions that share one message) differ in length.
     #[error("{0} and the tasks of the same run differ in number")]
     Columns(&'static str),
     /// A kind, state or alternative that this version does not know.

@@ -186,7 +186,7 @@ fn heartbeat_response_and_task_status_update() {
 }
 
 #[test]
-fn fields_far_from_the_start_have_swarmkits_numbers() {
+fn high_field_numbers_match_swarmkit() {
     let auth = api::container_spec::PullOptions {
         registry_auth: "a".to_owned(),
     };

@@ -214,7 +214,7 @@ proptest! {
     }
 
     #[test]
-    fn an_entry_that_is_cut_never_reads_as_the_whole(seed: u64, at: prop::sample::Index) {
+    fn truncated_entry_differs_from_the_original(seed: u64, at: prop::sample::Index) {
         let transaction = transaction(seed);
         let entry = encode_transaction(&transaction);
         let cut = entry.slice(..at.index(entry.len()));
@@ -303,7 +303,7 @@ fn an_entry_of_a_newer_format_is_refused() {
 }
 
 #[test]
-fn an_action_that_this_version_does_not_know_is_refused_with_its_place() {
+fn rejects_an_unknown_action_and_reports_its_index() {
     let known = encode_transaction(&of_actions(vec![Action::Remove(Key::Cluster(
         ClusterId::MAX,
     ))]));

@@ -106,7 +106,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_state_reads_back_as_it_was_however_the_stream_is_cut_up(seed: u64, chunk in 1..500usize) {
+    fn state_round_trips_with_any_chunk_size(seed: u64, chunk in 1..500usize) {
         let state = state(seed, 3);
         let loaded = read(stream(&state).chunks(chunk)).unwrap();
         prop_assert_eq!(loaded.version(), state.version());
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn a_stream_that_is_cut_is_never_loaded(seed: u64, at: prop::sample::Index) {
+    fn rejects_a_truncated_stream(seed: u64, at: prop::sample::Index) {
         let bytes = stream(&state(seed, 2));
         let cut = &bytes[..at.index(bytes.len())];
         let is_cut = matches!(read([cut]), Err(SnapshotError::Truncated { .. }));
@@ -131,7 +131,7 @@ proptest! {
 }
 
 #[test]
-fn frames_stay_near_their_bound_and_lost_ones_are_noticed() {
+fn limits_frame_size_and_detects_missing_frames() {
     let state = state(5, 3000);
     let frames: Vec<Bytes> = Writer::new(&state).collect();
     assert!(frames.len() > 4, "{} frames", frames.len());

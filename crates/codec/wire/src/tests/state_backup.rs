@@ -36,7 +36,7 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn a_backup_reads_back_and_no_damage_goes_unseen(seed: u64, at: prop::sample::Index) {
+    fn backup_round_trips_and_detects_damage(seed: u64, at: prop::sample::Index) {
         let mut bytes = file(&header(), &state(seed, 3));
         let (header, cluster_state) = read(&bytes[..], None).unwrap();
         prop_assert_eq!(&file(&header, &cluster_state), &bytes);
@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn newer_formats_and_levels_are_not_called_damage() {
+fn newer_formats_are_not_reported_as_damage() {
     let whole = file(&header(), &state(1, 1));
     let line = whole.iter().position(|byte| *byte == b'\n').unwrap();
     for at in ["swarmd-backup ".len(), line + "\nswarmsn".len()] {

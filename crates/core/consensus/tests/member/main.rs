@@ -182,7 +182,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// This many voters, the first of which leads.
+    /// Creates a cluster with this many voters. Member 1 is the leader.
     fn new(voters: u64) -> Self {
         let mut cluster = Self {
             nodes: BTreeMap::from([(1, Node::leader())]),
@@ -293,7 +293,7 @@ fn proposals_made_together_share_one_write_and_are_answered_in_order() {
 }
 
 #[test]
-fn a_proposal_of_another_term_or_size_or_at_a_follower_is_refused() {
+fn rejects_proposals_with_a_stale_term_or_bad_size_or_on_a_follower() {
     let mut node = Node::leader();
     let term = node.term() - 1;
     let data = Bytes::from_static(b"x");
@@ -409,7 +409,7 @@ fn a_follower_acknowledges_only_what_is_durable_but_answers_heartbeats() {
         entries: vec![entry],
         ..Message::empty(MessageKind::Append, id(1), id(2), 1)
     };
-    // The term is new: even a heartbeat is answered after it is written.
+    // The term is new, so even the heartbeat response waits until the term is on disk.
     node.consensus.handle(Input::Step(heartbeat.clone()));
     let first = node.consensus.ready().unwrap();
     assert_eq!(first.send, []);
@@ -437,7 +437,7 @@ fn a_follower_acknowledges_only_what_is_durable_but_answers_heartbeats() {
 }
 
 #[test]
-fn a_sole_voter_says_nothing_to_its_learner_before_its_vote_is_durable() {
+fn a_sole_voter_sends_no_message_before_its_vote_is_durable() {
     let mut cluster = Cluster::new(1);
     cluster.add_learner(2);
     cluster.ticks(COMMIT_WRITE_TICKS as usize + 2);
@@ -505,7 +505,7 @@ fn an_append_larger_than_a_message_is_sent_in_parts() {
 }
 
 #[test]
-fn membership_changes_that_cannot_be_right_are_refused() {
+fn rejects_invalid_membership_changes() {
     let mut cluster = Cluster::new(1);
     let leader = cluster.leader();
     leader.refuses(MemberChange::Remove(id(1)), ChangeRefused::LastVoter(id(1)));
@@ -582,7 +582,7 @@ fn a_removal_that_would_cost_the_quorum_is_refused() {
 }
 
 #[test]
-fn a_leader_is_removed_after_it_gave_leadership_away_and_learns_of_it() {
+fn a_leader_can_be_removed_after_a_transfer_and_is_notified() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
     leader.refuses(MemberChange::Remove(id(1)), ChangeRefused::IsLeader(id(1)));
@@ -604,7 +604,7 @@ fn a_leader_is_removed_after_it_gave_leadership_away_and_learns_of_it() {
             .members
             .contains_key(&id(1))
     );
-    // It stops hearing from the others, campaigns, and is notified.
+    // The removed member stops hearing from the others, campaigns, and is notified.
     let notified = cluster.removal_notices(1, 3 * ELECTION_TICKS);
     assert!(notified.contains(&id(1)));
     let removed = cluster.nodes.get_mut(&1).unwrap();
@@ -633,7 +633,7 @@ fn a_learner_that_was_removed_while_it_was_cut_off_learns_of_it() {
 }
 
 #[test]
-fn a_learner_that_was_removed_before_it_heard_of_anybody_gives_up() {
+fn a_learner_removed_before_its_first_entry_times_out() {
     let mut cluster = Cluster::new(2);
     cluster.cut = vec![3];
     cluster.add_learner(3);
@@ -663,7 +663,8 @@ fn a_learner_with_an_empty_log_is_not_promoted() {
     assert_eq!(cluster.change(MemberChange::Promote(id(2))), None);
 }
 
-/// It may have been promoted since, and the leader relies on what it acknowledged.
+/// The member may have been promoted in the meantime, and the leader relies on the entries that it
+/// acknowledged.
 #[test]
 fn a_member_that_does_not_know_whether_its_log_is_committed_never_gives_up() {
     let mut cluster = Cluster::new(2);
@@ -817,7 +818,7 @@ fn a_heartbeat_reveals_a_lost_log() {
 }
 
 #[test]
-fn a_heartbeat_commits_no_entry_but_the_one_it_names() {
+fn a_heartbeat_commits_an_entry_only_if_its_term_matches() {
     let mut disk = {
         let mut node = Node::leader();
         (0..4).for_each(|n| node.propose(n, b"x"));

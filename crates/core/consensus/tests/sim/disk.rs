@@ -71,7 +71,7 @@ impl Disk {
         self.mark = Some(mark);
     }
 
-    /// What a member starts with, and the state that belongs to it.
+    /// Returns the stored raft state, and the state machine from its snapshot.
     pub(crate) fn restore(&self) -> (Restored, Machine) {
         let machine = match &self.mark {
             None => Machine::default(),

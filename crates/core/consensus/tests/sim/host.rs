@@ -16,7 +16,7 @@ pub(crate) struct Host {
     pub process: Option<Process>,
     /// Counts starts, so that events of an earlier process are not delivered to a later one.
     pub start: u64,
-    /// Until then the process gets no time, as if it were stopped.
+    /// The process is suspended until this time, as by `SIGSTOP`.
     pub paused_until: u64,
     /// Permanently failed, even after all other faults heal.
     pub broken: bool,
@@ -135,13 +135,14 @@ impl Host {
         }
     }
 
-    /// Whether this process believes that it leads and may build on its state.
+    /// Returns the term, if this member considers itself the leader and is ready for proposals.
     pub(crate) fn leads_ready(&self) -> Option<u64> {
         self.up().and_then(|p| p.consensus.status().ready_term)
     }
 }
 
-/// Puts the entries after the snapshot into the state that they will be applied to.
+/// Implements [`Bug::ApplyTwice`]: applies the committed entries after the snapshot without
+/// advancing the applied index, so that they are applied again.
 fn replay_early(machine: &mut Machine, restored: &consensus::Restored) {
     use consensus::{Committed, EntryKind, Payload};
     let (commit, applied) = (restored.hard_state.commit, machine.applied);

@@ -99,7 +99,8 @@ fn leader_within(world: &mut World, ms: u64, when: &str) -> RaftId {
     }
 }
 
-/// Whether every member that can has applied everything.
+/// Returns whether the leader's whole log is committed, and applied by every member that has not
+/// failed permanently.
 fn converged(world: &World, leader: RaftId) -> bool {
     let process = world.hosts[&leader].up().expect("it leads");
     let commit = process.consensus.commit_index();
@@ -183,7 +184,7 @@ fn one_seed() {
     }
 }
 
-/// `SIM_MINUTES=1440` makes it a day.
+/// Simulates 20 minutes by default. Set `SIM_MINUTES=1440` for a day.
 #[test]
 fn a_noisy_network_unseats_no_leader() {
     let mut world = World::new(1, None);

@@ -24,7 +24,7 @@ pub(crate) struct Machine {
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     replication: Replication,
-    /// The state after each entry.
+    /// The hash of the state after each entry, by index.
     history: BTreeMap<u64, u64>,
     /// Acknowledged serials and their indexes.
     pub acked: BTreeMap<u64, u64>,
@@ -84,7 +84,8 @@ impl Machine {
 // === impl Oracle ===
 
 impl Oracle {
-    /// R3, R6, R7: a member, which is in this term now, applied an entry and has this state.
+    /// Checks R3, R6 and R7 after a member has applied an entry. `member` is its ID and current
+    /// term, and `machine` is its resulting state.
     pub(crate) fn applied(&mut self, member: (RaftId, u64), entry: &Committed, machine: &Machine) {
         let index = entry.index;
         let same = (index, entry.term);
@@ -126,7 +127,7 @@ impl Oracle {
         self.failed.insert(serial);
     }
 
-    /// R2, R9 and leader completeness: a member leads.
+    /// Checks R2, R9 and leader completeness for a member that reports being the leader.
     pub(crate) fn leads(
         &mut self,
         id: RaftId,
@@ -138,13 +139,13 @@ impl Oracle {
         assert_ok(self.replication.leads(id, position, membership));
     }
 
-    /// R2, R5: a message leaves a member with this on its disk.
+    /// Checks R2 and R5 for an outgoing message, against the content of the sender's disk.
     pub(crate) fn sends(&mut self, message: &Message, disk: &Disk) {
         let disk = (disk.hard_state, disk.last_index());
         assert_ok(self.replication.sends(message, disk));
     }
 
-    /// R1 ends: a member that has caught up holds every acknowledged write where it belongs.
+    /// Checks R1: a member that has caught up holds every acknowledged write at its original index.
     pub(crate) fn holds_all(&self, id: RaftId, machine: &Machine) {
         for (serial, index) in &self.acked {
             let found = machine.serials.get(serial);

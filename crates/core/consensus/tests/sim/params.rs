@@ -10,7 +10,7 @@ use crate::rng::Rng;
 pub(crate) enum Bug {
     /// Writes are reported durable before they are.
     SkipSync,
-    /// Clients are answered when a proposal was accepted.
+    /// Writes are acknowledged as soon as the leader appends them, before they are committed.
     AckBeforeQuorum,
     /// The vote does not survive a restart.
     ForgetVote,
@@ -52,7 +52,7 @@ pub(crate) const BUGS: [Bug; 13] = [
     Bug::DropHardState,
 ];
 
-/// Rates are per 10,000, and times are in milliseconds.
+/// The parameters of a run. Rates are per 10,000, and times are in milliseconds.
 #[derive(Debug, Clone)]
 pub(crate) struct Params {
     pub members_target: u64,

@@ -16,7 +16,7 @@ impl Rng {
         mix(self.state)
     }
 
-    /// Less than `end`.
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.next() % end.max(1)
     }

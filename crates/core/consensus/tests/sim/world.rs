@@ -103,7 +103,7 @@ pub(crate) struct World {
 // === impl Event ===
 
 impl Event {
-    /// The host whose process has to deal with it.
+    /// Returns the host whose process handles the event, if any.
     pub(crate) fn host(&self) -> Option<RaftId> {
         match self {
             Event::Tick { host, .. }
@@ -265,7 +265,7 @@ impl World {
         self.drain(id);
     }
 
-    /// Power off. A write that was under way may or may not have reached the disk.
+    /// Simulates a power failure. A write in progress may or may not reach the disk.
     pub(crate) fn crash(&mut self, id: RaftId) {
         let reached = self.rng.chance(5_000);
         let host = self.host(id);
@@ -424,7 +424,7 @@ impl World {
         self.start_write(id);
     }
 
-    /// Group commit: all that waits goes into one write.
+    /// Starts a disk write, unless one is in progress. All queued writes are merged into it.
     fn start_write(&mut self, id: RaftId) {
         let Some(process) = self.process(id) else {
             return;

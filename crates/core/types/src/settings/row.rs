@@ -103,7 +103,8 @@ pub(super) enum Codec {
     Cluster(Field<ClusterOptions>),
     /// The string stays in its carrier, and must be `true` or `false`.
     Boolean,
-    /// The string stays in its carrier. The feature parses it, so that decoding the log never does.
+    /// The string stays in its carrier. It is parsed by the feature that uses it, and never while
+    /// the log is decoded.
     Verbatim,
 }
 

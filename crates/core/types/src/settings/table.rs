@@ -19,7 +19,8 @@ const SCALING: Level = Level::UnreadableBelow(
     "a canary, a rollback on errors or autoscaling",
 );
 
-/// The authorization layer already restricts all cluster updates to admins.
+/// The role for cluster settings. The authorization layer already restricts all cluster updates to
+/// admins.
 const CLUSTER_ADMIN: Access = Access::Admin("a cluster setting");
 
 /// All settings, in the order in which they are parsed, checked and shown by `inspect`.
@@ -205,7 +206,7 @@ pub static SETTINGS: &[Setting] = &[
             inspect: |o| ("RollbackOnErrors", NonZero(o.error_margin.into())),
         }),
     },
-    // Other tools already use `swarm.autoscale`.
+    // The key is not `swarm.autoscale`, because other tools already use that label.
     Setting {
         key: "swarm.strategy.autoscale",
         carrier: Carrier::ServiceLabel,
@@ -342,7 +343,8 @@ pub static SETTINGS: &[Setting] = &[
     },
 ];
 
-/// The backup labels depend on each other, so the crate `volume-operations` parses them together.
+/// Returns the row of a backup label. It has no parser, because the backup labels depend on each
+/// other and the crate `volume-operations` parses them together.
 const fn backup_label(key: &'static str, role: Access) -> Setting {
     Setting {
         key,

@@ -55,9 +55,10 @@ pub struct Target {
     pub location: String,
     /// Environment variables with which restic reaches the location.
     pub credentials: BTreeMap<String, SecretBytes>,
-    /// Opens the cluster's repository. The passwords of the volumes are derived from it.
+    /// The password of the cluster's repository. The passwords of the volumes' repositories are
+    /// derived from it.
     pub password: SecretBytes,
-    /// When the cluster state is backed up, and volumes that have no schedule of their own.
+    /// The backup schedule of the cluster state, and of volumes that have no schedule of their own.
     pub cron: String,
     /// IANA name of the time zone of all schedules; empty is UTC.
     pub time_zone: String,

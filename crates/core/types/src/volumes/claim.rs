@@ -37,7 +37,8 @@ pub struct Claim {
     pub slot: u64,
     /// The node that holds the copy.
     pub node: NodeId,
-    /// Whether a task depends on exactly this copy. Replicas that only prefer it never move it.
+    /// Whether a task requires exactly this copy. If so, replicas that merely prefer the copy never
+    /// move the claim to another node.
     pub pinned: bool,
     /// Whether the volume is known to have been created. From then on its absence is data loss.
     pub created: bool,

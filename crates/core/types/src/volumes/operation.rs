@@ -125,7 +125,7 @@ impl Operation {
         matches!(self.phase, Phase::Stopping | Phase::Swapping)
     }
 
-    /// What it moves, if it is a move.
+    /// Returns the parameters of the move, or `None` for another kind of operation.
     pub fn as_move(&self) -> Option<&Move> {
         match &self.work {
             OperationKind::Move(moved) => Some(moved),

@@ -28,7 +28,7 @@ fn texts(result: Result<(), Invalid>) -> String {
 }
 
 #[test]
-fn schedules_are_checked_by_path() {
+fn schedule_errors_have_a_path() {
     assert_eq!(service(&scheduled("*/5 * * * *", |_| {})), Ok(()));
     let cases = [
         (
@@ -77,7 +77,7 @@ fn only_jobs_have_schedules_and_jobs_have_no_progress_deadline() {
 
 #[test]
 fn rejects_a_schedule_in_the_past() {
-    let view = applied(vec![]);
+    let view = state_from_actions(vec![]);
     let spec = scheduled("0 1 0 1 1 * 1970", |_| {});
     assert_eq!(service(&spec), Ok(()), "it did fire once");
     let found = service_refs(&view, None, &spec);
@@ -108,7 +108,7 @@ fn dependency_errors_have_a_path() {
     refused(&depending("web", &many), "options.depends_on");
 }
 
-fn declared(specs: Vec<ServiceSpec>) -> State {
+fn state_with_services(specs: Vec<ServiceSpec>) -> State {
     let mut entropy = SeededEntropy::new(5);
     let create = |spec: ServiceSpec| {
         Action::Create(Object::from(Service {
@@ -116,14 +116,14 @@ fn declared(specs: Vec<ServiceSpec>) -> State {
             ..plain_service(spec)
         }))
     };
-    applied(specs.into_iter().map(create).collect())
+    state_from_actions(specs.into_iter().map(create).collect())
 }
 
 fn plain_service(spec: ServiceSpec) -> Service {
     Service::new(ServiceId::MIN, spec)
 }
 
-fn applied(actions: Vec<Action>) -> State {
+fn state_from_actions(actions: Vec<Action>) -> State {
     let mut state = State::default();
     let tx = Transaction {
         digest: None,
@@ -137,7 +137,7 @@ fn applied(actions: Vec<Action>) -> State {
 
 #[test]
 fn rejects_and_prints_dependency_cycles() {
-    let view = declared(vec![
+    let view = state_with_services(vec![
         depending("db", &["cache"]),
         depending("cache", &["x", "web"]),
     ]);
@@ -158,13 +158,13 @@ fn rejects_and_prints_dependency_cycles() {
 
 #[test]
 fn allows_depending_on_a_cycle_of_other_services() {
-    let view = declared(vec![depending("a", &["b"]), depending("b", &["a"])]);
+    let view = state_with_services(vec![depending("a", &["b"]), depending("b", &["a"])]);
     assert_eq!(service_refs(&view, None, &depending("web", &["a"])), Ok(()));
 }
 
 #[test]
-fn services_in_any_order_are_allowed_and_a_condition_that_cannot_be_met_is_not() {
-    let view = declared(vec![scheduled_as("migrate"), depending("db", &[])]);
+fn allows_missing_dependencies_but_rejects_impossible_conditions() {
+    let view = state_with_services(vec![scheduled_as("migrate"), depending("db", &[])]);
     assert_eq!(
         service_refs(&view, None, &depending("web", &["unknown"])),
         Ok(())
@@ -210,7 +210,7 @@ fn cluster(memory_gib: &[i64], edit: impl Fn(usize, &mut Node)) -> State {
         edit(at, &mut node);
         Action::Create(Object::from(node))
     };
-    applied(memory_gib.iter().enumerate().map(node).collect())
+    state_from_actions(memory_gib.iter().enumerate().map(node).collect())
 }
 
 fn start_first(replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
@@ -263,7 +263,7 @@ fn start_first_is_refused_where_every_node_has_the_fixed_port_already() {
 }
 
 #[test]
-fn nodes_that_do_not_fit_do_not_count_and_nodes_that_are_down_do() {
+fn capacity_includes_down_nodes_but_not_ineligible_nodes() {
     let spec = start_first(2, |s| {
         host_port(s);
         s.task.placement.get_or_insert_default().constraints = vec!["node.labels.a==b".into()];
@@ -395,7 +395,7 @@ fn warns_if_replicas_exceed_capacity() {
 }
 
 #[test]
-fn a_progress_deadline_that_the_stop_of_the_old_task_can_use_up_is_warned_about() {
+fn warns_if_stop_grace_period_can_exhaust_progress_deadline() {
     let view = State::default();
     let mut spec = good();
     for (secs, warned) in [(0, false), (10, true), (11, false)] {
